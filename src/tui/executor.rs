@@ -17,6 +17,7 @@ use crate::domain::{
 };
 use crate::engine::host_access::HostAccess;
 use crate::engine::report::{RunReport, render_markdown};
+use crate::engine::session::{self, Launch};
 use crate::engine::{self, journal};
 use crate::engine::{Backends, PlanInput, Run};
 use futures::FutureExt as _;
@@ -336,7 +337,8 @@ impl Executor {
         self.preflight = None;
         let input = PlanInput::new(&connection.backends, model.known.cluster.clone());
         let plan = engine::plan(request, &input);
-        let run = engine::start(connection.backends.clone(), plan, permit, op, automatic);
+        let run =
+            session::begin(connection.backends.clone(), plan, permit, Launch::new(op).automatic(automatic));
         let task = tokio::spawn(forward_run_events(op, run.events, self.tx.clone()));
         self.runs.insert(op, ActiveRun { commands: run.commands, cancel: run.cancel, task });
         None

@@ -11,7 +11,8 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
 use pitstop::engine::gate::{CheckPurpose, GateInput, current_findings, evaluate_checks};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use std::time::Duration;
 
 /// Simulates a registry outage, in which running pods are unaffected but new ones take hours to start.
@@ -64,7 +65,12 @@ async fn run_unattended(env: &TestEnv, request: &Request) -> RunView {
     let permit = grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), confirmation)
         .expect("a permit");
     let is_roll = request.kind == Kind::Roll;
-    let mut run = start(env.backends.clone(), plan(request, &facts), permit, OpId(1), is_roll);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(is_roll),
+    );
     let mut view: Option<RunView> = None;
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(12), run.events.recv()).await.expect("it hangs")

@@ -16,6 +16,7 @@ use pitstop::domain::command::CommandTarget;
 use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::run::{RunState, StepState};
+use pitstop::engine::session::{self, Launch};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;
 use pitstop::tui::ConnectBackends;
@@ -237,7 +238,7 @@ fn rings_bell_after_long_wait_and_immediately_on_failure() {
 /// Starts a reboot of `node` as another user would from a separate process.
 async fn start_other_users_run(env: &TestEnv, node: &str) -> pitstop::engine::Run {
     use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-    use pitstop::engine::{PlanInput, plan, start};
+    use pitstop::engine::{PlanInput, plan};
     let mut backends = env.backends.clone();
     backends.settings.holder = "bob@there".to_owned();
     backends.settings.state_dir = env.dir.path().join("bob");
@@ -251,7 +252,7 @@ async fn start_other_users_run(env: &TestEnv, node: &str) -> pitstop::engine::Ru
     let policy = pitstop::domain::config::Policy::default();
     let permit =
         grant(&policy, &request, guard_input, Confirmation::Typed(node.to_owned())).expect("a permit");
-    start(backends, plan(&request, &facts), permit, OpId(1), true)
+    session::begin(backends, plan(&request, &facts), permit, Launch::new(OpId(1)).automatic(true))
 }
 
 #[test]

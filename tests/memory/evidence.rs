@@ -6,7 +6,8 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunState, RunView};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::store::resources::{NODES, PODS};
 use serde_json::{Value, json};
@@ -23,7 +24,13 @@ async fn run(stage: &TestEnv, kind: Kind, mut on_event: impl FnMut(&RunChange, &
     let given = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), given)
         .expect("a permit");
-    let mut events = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true).events;
+    let mut events = session::begin(
+        stage.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    )
+    .events;
     let mut view = RunView::from_first_event(&events.recv().await.expect("a plan")).expect("a plan");
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(1), events.recv()).await.expect("no hang")

@@ -12,7 +12,8 @@ use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::domain::time::Stamp;
-use pitstop::engine::{PlanInput, Run, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Run, plan};
 use pitstop::sim::api::faults::{Connection, Effect, Faults, RequestFilter, Rule};
 use pitstop::sim::store::resources::LEASES;
 use serde_json::json;
@@ -116,7 +117,7 @@ async fn start_reboot(env: &TestEnv) -> Run {
     let guard_input = GuardInput::from_cluster(&facts.cluster);
     let confirmation = Confirmation::Typed(NODE.to_owned());
     let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    start(backends, plan(&request, &facts), permit, OpId(1), false)
+    session::begin(backends, plan(&request, &facts), permit, Launch::new(OpId(1)).automatic(false))
 }
 
 /// Returns whether a step of this kind needs a response from the API server to succeed.

@@ -29,7 +29,8 @@ use pitstop::engine::journal::{self, Record};
 use pitstop::engine::remote_runs::{list_runs, prepare_takeover};
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::reservations::Reservations;
-use pitstop::engine::{Backends, PlanInput, Run, plan, resume, start, undo_run};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, plan};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -105,7 +106,12 @@ async fn start_run(backends: &Backends, request: &Request) -> RunDriver {
     let confirmation = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), confirmation)
         .expect("a permit");
-    RunDriver::new(start(backends.clone(), plan(request, &facts), permit, OpId(1), true))
+    RunDriver::new(session::begin(
+        backends.clone(),
+        plan(request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    ))
 }
 
 async fn find_record(backends: &Backends, id: &str) -> Result<Record, Failure> {
@@ -125,8 +131,8 @@ async fn take_over(backends: &Backends, record: &Record, aborts: bool) -> Result
     let confirmation = Confirmation::Flag { context: None };
     let permit =
         grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    let continue_run = if aborts { undo_run } else { resume };
-    Ok(RunDriver::new(continue_run(backends.clone(), record, permit, OpId(2), true)?))
+    let continue_run = if aborts { session::abort } else { session::resume };
+    Ok(RunDriver::new(continue_run(backends.clone(), record, permit, Launch::new(OpId(2)).automatic(true))?))
 }
 
 /// Returns the successful evictions. Each includes the pod's UID, because StatefulSet pods reuse their names.

@@ -12,7 +12,8 @@ use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::domain::{ClusterState, GateId};
 use pitstop::engine::gate::{GateInput, evaluate_checks};
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Caller, Prepared, prepare, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Caller, Prepared, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::api::webhook::Webhook;
 use pitstop::sim::store::resources::{
@@ -104,7 +105,8 @@ async fn run_with(env: &TestEnv, request: &Request, after_forecast: impl Fn()) -
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
     let steps = prepared.plan.steps.clone();
-    let mut run = start(env.backends.clone(), prepared.plan, permit, OpId(1), true);
+    let mut run =
+        session::begin(env.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
     let mut result = Ok(());
     while let Some(event) = run.events.recv().await {
         match event.change {

@@ -17,7 +17,8 @@ use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop::engine::remote_runs::prepare_takeover;
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start, undo_run};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use pitstop::sim::store::resources::NODES;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -87,7 +88,7 @@ async fn begin(env: &TestEnv, request: &Request) -> Run {
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let permit =
         grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), YES).expect("a permit");
-    start(env.backends.clone(), plan(request, &facts), permit, OpId(1), true)
+    session::begin(env.backends.clone(), plan(request, &facts), permit, Launch::new(OpId(1)).automatic(true))
 }
 
 /// Resumes a run with the checks in `accept`, or aborts it if that is `None`.
@@ -101,8 +102,13 @@ async fn take_over(backends: &Backends, view: &RunView, accept: Option<&[&str]>)
     let purpose = if accept.is_some() { resuming } else { PermitPurpose::Undo };
     let world = GuardInput::from_cluster(&facts.cluster);
     let permit = grant_for(purpose, &Policy::default(), &request, world, YES).expect("a permit");
-    let continue_run = if accept.is_some() { resume } else { undo_run };
-    follow(continue_run(backends.clone(), &record, permit, OpId(2), true).expect("a run"), |_| false).await.0
+    let continue_run = if accept.is_some() { session::resume } else { session::abort };
+    follow(
+        continue_run(backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true)).expect("a run"),
+        |_| false,
+    )
+    .await
+    .0
 }
 
 /// Follows a run until it ends or needs a decision, and returns it with its warnings. Calls `on_step` when a step of the

@@ -7,7 +7,8 @@ use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::service::CommandSpec;
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use std::time::Duration;
 
@@ -18,7 +19,12 @@ async fn outcome_with_overdue_lock(stage: &TestEnv, from: StepKind, until: StepK
     let given = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), given)
         .expect("a permit");
-    let mut run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
+    let mut run = session::begin(
+        stage.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(false),
+    );
     let mut view = RunView::from_first_event(&run.events.recv().await.expect("an event")).expect("the plan");
     let renewals = |effect| {
         let verbs = vec!["update".to_owned(), "patch".to_owned()];

@@ -9,7 +9,8 @@ use pitstop::domain::{
     RollOptions, RunChange, RunState, RunView, StepKind, StepState, guard,
 };
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::{DrainForecast, PlanInput, Run, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{DrainForecast, PlanInput, Run, plan};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{
     JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS,
@@ -105,7 +106,12 @@ async fn begin(env: &TestEnv, kind: Kind, drain: DrainOptions) -> Run {
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let (input, yes) = (GuardInput::from_cluster(&facts.cluster), Confirmation::Flag { context: None });
     let permit = guard::grant(&Policy::default(), &request, input, yes).expect("a permit");
-    start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), kind == Kind::Roll)
+    session::begin(
+        env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(kind == Kind::Roll),
+    )
 }
 
 async fn run(env: &TestEnv, kind: Kind, drain: DrainOptions) -> RunView {

@@ -17,7 +17,8 @@ use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::domain::upgrade::Upgrade;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::service::CommandSpec;
-use pitstop::engine::{Backends, Caller, Prepared, prepare, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, Caller, Prepared, prepare};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -60,7 +61,8 @@ async fn run(backends: &Backends, request: &Request) -> Start {
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
     let steps = prepared.plan.steps.clone();
-    let mut run = start(backends.clone(), prepared.plan, permit, OpId(1), true);
+    let mut run =
+        session::begin(backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
     let is_preparation =
         |kind: StepKind| !kind.is_mutating() || matches!(kind, StepKind::Lock | StepKind::Backup);
     let result = loop {
@@ -211,7 +213,8 @@ async fn upgrade_ignores_a_node_that_has_the_version() {
 
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, prepared.guard_input(), flag).unwrap();
-    let mut run = start(stage.backends.clone(), prepared.plan, permit, OpId(1), true);
+    let mut run =
+        session::begin(stage.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
     drop(run.commands);
     let mut end = None;
     while let Some(event) = run.events.recv().await {

@@ -11,7 +11,8 @@ use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ProbeVerdict, ReportTrigger
 use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::engine::probe::ProbeRunner;
 use pitstop::engine::report::{RunReport, render_markdown};
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -70,7 +71,12 @@ impl RunDriver {
         let request = Request::new(Kind::Reboot, vec![NodeName::from(node)]);
         let guard_input = GuardInput::from_cluster(&facts.cluster);
         let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-        let run = start(backends, plan(&request, &facts), permit, OpId(1), is_automatic);
+        let run = session::begin(
+            backends,
+            plan(&request, &facts),
+            permit,
+            Launch::new(OpId(1)).automatic(is_automatic),
+        );
         Self { run, view: None, events: Vec::new() }
     }
 
@@ -132,7 +138,8 @@ async fn resumed_run_samples_its_probes_before_the_next_step() {
     let permit = grant_for(purpose, &Policy::default(), &record.request(), guard_input, typed_confirmation())
         .expect("a permit");
     let backends = Backends { probes: app.probes(), ..env.backends.clone() };
-    let run = resume(backends, &record, permit, OpId(2), true).expect("resumable");
+    let run =
+        session::resume(backends, &record, permit, Launch::new(OpId(2)).automatic(true)).expect("resumable");
     let mut second = RunDriver { run, view: None, events: Vec::new() };
     second.wait_until(is_state(RunState::Waiting)).await;
     let step = &second.view().steps[second.view().current().expect("a step")];

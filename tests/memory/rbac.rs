@@ -13,7 +13,8 @@ use pitstop::domain::remedy::Remedy;
 use pitstop::domain::roll::{RollAction, RollOptions};
 use pitstop::domain::run::{RunChange, RunState, RunView};
 use pitstop::domain::upgrade::Upgrade;
-use pitstop::engine::{Caller, prepare, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Caller, prepare};
 use pitstop::sim::store::resources::LEASES;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -66,7 +67,8 @@ impl Audit {
         self.warnings.extend(prepared.warnings.iter().map(|warning| format!("plan: {warning}")));
         let flag = Confirmation::Flag { context: None };
         let permit = grant(&policy, &request, prepared.guard_input(), flag).expect("a permit");
-        let mut run = start(env.backends.clone(), prepared.plan, permit, OpId(1), true);
+        let mut run =
+            session::begin(env.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
         let mut view: Option<RunView> = None;
         while let Some(event) = run.events.recv().await {
             match &mut view {

@@ -13,7 +13,8 @@ use pitstop::domain::plan::Kind;
 use pitstop::domain::rehearsal::{Listener, Rehearsal, RehearsedBlock};
 use pitstop::domain::run::RunState;
 use pitstop::engine::report::{RunReport, render_markdown};
-use pitstop::engine::{PlanInput, journal, plan, simulations, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, journal, plan, simulations};
 use pitstop::sim::Scenario;
 use pitstop::sim::store::resources::PODS;
 use std::time::Duration;
@@ -58,7 +59,12 @@ async fn run_for_real(env: &TestEnv, flags: &RunFlags) -> (Duration, RunState, V
     let confirmation = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), confirmation)
         .expect("a permit");
-    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     let mut listener = Listener::default();
     while let Some(event) = run.events.recv().await {
         listener.handle_event(&event);

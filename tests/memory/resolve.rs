@@ -14,7 +14,8 @@ use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{BlockClass, Remedy};
 use pitstop::domain::run::{Outcome, RunChange, RunState};
-use pitstop::engine::{plan, start};
+use pitstop::engine::plan;
+use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -287,7 +288,12 @@ async fn concurrent_drain_does_not_use_relaxed_disruption() {
         ..Request::new(Kind::Drain, vec![NodeName::from(node.as_str())])
     };
     let (facts, permit) = fixture.permit(&drain).await;
-    let drain = start(fixture.env.backends.clone(), plan(&drain, &facts), permit, OpId(2), true);
+    let drain = session::begin(
+        fixture.env.backends.clone(),
+        plan(&drain, &facts),
+        permit,
+        Launch::new(OpId(2)).automatic(true),
+    );
     let cancel = drain.cancel.clone();
     let drained = tokio::spawn(run_to_end(drain, |_| {}));
     tokio::time::sleep(Duration::from_secs(20)).await;

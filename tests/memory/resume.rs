@@ -12,7 +12,8 @@ use pitstop::domain::run::{Outcome, RunChange, RunEvent, RunState, RunView, Step
 use pitstop::domain::state_diff::StateDiff;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::report::{RunReport, render_markdown};
-use pitstop::engine::{Backends, PlanInput, Run, change_status, plan, remote_runs, resume, start, undo_run};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, change_status, plan, remote_runs};
 use pitstop::sim::store::resources::NODES;
 use serde_json::json;
 use std::time::Duration;
@@ -28,7 +29,12 @@ async fn start_reboot(backends: &Backends) -> Run {
     let guard_input = GuardInput::from_cluster(&facts.cluster);
     let permit =
         grant(&Policy::default(), &reboot_request(), guard_input, Confirmation::Flag { context: None });
-    start(backends.clone(), plan(&reboot_request(), &facts), permit.expect("a permit"), OpId(1), true)
+    session::begin(
+        backends.clone(),
+        plan(&reboot_request(), &facts),
+        permit.expect("a permit"),
+        Launch::new(OpId(1)).automatic(true),
+    )
 }
 
 /// Collects the view and the warnings from a run's events.
@@ -95,7 +101,13 @@ async fn grant_permit(backends: &Backends, permit_for: PermitPurpose) -> Permit 
 async fn resume_to_end(env: &TestEnv, record: &Record) -> Result<RunLog, Failure> {
     let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
     let permit = grant_permit(&env.backends, permit_for).await;
-    Ok(run_to_end(resume(env.backends.clone(), record, permit, OpId(2), true)?).await)
+    Ok(run_to_end(session::resume(
+        env.backends.clone(),
+        record,
+        permit,
+        Launch::new(OpId(2)).automatic(true),
+    )?)
+    .await)
 }
 
 /// Consumes a run's events with the command channel closed, so that a failure ends the run.
@@ -153,7 +165,8 @@ async fn refuses_to_resume_live_run_or_run_of_other_context() {
     let permit = grant_permit(&env.backends, PermitPurpose::Resume { request_sent: false }).await;
     let mut other = env.backends.clone();
     other.settings.context = "another".into();
-    let failure = resume(other, &record, permit, OpId(2), true).expect_err("another context");
+    let failure = session::resume(other, &record, permit, Launch::new(OpId(2)).automatic(true))
+        .expect_err("another context");
     assert!(failure.message.contains("belongs to context"), "{failure}");
 }
 
@@ -199,7 +212,9 @@ async fn resume_fails_if_node_was_deleted_or_replaced() {
             }
             store.create(&NODES, fresh).expect("a new node of that name");
         }
-        let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("resumed");
+        let run =
+            session::resume(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
+                .expect("resumed");
         let log = run_to_end(run).await;
         let message = if is_replaced { "a new node with the same name" } else { "was deleted" };
         assert!(log.warnings.iter().any(|text| text.contains(message)), "{message}: {:?}", log.warnings);
@@ -229,7 +244,8 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
     let record = interrupt_at(&env, StepKind::Residual).await;
     assert!(record.describe_leftovers().iter().any(|message| message.contains("is cordoned by this run")));
     let permit = grant_permit(&env.backends, PermitPurpose::Undo).await;
-    let run = undo_run(env.backends.clone(), &record, permit, OpId(2), true).expect("resumed");
+    let run = session::abort(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
+        .expect("resumed");
     let log = run_to_end(run).await;
     assert_eq!(log.view().state, RunState::Aborted);
     assert!(is_lock_free(&env).await);
@@ -252,7 +268,12 @@ async fn abort_to_end(env: &TestEnv, record: &Record) -> RunLog {
     let confirmation = Confirmation::Flag { context: None };
     let permit =
         grant_for(PermitPurpose::Undo, &Policy::default(), &record.request(), guard_input, confirmation);
-    let run = undo_run(env.backends.clone(), record, permit.expect("a permit"), OpId(2), true);
+    let run = session::abort(
+        env.backends.clone(),
+        record,
+        permit.expect("a permit"),
+        Launch::new(OpId(2)).automatic(true),
+    );
     run_to_end(run.expect("resumed")).await
 }
 
@@ -270,8 +291,12 @@ async fn interrupt_after_evictions(env: &TestEnv, request: &Request, evictions: 
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let guard_input = GuardInput::from_cluster(&facts.cluster);
     let permit = grant(&Policy::default(), request, guard_input, Confirmation::Flag { context: None });
-    let mut run =
-        start(env.backends.clone(), plan(request, &facts), permit.expect("a permit"), OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(request, &facts),
+        permit.expect("a permit"),
+        Launch::new(OpId(1)).automatic(true),
+    );
     while run.events.recv().await.is_some() {
         if accepted_evictions(env).len() >= evictions {
             run.cancel.cancel();
@@ -309,7 +334,9 @@ async fn multi_node_drain_resumes_where_it_stopped() {
             let confirmation = Confirmation::Flag { context: None };
             let permit = grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation)
                 .expect("a permit");
-            let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("resumed");
+            let run =
+                session::resume(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
+                    .expect("resumed");
             let log = run_to_end(run).await;
             assert_eq!(log.view().state, RunState::Done, "{name}: {:#?}", log.view());
             let evicted_paths = accepted_evictions(&env);

@@ -14,7 +14,8 @@ use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::{PauseRole, RollAction, RollOptions};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
-use pitstop::engine::{PlanInput, Run, check_takeover, journal, plan, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Run, journal, plan};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use watch::NodeWatcher;
@@ -44,7 +45,12 @@ impl RollDriver {
         let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
         let stop = CancellationToken::new();
         let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
-        let run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+        let run = session::begin(
+            env.backends.clone(),
+            plan(&request, &facts),
+            permit,
+            Launch::new(OpId(1)).automatic(true),
+        );
         Self { run, view: None, stop, watch }
     }
 
@@ -379,7 +385,8 @@ async fn resumes_interrupted_roll() {
             .expect("a permit");
     let stop = CancellationToken::new();
     let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
-    let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("gone on with");
+    let run = session::resume(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
+        .expect("gone on with");
     let (view, watch) = RollDriver { run, view: None, stop, watch }.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.roles_overlapped), (1, 1, false));
@@ -396,6 +403,6 @@ async fn resumes_interrupted_roll() {
         .flatten()
         .find(|record| record.header.parent.is_some())
         .expect("a run of a node");
-    let failure = check_takeover(&child, &env.backends.settings, false).expect_err("refused");
+    let failure = session::Proposal::abort(&env.backends, &child).expect_err("refused");
     assert!(failure.message.contains("is part of roll-"), "{failure}");
 }

@@ -19,7 +19,8 @@ use pitstop::domain::{
     RunState,
 };
 use pitstop::engine::remote_runs::{list_runs, prepare_takeover};
-use pitstop::engine::{Record, journal, resume, undo_run};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Record, journal};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use std::time::Duration;
@@ -90,9 +91,14 @@ async fn take_over_as_person(env: &TestEnv, aborts: bool) {
     let local = journal::find(&env.backends.settings.state_dir, Some(&id));
     let record = prepare_takeover(&env.backends, &id, local, drop).await.expect("its copy");
     let purpose = if aborts { PermitPurpose::Undo } else { PermitPurpose::Resume { request_sent: true } };
-    let take_over = if aborts { undo_run } else { resume };
-    let mut run =
-        take_over(env.backends.clone(), &record, grant_permit(purpose, &record), OpId(2), true).unwrap();
+    let take_over = if aborts { session::abort } else { session::resume };
+    let mut run = take_over(
+        env.backends.clone(),
+        &record,
+        grant_permit(purpose, &record),
+        Launch::new(OpId(2)).automatic(true),
+    )
+    .unwrap();
     while run.events.recv().await.is_some() {}
 }
 

@@ -13,7 +13,8 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{LEASES, NODES};
 use serde_json::json;
@@ -36,8 +37,12 @@ impl RunDriver {
         let request = Request::new(kind, nodes);
         let guard_input = GuardInput::from_cluster(&plan_input.cluster);
         let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None });
-        let run =
-            start(backends, plan(&request, &plan_input), permit.expect("a permit"), OpId(1), is_automatic);
+        let run = session::begin(
+            backends,
+            plan(&request, &plan_input),
+            permit.expect("a permit"),
+            Launch::new(OpId(1)).automatic(is_automatic),
+        );
         Self { run, view: None }
     }
 

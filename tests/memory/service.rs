@@ -10,7 +10,8 @@ use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
 use pitstop::engine::service::{CommandSpec, RebootMethod};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use std::time::Duration;
 
 const SMALL_CLUSTER: &str = "
@@ -31,7 +32,12 @@ async fn run_reboot(
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
     let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None })
         .expect("a permit");
-    let mut run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &plan_input),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     let mut view: Option<RunView> = None;
     while let Some(event) = run.events.recv().await {
         match &mut view {

@@ -9,7 +9,8 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::remote_runs::prepare_takeover;
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{NODES, PODS, STATEFUL_SETS};
 use serde_json::{Value, json};
@@ -104,7 +105,12 @@ async fn begin(stage: &TestEnv, kind: Kind, canary: bool) -> Run {
     let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let permit =
         grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), YES).expect("a permit");
-    start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), kind == Kind::Roll)
+    session::begin(
+        stage.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(kind == Kind::Roll),
+    )
 }
 
 async fn resumed(backends: &Backends, view: &RunView, accept: &[&str]) -> Run {
@@ -116,7 +122,13 @@ async fn resumed(backends: &Backends, view: &RunView, accept: &[&str]) -> Run {
     let purpose = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
     let world = GuardInput::from_cluster(&facts.cluster);
     let permit = grant_for(purpose, &Policy::default(), &request, world, YES).expect("a permit");
-    resume(backends.clone(), &record, permit, OpId(2), view.kind == Kind::Roll).expect("resumable")
+    session::resume(
+        backends.clone(),
+        &record,
+        permit,
+        Launch::new(OpId(2)).automatic(view.kind == Kind::Roll),
+    )
+    .expect("resumable")
 }
 
 pub(crate) async fn resume_to_end(backends: &Backends, view: &RunView, accept: &[&str]) -> RunView {

@@ -9,7 +9,8 @@ use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{RunChange, RunState, RunView};
-use pitstop::engine::{Caller, CheckPurpose, GateInput, prepare, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Caller, CheckPurpose, GateInput, prepare};
 use pitstop::sim::store::resources::{NODES, SERVICES};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -49,7 +50,9 @@ async fn run(env: &TestEnv, request: Request, caller: Caller, mut fault: Option<
     let prepared = prepare(&env.backends, &policy, &request, &caller).await.expect("a plan");
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
-    let mut events = start(env.backends.clone(), prepared.plan, permit, OpId(1), true).events;
+    let mut events =
+        session::begin(env.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true))
+            .events;
     let mut view = RunView::from_first_event(&events.recv().await.expect("a plan")).expect("a plan");
     let (mut started, mut took, mut notes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     while let Some(event) = events.recv().await {

@@ -9,7 +9,8 @@ use pitstop::domain::plan::Kind;
 use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::domain::time::Stamp;
 use pitstop::domain::window::{Window, WindowState, Windows};
-use pitstop::engine::{PlanInput, Run, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Run, plan};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -54,7 +55,15 @@ impl RunDriver {
         let request = Request { drain, ..Request::new(kind, nodes) };
         let guard_input = GuardInput::from_cluster(&plan_input.cluster);
         let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-        Self { run: start(backends, plan(&request, &plan_input), permit, OpId(1), true), view: None }
+        Self {
+            run: session::begin(
+                backends,
+                plan(&request, &plan_input),
+                permit,
+                Launch::new(OpId(1)).automatic(true),
+            ),
+            view: None,
+        }
     }
 
     async fn next_event(&mut self) -> Option<RunEvent> {

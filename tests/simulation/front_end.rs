@@ -18,7 +18,8 @@ use pitstop::domain::{
     ConfirmLevel, Confirmation, Failure, Kind, LockChoice, OpId, PermitPurpose, Policy, Request, RunCommand,
     RunId, RunState, RunView,
 };
-use pitstop::engine::{Backends, Caller, Run, RunnerIdentity, journal, prepare, remote_runs, spec, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, Caller, Run, RunnerIdentity, journal, prepare, remote_runs, spec};
 use pitstop::sim::store::resources::{JOBS, NODES, PODS};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -202,7 +203,7 @@ async fn press_keys(
     let (request, input) = (&prepared.request, prepared.guard_input());
     let permit = grant_for(PermitPurpose::Begin, &policy, request, input, Confirmation::Typed(typed))?;
     let Run { commands, mut events, cancel, .. } =
-        start(backends, prepared.plan.clone(), permit, OpId(1), false);
+        session::begin(backends, prepared.plan.clone(), permit, Launch::new(OpId(1)).automatic(false));
     let (mut next_key, leaves_at) = (Instant::now(), Instant::now() + Duration::from_mins(15));
     loop {
         tokio::select! {

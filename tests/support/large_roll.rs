@@ -11,7 +11,8 @@ use pitstop::domain::{
     RunCommand, RunId, RunState, RunView,
 };
 use pitstop::engine::remote_runs::prepare_takeover;
-use pitstop::engine::{Backends, PlanInput, Run, RunnerIdentity, journal, plan, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, RunnerIdentity, journal, plan};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -82,7 +83,8 @@ impl LargeRoll {
             let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
             let record = prepare_takeover(&backends, id.as_str(), local, drop).await.expect("its copy");
             let permit = grant(PermitPurpose::Resume { request_sent: true }, &record.request());
-            return resume(backends, &record, permit, OpId(2), true).expect("resumed");
+            return session::resume(backends, &record, permit, Launch::new(OpId(2)).automatic(true))
+                .expect("resumed");
         }
         let workers = facts.cluster.nodes.values().filter(|row| !row.is_control_plane());
         let max_unavailable = MaxUnavailable::Nodes(self.max_unavailable);
@@ -92,7 +94,12 @@ impl LargeRoll {
             accept: [(GateId::UpgradeHosts.to_string(), "a test".to_owned())].into_iter().collect(),
             ..Request::new(Kind::Roll, workers.map(|row| row.name.clone()).collect())
         };
-        start(backends, plan(&request, &facts), grant(PermitPurpose::Begin, &request), OpId(1), true)
+        session::begin(
+            backends,
+            plan(&request, &facts),
+            grant(PermitPurpose::Begin, &request),
+            Launch::new(OpId(1)).automatic(true),
+        )
     }
 
     fn backends(&self) -> Backends {

@@ -26,7 +26,8 @@ use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, St
 use pitstop::domain::time::parse_duration;
 use pitstop::engine::forecast::forecast;
 use pitstop::engine::reservations::Reservations;
-use pitstop::engine::{Backends, PlanInput, Run, Settings, Timing, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Run, Settings, Timing, plan};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::event::is_match;
 use pitstop::sim::store::resources::{LEASES, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS};
@@ -225,7 +226,12 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     let stop = CancellationToken::new();
     let checker = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
     let prediction = forecast::predict(&env, &request).await;
-    let run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), !case.step_by_step);
+    let run = session::begin(
+        env.backends.clone(),
+        plan(&request, &plan_input),
+        permit,
+        Launch::new(OpId(1)).automatic(!case.step_by_step),
+    );
     let view = drive_run(name, case, &env, run).await;
     stop.cancel();
     checker.await.expect("the checker").verify(name, &case.nodes, false);

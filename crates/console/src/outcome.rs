@@ -3,11 +3,9 @@
 use crate::Model;
 use pitstop_domain::checklist::regressions;
 use pitstop_domain::kinds::Kind;
-use pitstop_domain::run::summarize_result;
+use pitstop_domain::run::{RunResult, WarningSource};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{
-    NodeName, NodeScope, Outcome, Readiness, RunState, RunView, StepKind, StepState, TableKind,
-};
+use pitstop_domain::{NodeName, NodeScope, Readiness, RunState, RunView, StepKind, TableKind};
 
 const MAX_LISTED_PODS: usize = 3;
 
@@ -28,12 +26,16 @@ impl RunOutcome {
 
 /// Evaluates the outcome of `run` against the current cluster state.
 pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
+    let result =
+        RunResult::with_cordons(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
     let mut problems: Vec<String> =
         run.nodes.iter().filter_map(|node| node_problem(model, run, node)).collect();
     if run.state == RunState::Done {
         problems.extend(missing_replacements(model, run));
         problems.extend(remaining_pods(model, run));
-        problems.extend(step_warnings(run, model.moved.contains_key(&run.op)));
+        let is_drain_known = model.moved.contains_key(&run.op);
+        problems.extend(step_warnings(run, &result, is_drain_known));
+        problems.extend(other_warnings(&result, is_drain_known));
     }
     let readings = run.watched.ended.iter().filter(|reading| reading.verdict.is_worse());
     problems.extend(readings.map(|reading| format!("probe {}: {}", reading.name, reading.headline())));
@@ -43,7 +45,7 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
             .map(|text| format!("fewer pods than before: {text}")),
     );
     problems.extend(run.left.iter().cloned());
-    RunOutcome { success_message: success_message(model, run), problems }
+    RunOutcome { success_message: success_message(model, run, &result), problems }
 }
 
 fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String> {
@@ -83,27 +85,35 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
         .then(|| format!("{} {is} still on {place} ({names}{more})", pluralize(remaining.len(), "pod")))
 }
 
-/// Lists the steps that ended with a warning. Forecast warnings are obsolete by now, and drain warnings are skipped if
-/// the evicted pods are known, because those are re-evaluated.
-fn step_warnings(run: &RunView, is_drain_known: bool) -> Option<String> {
+/// Lists the steps that ended with a warning, including those that the user has passed. A forecast that was passed is
+/// obsolete by now, and drain warnings are skipped if the evicted pods are known, because those are re-evaluated.
+fn step_warnings(run: &RunView, result: &RunResult, is_drain_known: bool) -> Option<String> {
     let is_relevant = |kind: StepKind| match kind {
+        _ if result.warnings.iter().any(|warning| warning.source == WarningSource::Step(kind)) => true,
         StepKind::Predict => false,
         StepKind::Drain | StepKind::Residual => !is_drain_known,
         _ => true,
     };
-    let warned = run.steps.iter().filter(|view| is_relevant(view.step.kind));
-    let names: Vec<&str> = warned
-        .filter(|view| matches!(view.state, StepState::Ended(Outcome::Warned(_), _)))
-        .map(|view| view.step.kind.label())
-        .collect();
+    let warned = run.steps.iter().filter(|view| view.warning().is_some() && is_relevant(view.step.kind));
+    let names: Vec<&str> = warned.map(|view| view.step.kind.label()).collect();
     (!names.is_empty()).then(|| format!("review the warnings from {}", names.join(", ")))
 }
 
-fn success_message(model: &Model, run: &RunView) -> String {
+/// Returns the warnings that are not those of a step. Watching the evicted pods supersedes the caveat of their drain.
+fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Item = String> {
+    let warnings = result.warnings.iter().filter(move |warning| match warning.source {
+        WarningSource::Step(_) => false,
+        WarningSource::Caveat(StepKind::Drain) => !is_drain_known,
+        WarningSource::Caveat(_) | WarningSource::Hold | WarningSource::SkippedNode => true,
+    });
+    warnings.map(|warning| warning.text.clone())
+}
+
+fn success_message(model: &Model, run: &RunView, result: &RunResult) -> String {
     if run.state != RunState::Done {
         return pitstop_domain::undo::describe_no_leftovers(run).to_owned();
     }
-    let text = summarize_result(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
+    let text = result.summary().to_owned();
     let runs_elsewhere = run.kind == Kind::Drain && model.moved.contains_key(&run.op);
     if runs_elsewhere { format!("{text}; pods rescheduled") } else { text }
 }

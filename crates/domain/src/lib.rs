@@ -108,9 +108,10 @@ pub use rehearsal::Rehearsal;
 pub use remedy::{Analysis, Remedy, Resolution, Waiting};
 pub use roll::{Brake, NodeRunView, Roll, RollAction, RollGroup, RollNode, RollOptions, RollView};
 pub use rolling_update::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate};
+pub use run::policy::{Attendance, Mode};
 pub use run::{
-    Caveat, Hold, HoldReason, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, RunView,
-    SkipReason, StepState, StepView,
+    Caveat, Exit, Hold, HoldReason, Outcome, Progress, RunChange, RunCommand, RunEvent, RunResult, RunState,
+    RunView, SkipReason, StepState, StepView,
 };
 pub use shared::Shared;
 pub use table::Table;

@@ -2,10 +2,9 @@
 //!
 //! All text is sanitized so that it cannot inject control sequences.
 
-use super::run::summarize_recorded_result;
 use super::secret::redact;
 use super::text::{abbreviate, prefixed, sanitize};
-use crate::{Brake, RunChange, RunState, RunView, StepState};
+use crate::{Brake, RunChange, RunResult, RunState, RunView, StepState};
 use serde::{Deserialize, Serialize};
 
 /// The reason for a notification.
@@ -87,8 +86,9 @@ pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<No
 
 fn details(run: &RunView, change: &RunChange) -> Option<String> {
     match change {
-        RunChange::Finished { state: RunState::Done, left, .. } if left.is_empty() => {
-            Some(summarize_recorded_result(run))
+        RunChange::Finished { state: RunState::Done, left, .. } => {
+            let remaining = prefixed("; not reverted: ", (!left.is_empty()).then(|| left.join("; ")));
+            Some(RunResult::of(run).headline() + &remaining)
         }
         RunChange::Finished { left, .. } if left.is_empty() => {
             Some("all temporary changes were reverted".to_owned())

@@ -19,10 +19,11 @@ use pitstop_backend::backoff::Backoff;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::run::policy::Role;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit, Plan, Progress,
-    RunChange, RunId, RunView, Severity, Stamp, Step, TemporaryChange, Verdict,
+    Attendance, Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit,
+    Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -35,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 pub struct RunContext {
     pub backends: Backends,
     pub permit: Permit,
+    pub attendance: Attendance,
     pub run: RunId,
     pub plan: Plan,
     pub events: EventLog,
@@ -75,6 +77,7 @@ impl RunContext {
         let (settle, _) = watch::channel(backends.settings.timing.planned_settle_period(&plan));
         let accepted = Overrides::from_reasons(&plan.accept);
         Self {
+            attendance: backends.settings.attendance(&permit),
             backends,
             permit,
             run,
@@ -156,9 +159,28 @@ impl RunContext {
         }
     }
 
-    /// Returns whether the run was confirmed with `--yes`.
-    pub fn is_confirmed_by_flag(&self) -> bool {
-        matches!(self.permit.confirmation(), pitstop_domain::Confirmation::Flag { .. })
+    pub fn role(&self) -> Role {
+        if self.plan.parent.is_some() { Role::Node } else { Role::Standalone }
+    }
+
+    /// Builds the context for an attempt at step `index`, or returns `None` if there is no such step.
+    pub(crate) fn step_context(self: &Arc<Self>, index: usize) -> Option<StepContext> {
+        let mut step = self.events.with_step(index, |view| Some(view.step.clone()))?;
+        if step.kind == StepKind::Settle {
+            let planned = self.backends.settings.timing.planned_settle_period(&self.plan);
+            step.timeout = (step.timeout + *self.settle.borrow()).saturating_sub(planned);
+        }
+        let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
+        let (shared, cancel) = (self.clone(), CancellationToken::new());
+        Some(StepContext {
+            shared,
+            index,
+            step,
+            cancel,
+            deadline,
+            extension: Arc::default(),
+            caveat: Arc::default(),
+        })
     }
 
     /// Returns the ID of the run that owns the lock: the parent roll if there is one, otherwise this run.

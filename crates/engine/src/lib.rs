@@ -1,6 +1,6 @@
 //! Plans and executes runs: steps, checks, drains, the maintenance lock and the journal. Has no user interface.
 //!
-//! [`prepare()`] builds the plan and checks whether it can start, and [`start`] runs it as one task. The [`driver`] handles
+//! [`prepare()`] builds the plan and checks whether it can start, and [`session::begin`] runs it as one task. The [`driver`] handles
 //! ordering, confirmations, timeouts and undo. Each [`step`] makes its changes through [`context::StepContext`], which
 //! writes them to the [`journal`] first.
 
@@ -49,6 +49,7 @@ pub mod rolling_updates;
 pub mod runner;
 pub mod safeguards;
 pub mod service;
+pub mod session;
 pub mod settings;
 pub mod simulations;
 pub mod spec;
@@ -63,7 +64,7 @@ mod untrusted;
 pub use checkpoint::Checkpoint;
 pub use context::{StepContext, StepResult};
 pub(crate) use driver::Driver;
-pub use driver::{Run, check_takeover, resume, run_id, start, start_with_id, undo_run, verified_plan};
+pub use driver::{Run, run_id, verified_plan};
 pub use forecast::DrainForecast;
 pub use gate::{CheckPurpose, DetailCache, GateInput};
 pub use journal::Record;

@@ -10,7 +10,7 @@ use pitstop_backend::{Cluster, Etcd, Hosts};
 use pitstop_domain::checklist::ComponentSpec;
 use pitstop_domain::config::ConfirmMode;
 use pitstop_domain::window::Windows;
-use pitstop_domain::{Plan, StepKind};
+use pitstop_domain::{Attendance, NodeName, Permit, Plan, StepKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -49,6 +49,19 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns who makes the decisions of a run that this process drives with `permit`.
+    pub fn attendance(&self, permit: &Permit) -> Attendance {
+        match &self.runner {
+            Some(runner) => runner.attendance(),
+            None => Attendance::of(permit.confirmation()),
+        }
+    }
+
+    /// Returns the node on which this process runs, in a Job.
+    pub fn own_node(&self) -> Option<&NodeName> {
+        self.runner.as_ref().map(|runner| &runner.node)
+    }
+
     /// Returns the directory that backups are written to, which in a Job is its volume if it has one.
     pub fn backup_dir(&self) -> &Path {
         self.runner

@@ -5,11 +5,12 @@ use super::run::{RunOptions, attached};
 use super::summary::{Summary, name_nodes};
 use super::{Exit, Format, print_json, print_line};
 use crate::domain::guard::{grant_control, required_control_level};
-use crate::domain::run::prompt::ActionPrompt;
-use crate::domain::run::text::step_name;
+use crate::domain::run::Departure;
+use crate::domain::run::policy::effect;
 use crate::domain::undo::plan_undo;
 use crate::domain::{
-    ConfirmLevel, Confirmation, Failure, FailureKind, Permit, Policy, RunCommand, RunState, RunView,
+    Attendance, ConfirmLevel, Confirmation, Failure, FailureKind, Permit, Policy, RunCommand, RunResult,
+    RunView,
 };
 use crate::engine::{Backends, attach};
 
@@ -32,7 +33,7 @@ pub async fn send(
         )
         .with_cause(attached::describe_state(view)));
     }
-    let effect = describe_effect(view, &command);
+    let effect = effect(view, &command).describe(view);
     if options.shows_summary() && command != RunCommand::Pause {
         summarize(view, &command, &effect, &policy.context).print();
     }
@@ -55,31 +56,8 @@ pub async fn send(
     }
     Ok(match attached::follow(backends, id, options).await? {
         None => Exit::Interrupted,
-        Some(view) => match attached::exit_status(&view) {
-            Exit::Stopped if view.state == RunState::Aborted => Exit::Done,
-            exit => exit,
-        },
+        Some(view) => RunResult::of(&view).exit(Attendance::Flag, Departure::EndedAbort),
     })
-}
-
-fn describe_effect(view: &RunView, command: &RunCommand) -> String {
-    let action = ActionPrompt::new(view).map_or_else(|| "the step".to_owned(), |prompt| prompt.action);
-    let step = view.current().and_then(|index| view.steps.get(index));
-    match command {
-        RunCommand::Pause if view.roll.is_some() => "the roll pauses after the current node".to_owned(),
-        RunCommand::Pause => "the run pauses after the current step".to_owned(),
-        RunCommand::Retry => format!("the run retries \"{action}\" and continues"),
-        RunCommand::Skip => {
-            format!(
-                "the run skips {} and continues",
-                step.map_or("the step".to_owned(), |it| step_name(&it.step))
-            )
-        }
-        RunCommand::Confirm(_) => format!("the run continues with \"{action}\""),
-        RunCommand::Abort => "the run stops and undoes its changes".to_owned(),
-        _ if view.paused_by.is_some() || view.state == RunState::Running => "the run continues".to_owned(),
-        _ => "the run rechecks what stopped it, and continues if that is resolved".to_owned(),
-    }
 }
 
 fn summarize(view: &RunView, command: &RunCommand, effect: &str, context: &str) -> Summary {

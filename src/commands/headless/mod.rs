@@ -35,6 +35,8 @@ pub mod text;
 pub(super) mod timeline;
 pub mod watch;
 
+pub use crate::domain::Exit;
+
 use crate::domain::text::is_unprintable;
 use crate::domain::{Failure, FailureKind};
 use std::io::{ErrorKind, Write};
@@ -46,44 +48,6 @@ use tracing::Level;
 pub enum Format {
     Text,
     Json,
-}
-
-/// The exit status of a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
-    Done,
-    /// The command failed or could not determine a result.
-    Error,
-    /// There are findings, or a check did not pass.
-    Findings,
-    Stopped,
-    Interrupted,
-    /// A runner left the run to the next pod of its Job.
-    HandedOver,
-}
-
-impl Exit {
-    /// Returns the process exit code.
-    pub fn code(self) -> u8 {
-        match self {
-            Self::Done => 0,
-            Self::Error => 1,
-            Self::Findings => 2,
-            Self::Stopped => 3,
-            Self::HandedOver => 75,
-            Self::Interrupted => 130,
-        }
-    }
-
-    /// Returns the exit status for a failure. A denial by pitstop itself (a check, a missing confirmation or a lock)
-    /// counts as a finding.
-    pub fn from_failure(kind: FailureKind) -> Self {
-        match kind {
-            FailureKind::Denied => Self::Findings,
-            FailureKind::Cancelled => Self::Stopped,
-            _ => Self::Error,
-        }
-    }
 }
 
 /// Set once a write to stdout fails with a broken pipe.

@@ -14,15 +14,14 @@ use super::{Exit, Format, plan};
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
 use crate::domain::gate::explain_hint;
-use crate::domain::guard::{grant_for, required_level_for};
 use crate::domain::{
-    ConfirmLevel, Confirmation, Failure, FailureKind, GuardInput, Kind, NodeRow, OpId, Permit, PermitPurpose,
-    Policy, Request,
+    ConfirmLevel, Confirmation, Failure, FailureKind, Kind, NodeRow, Permit, PermitPurpose, Policy, Request,
 };
 use crate::engine::needed::prepare_selected;
+use crate::engine::node_cache;
+use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::{Backends, Caller, Prepared, Run};
-use crate::engine::{node_cache, start};
-use driver::{Reply, RunDriver};
+use driver::RunFollower;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
@@ -108,14 +107,10 @@ pub(super) async fn run_with_rows(
     if options.shows_summary() || prepared.estimate.is_some() || prepared.plan.outage {
         summary.print();
     }
-    let (request, guard_input) = (&prepared.request, prepared.guard_input());
-    let confirmation = ConfirmationInput { permit_for: PermitPurpose::Begin, policy, request, guard_input };
-    let permit = confirm(confirmation, options, &mut prompt).await?;
-    // With `--yes`, a roll advances from node to node automatically.
-    let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
+    let permit = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
     let plan = prepared.plan.clone();
     drop(prepared);
-    let run = start(backends, plan, permit, OpId(1), is_automatic);
+    let run = session::begin(backends, plan, permit, Launch::default());
     follow(run, options, policy.context.clone(), prompt).await
 }
 
@@ -127,9 +122,7 @@ pub(crate) async fn confirm_detached(
     rows: Vec<(&'static str, String)>,
     options: &RunOptions,
 ) -> Result<Permit, Failure> {
-    if let Some(refusal) = prepared.refusals.first() {
-        return Err(refusal.clone());
-    }
+    let proposal = Proposal::begin(prepared)?;
     let mut summary = Summary::of_run(backends, prepared).with_details(backends, prepared);
     // The Job's configuration decides where the snapshot is stored.
     summary.remove("Backup");
@@ -139,9 +132,7 @@ pub(crate) async fn confirm_detached(
     if options.shows_summary() || prepared.plan.outage {
         summary.print();
     }
-    let (request, guard_input) = (&prepared.request, prepared.guard_input());
-    let confirmation = ConfirmationInput { permit_for: PermitPurpose::Begin, policy, request, guard_input };
-    confirm(confirmation, options, &mut LinePrompt::new()).await
+    confirm(proposal, policy, options, &mut LinePrompt::new()).await
 }
 
 /// Releases a stale maintenance lock (`pitstop runs unlock`).
@@ -174,38 +165,27 @@ async fn prepare_ssh(backends: &Backends, request: &Request, prompt: &mut LinePr
     super::hosts::authenticate_hosts(hosts, &rows, prompt).await
 }
 
-/// A request to confirm, with the policy and cluster state that determine the confirmation level.
-pub(super) struct ConfirmationInput<'a> {
-    pub(super) permit_for: PermitPurpose,
-    pub(super) policy: &'a Policy,
-    pub(super) request: &'a Request,
-    pub(super) guard_input: GuardInput<'a>,
-}
-
 /// Obtains a permit, either from `--yes` or by prompting the user.
 pub(super) async fn confirm(
-    input: ConfirmationInput<'_>,
+    proposal: Proposal,
+    policy: &Policy,
     options: &RunOptions,
     prompt: &mut LinePrompt,
 ) -> Result<Permit, Failure> {
-    let ConfirmationInput { permit_for, policy, request, guard_input } = input;
-    let level = required_level_for(permit_for, policy, request, guard_input)?;
+    let (level, kind) = (proposal.level(policy)?, proposal.request.kind);
     // A snapshot does not change the cluster and was requested explicitly.
-    if options.is_confirmed || !request.kind.rules().changes_cluster {
+    if options.is_confirmed || !kind.rules().changes_cluster {
         let flag = Confirmation::Flag { context: options.context.clone() };
-        return grant_for(permit_for, policy, request, guard_input, flag);
+        return proposal.grant(policy, flag);
     }
-    let verb = match permit_for {
+    let verb = match proposal.purpose {
         PermitPurpose::Begin => String::new(),
         PermitPurpose::Resume { .. } => "resume ".to_owned(),
         PermitPurpose::Undo => "undo ".to_owned(),
     };
     if !prompt::is_interactive() {
-        return Err(Failure::new(
-            FailureKind::Local,
-            format!("{verb}{} requires confirmation", request.kind),
-        )
-        .with_hint("cannot prompt without a terminal; use --yes"));
+        return Err(Failure::new(FailureKind::Local, format!("{verb}{} requires confirmation", kind))
+            .with_hint("cannot prompt without a terminal; use --yes"));
     }
     // The summary above the prompt names the action and the context.
     let question = match &level {
@@ -215,15 +195,13 @@ pub(super) async fn confirm(
     };
     let response = prompt.read_line(&question).await?.unwrap_or_default();
     if level == ConfirmLevel::Key && response != "y" {
-        return Err(Failure::new(FailureKind::Cancelled, format!("{} was not confirmed", request.kind)));
+        return Err(Failure::new(FailureKind::Cancelled, format!("{} was not confirmed", kind)));
     }
-    grant_for(permit_for, policy, request, guard_input, Confirmation::Typed(response)).map_err(
-        |mut failure| {
-            // A wrong response means that the user declined, not that a check failed.
-            failure.kind = FailureKind::Cancelled;
-            failure
-        },
-    )
+    proposal.grant(policy, Confirmation::Typed(response)).map_err(|mut failure| {
+        // A wrong response means that the user declined, not that a check failed.
+        failure.kind = FailureKind::Cancelled;
+        failure
+    })
 }
 
 /// Prints a run's events and handles its prompts until it ends.
@@ -235,10 +213,8 @@ pub(super) async fn follow(
     context: String,
     prompt: LinePrompt,
 ) -> Result<Exit, Failure> {
-    let Run { commands, mut events, cancel, .. } = run;
-    let mut driver = RunDriver::new(commands, options, context, prompt);
+    let mut follower = RunFollower::new(run, options, context, prompt);
     let mut signals = Signals::new()?;
-    let mut interrupts = 0;
     let embedder = super::embedding::embedder();
     let mut ticks = tokio::time::interval(if embedder.is_some() { EMBEDDED_TICK } else { TICK });
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -246,52 +222,41 @@ pub(super) async fn follow(
         let event = tokio::select! {
             biased;
             () = signals.next() => {
-                interrupts += 1;
-                if interrupts > 1 {
-                    driver.report_unfinished();
+                if follower.attendant.is_leaving() {
+                    follower.report_unfinished();
                     return Ok(Exit::Interrupted);
                 }
                 super::print_notice("interrupted; stopping the run (interrupt again to quit immediately)");
-                cancel.cancel();
+                follower.attendant.interrupt();
                 continue;
             }
-            event = events.recv() => event,
+            event = follower.attendant.next_event() => event,
             _ = ticks.tick() => {
-                if let Err(error) = driver.print_delayed_progress() {
-                    cancel.cancel();
-                    return Err(driver.shut_down(error, events).await);
+                if let Err(error) = follower.print_delayed_progress() {
+                    return Err(follower.shut_down(error).await);
                 }
                 continue;
             }
         };
-        let Some(event) = event else { break };
+        let Some(event) = event else { return Ok(follower.finish().await) };
         if let Some(embedder) = &embedder {
             embedder.observe(&event);
         }
-        if let Err(error) = driver.print_event(&event) {
-            cancel.cancel();
-            return Err(driver.shut_down(error, events).await);
+        if let Err(error) = follower.print_event(&event) {
+            return Err(follower.shut_down(error).await);
         }
-        let reply = tokio::select! {
+        let Some(step) = follower.attendant.question() else { continue };
+        tokio::select! {
             biased;
             () = signals.next() => {
-                interrupts += 1;
                 super::print_notice("interrupted; stopping the run");
-                cancel.cancel();
-                Ok(None)
+                follower.attendant.interrupt();
             }
-            reply = driver.respond(&event) => reply,
-        };
-        match reply {
-            Ok(None) => {}
-            Ok(Some(Reply::Command(command))) => driver.send(command).await,
-            Ok(Some(Reply::Unattended)) => driver.commands = None,
-            Ok(Some(Reply::Quit)) => cancel.cancel(),
-            Err(error) => {
-                cancel.cancel();
-                return Err(driver.shut_down(error, events).await);
-            }
+            answer = follower.ask(step) => match answer {
+                Ok(Some(command)) => follower.attendant.send(command),
+                Ok(None) => follower.attendant.quit(),
+                Err(error) => return Err(follower.shut_down(error).await),
+            },
         }
     }
-    Ok(driver.finish(interrupts > 0).await)
 }

@@ -4,7 +4,7 @@ use super::{Exit, Format, print_error, print_json, print_line, text};
 use crate::backend::clock::now;
 use crate::domain::resume::resume_blocker;
 use crate::domain::run::text::step_name;
-use crate::domain::run::{summarize_recorded_result, uncordon_reminder};
+use crate::domain::run::{RunResult, uncordon_reminder};
 use crate::domain::text::{pluralize, prefixed};
 use crate::domain::time::format_duration;
 use crate::domain::undo::patch_outcomes;
@@ -251,7 +251,7 @@ pub async fn show(
         print_line(&format!("    {text}"))?;
     }
     if let Some(view) = record.view.as_ref().filter(|_| record.state() == RunState::Done) {
-        print_line(&summarize_recorded_result(view))?;
+        print_line(&RunResult::of(view).headline())?;
         uncordon_reminder(view).iter().try_for_each(|text| print_line(text))?;
     }
     if record.is_torn {

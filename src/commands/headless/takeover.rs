@@ -2,31 +2,16 @@
 //! changes.
 
 use super::prompt::{self, LinePrompt};
-use super::run::{ConfirmationInput, RunOptions, confirm, follow};
+use super::run::{RunOptions, confirm, follow};
 use super::summary::{Summary, name_nodes};
 use super::{Exit, print_notice};
 use crate::backend::clock::now;
 use crate::domain::run::text::step_name;
 use crate::domain::time::format_age;
 use crate::domain::undo::{UndoPlan, plan_undo};
-use crate::domain::{
-    CommandTarget, Failure, FailureKind, GuardInput, Kind, OpId, PermitPurpose, Policy, RunState, RunView,
-};
-use crate::engine::journal;
-use crate::engine::prepare::lock_holder;
-use crate::engine::{Backends, PlanInput, Record};
-use crate::engine::{check_takeover, resume as resume_run, spec, undo_run, verified_plan};
-
-fn ensure_inactive(record: &Record) -> Result<(), Failure> {
-    if !record.is_alive {
-        return Ok(());
-    }
-    let header = record.last_header();
-    let message =
-        format!("run {} is active in another process ({}, PID {})", header.run, header.holder, header.pid);
-    Err(Failure::new(FailureKind::Denied, message)
-        .with_hint("use that process, or stop it first if it is stuck"))
-}
+use crate::domain::{CommandTarget, Failure, FailureKind, Policy, RunState, RunView};
+use crate::engine::session::{self, Launch, Proposal};
+use crate::engine::{Backends, Record, spec, verified_plan};
 
 /// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
 /// not approve them.
@@ -73,21 +58,7 @@ pub async fn resume(
     options: &RunOptions,
     accept: Vec<(String, String)>,
 ) -> Result<Exit, Failure> {
-    ensure_inactive(record)?;
-    check_takeover(record, &backends.settings, false)?;
-    let mut request = record.request();
-    request.accept.extend(accept);
-    let input = match PlanInput::fetch(&backends).await {
-        Err(failure) if failure.kind.is_transient() => {
-            print_notice(&format!(
-                "{}; retrying because a node in this run may be rebooting",
-                failure.to_line()
-            ));
-            PlanInput::fetch_with_retry(backends.clone()).await?
-        }
-        input => input?,
-    };
-    spec::check_against_cluster(record, &backends, &input.cluster)?;
+    let proposal = Box::pin(Proposal::resume(&backends, record, accept, print_notice)).await?;
     let mut prompt = LinePrompt::new();
     approve(&backends, record, false, options, &mut prompt).await?;
     if options.shows_summary() {
@@ -95,14 +66,8 @@ pub async fn resume(
         summary.add("Changes", record.describe_leftovers());
         summary.print();
     }
-    let lock = lock_holder(&backends, &request, Some(&record.header.run)).await;
-    let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
-    let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-    let confirmation = ConfirmationInput { permit_for, policy, request: &request, guard_input };
-    let permit = confirm(confirmation, options, &mut prompt).await?;
-    // With `--yes`, a resumed roll advances from node to node automatically and is subject to the usual holds.
-    let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
-    let run = resume_run(backends, record, permit, OpId(1), is_automatic)?;
+    let permit = confirm(proposal, policy, options, &mut prompt).await?;
+    let run = session::resume(backends, record, permit, Launch::default())?;
     follow(run, options, policy.context.clone(), prompt).await
 }
 
@@ -113,26 +78,16 @@ pub async fn abort(
     record: &mut Record,
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
-    ensure_inactive(record)?;
-    check_takeover(record, &backends.settings, true)?;
+    let proposal = Proposal::abort(&backends, record)?;
     let mut prompt = LinePrompt::new();
     approve(&backends, record, true, options, &mut prompt).await?;
-    let request = record.request();
     if options.shows_summary() {
         let plan = verified_plan(&backends, record)?.map(|(_, view)| plan_undo(&view));
         summarize_undo(record, plan.unwrap_or_default(), options.is_verbose).print();
     }
-    let guard_input = GuardInput::default();
-    let confirmation =
-        ConfirmationInput { permit_for: PermitPurpose::Undo, policy, request: &request, guard_input };
-    let permit = confirm(confirmation, options, &mut prompt).await?;
-    let state_dir = backends.settings.state_dir.clone();
-    let run = undo_run(backends, record, permit, OpId(1), options.is_confirmed)?;
-    let exit = follow(run, options, policy.context.clone(), prompt).await?;
-    // A completed abort is the intended result of this command, but an interrupted one is not.
-    let record = journal::find(&state_dir, Some(record.header.run.as_str()));
-    let is_aborted = record.is_ok_and(|record| record.state() == RunState::Aborted);
-    Ok(if exit == Exit::Stopped && is_aborted { Exit::Done } else { exit })
+    let permit = confirm(proposal, policy, options, &mut prompt).await?;
+    let run = session::abort(backends, record, permit, Launch::default())?;
+    follow(run, options, policy.context.clone(), prompt).await
 }
 
 /// Starts the summary of a resume or an abort, such as `Resume the reboot of cp-2 in prod`.

@@ -9,11 +9,12 @@ use crate::domain::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
 use crate::domain::remedy::Met;
 use crate::domain::time::format_duration;
 use crate::domain::{
-    BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, OpId, Outcome, Policy, Remedy, Request,
+    BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, Outcome, Policy, Remedy, Request,
     RunChange, RunCommand, RunEvent, RunState, RunView, StepState,
 };
+use crate::engine::session::{self, Launch};
 use crate::engine::{Backends, PlanInput, Run};
-use crate::engine::{plan, resolve, start};
+use crate::engine::{plan, resolve};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -62,7 +63,8 @@ pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> R
     let store = sim.cluster.store().clone();
     let (stop, stopped) = oneshot::channel();
     let watch = tokio::spawn(ClusterMonitor::new(&store).run(store, stopped));
-    let run = start(backends.clone(), plan(request, &input), permit, OpId(1), true);
+    let run =
+        session::begin(backends.clone(), plan(request, &input), permit, Launch::default().automatic(true));
     let operator = AutoOperator {
         backends,
         run,
@@ -133,10 +135,7 @@ impl AutoOperator<'_> {
 
     async fn handle_event(&mut self, event: &RunEvent) {
         self.listener.handle_event(event);
-        match &mut self.view {
-            Some(view) => view.apply(event),
-            None => self.view = RunView::from_first_event(event),
-        }
+        RunView::observe(&mut self.view, event);
         if let RunChange::State {
             state: state @ (RunState::Waiting | RunState::Paused | RunState::Failed),
             ..

@@ -5,15 +5,10 @@ use super::{Ending, Runner};
 use crate::cli::RunTarget;
 use crate::commands::headless::{Exit, print_notice};
 use crate::commands::{RunFlags, detach};
-use crate::domain::guard::grant_for;
-use crate::domain::{
-    Confirmation, Failure, FailureKind, GuardInput, LeaseRow, LockChoice, NodeRow, OpId, PermitPurpose,
-    Request, RunState,
-};
-use crate::engine::prepare::lock_holder;
-use crate::engine::{
-    Caller, PlanInput, Record, Run, journal, prepare, remote_runs, resume, start, start_with_id, undo_run,
-};
+use crate::domain::run::Departure;
+use crate::domain::{Confirmation, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunState};
+use crate::engine::session::{self, Launch, Proposal};
+use crate::engine::{Caller, Record, Run, journal, prepare, remote_runs};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -108,7 +103,8 @@ impl Runner {
             ));
         }
         let view = record.view.as_ref().filter(|view| view.ended.is_some())?;
-        matches!(view.state, RunState::Done | RunState::Aborted).then(|| Ending::of_finished_run(view))
+        let is_over = matches!(view.state, RunState::Done | RunState::Aborted);
+        is_over.then(|| Ending::of_run(view, self.job.identity.attendance(), Departure::Ended, ""))
     }
 
     /// Continues the run of an earlier pod of this Job, once that pod can no longer change anything.
@@ -198,23 +194,20 @@ impl Runner {
     /// Resumes a claimed run, or completes its undo if someone has aborted it.
     pub(super) async fn resume_run(&self, record: &Record) -> Result<Beginning, Failure> {
         let Self { backends, policy, .. } = self;
-        let request = record.request();
         if has_abort(record) {
-            let permit =
-                grant_for(PermitPurpose::Undo, policy, &request, GuardInput::default(), self.confirmation())?;
-            return undo_run(backends.clone(), record, permit, OpId(1), true).map(Beginning::Follow);
+            let permit = Proposal::abort(backends, record)?.grant(policy, self.confirmation())?;
+            return session::abort(backends.clone(), record, permit, Launch::default())
+                .map(Beginning::Follow);
         }
-        let input = PlanInput::fetch(backends).await?;
-        let lock = lock_holder(backends, &request, Some(&record.header.run)).await;
-        if let Some(holder) = lock.as_ref().filter(|_| self.job.is_scheduled()) {
+        let proposal = Box::pin(Proposal::resume(backends, record, Vec::new(), print_notice)).await?;
+        if let Some(holder) = proposal.lock.as_ref().filter(|_| self.job.is_scheduled()) {
             return Ok(Beginning::skip(format!("the maintenance lock is held by {holder}")));
         }
-        let purpose = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-        let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
         // The cluster may still be recovering from whatever ended the previous pod, so a denial is retried.
-        let permit = grant_for(purpose, policy, &request, guard_input, self.confirmation())
+        let permit = proposal
+            .grant(policy, self.confirmation())
             .map_err(|failure| Failure { kind: FailureKind::Conflict, ..failure })?;
-        resume(backends.clone(), record, permit, OpId(1), true).map(Beginning::Follow)
+        session::resume(backends.clone(), record, permit, Launch::default()).map(Beginning::Follow)
     }
 
     /// Starts a new run.
@@ -225,20 +218,15 @@ impl Runner {
         if let Some(confirmed) = &self.job.confirmed {
             Box::pin(detach::verify(confirmed, &prepared, backends)).await?;
         }
-        if let Some(refusal) = prepared.refusals.first() {
-            if self.job.is_scheduled()
-                && prepared.plan.roll.as_ref().is_some_and(|roll| roll.is_all_excluded())
-            {
-                return Ok(Beginning::skip(format!("nothing started: {}", refusal.message)));
-            }
-            return Err(refusal.clone());
+        if let Some(refusal) = prepared.refusals.first()
+            && self.job.is_scheduled()
+            && prepared.plan.roll.as_ref().is_some_and(|roll| roll.is_all_excluded())
+        {
+            return Ok(Beginning::skip(format!("nothing started: {}", refusal.message)));
         }
-        let (request, guard_input) = (&prepared.request, prepared.guard_input());
-        let permit = grant_for(PermitPurpose::Begin, policy, request, guard_input, self.confirmation())?;
-        Ok(Beginning::Follow(match self.job.run.clone() {
-            Some(id) => start_with_id(backends.clone(), prepared.plan, permit, OpId(1), id, true),
-            None => start(backends.clone(), prepared.plan, permit, OpId(1), true),
-        }))
+        let permit = Proposal::begin(&prepared)?.grant(policy, self.confirmation())?;
+        let launch = Launch::default().with_id(self.job.run.clone());
+        Ok(Beginning::Follow(session::begin(backends.clone(), prepared.plan, permit, launch)))
     }
 
     /// A Job is bound to its cluster, so it counts as naming a protected context.

@@ -1,12 +1,9 @@
 //! The exit code and the summary with which a runner ends.
 
-use super::stop::describe_failure;
-use crate::commands::headless::Exit;
-use crate::domain::roll::Exclusion;
-use crate::domain::run::summarize_recorded_result;
-use crate::domain::{
-    Failure, GateId, Outcome, RunChange, RunCommand, RunState, RunView, StepKind, StepState, StepView,
-};
+use crate::domain::roll::ExcludedNode;
+use crate::domain::run::policy::StopCause;
+use crate::domain::run::{Conclusion, Departure};
+use crate::domain::{Attendance, Exit, Failure, RunChange, RunCommand, RunResult, RunState, RunView};
 use crate::engine::Record;
 use std::fmt::Write as _;
 
@@ -23,30 +20,52 @@ impl Ending {
         Self { exit, summary: summary.into() }
     }
 
+    /// Reports a run that has ended. `cause` describes the stop that was not answered, or why the takeover failed.
+    pub(super) fn of_run(view: &RunView, who: Attendance, departure: Departure, cause: &str) -> Self {
+        let result = RunResult::of(view);
+        let exit = result.exit(who, departure);
+        let stopped = |reason: &str| Self::of_stopped_run(exit, view, reason);
+        match (result.conclusion, departure) {
+            (Conclusion::Completed, _) => Self::of_finished_run(exit, view, &result),
+            (_, Departure::Signal) => {
+                Self::new(exit, format!("run {} was handed over to the Job's next pod", view.id))
+            }
+            (
+                _,
+                Departure::TakeoverFailed | Departure::Unanswered(StopCause::Problem | StopCause::Refusal),
+            ) => stopped(cause),
+            (_, Departure::Unanswered(_)) => match result.problem() {
+                Some(problem) => stopped(&format!("{problem}; also, {cause}")),
+                None => stopped(cause),
+            },
+            (Conclusion::Aborted | Conclusion::AbortFailed, _) => Self::of_finished_run(exit, view, &result),
+            (Conclusion::Failed(_), _) => stopped(result.failure.as_deref().unwrap_or_default()),
+            (Conclusion::Stopped, _) => stopped("a user requested a handover or took it over"),
+        }
+    }
+
     /// Reports a run that is complete or was aborted on request.
-    pub(crate) fn of_finished_run(view: &RunView) -> Self {
-        let (problem, result) = if view.state == RunState::Done {
-            (open_warning(view), format!(": {}", summarize_recorded_result(view)))
-        } else {
-            let mut undo = view.steps.iter().filter(|step| step.is_undo);
-            let has_failed = undo.any(|step| matches!(step.state, StepState::Ended(Outcome::Failed(_), _)));
-            (describe_failure(view).filter(|_| has_failed), String::new())
-        };
-        let skipped = view.roll.iter().flat_map(|roll| &roll.left_alone);
-        let is_incomplete = view.state == RunState::Done
-            && skipped
-                .clone()
-                .any(|node| matches!(node.reason, Exclusion::UnknownNeed | Exclusion::NoSnapshot));
-        let exit = if problem.is_some() || is_incomplete { Exit::Findings } else { Exit::Done };
-        let mut ending = Self::new(exit, format!("run {} {}{result}", view.id, view.state.verb_phrase()));
-        ending.add_lines(problem);
+    fn of_finished_run(exit: Exit, view: &RunView, result: &RunResult) -> Self {
+        let mut ending = Self::new(exit, format!("run {} {}", view.id, view.state.verb_phrase()));
+        match result.conclusion {
+            Conclusion::Completed => {
+                ending.summary += &format!(": {}", result.headline());
+                ending.add_lines(result.warnings.iter().skip(1).map(|warning| warning.text.clone()));
+            }
+            Conclusion::AbortFailed => ending.add_lines(result.failure.clone()),
+            _ => {}
+        }
         ending.add_leftovers(view);
-        ending.add_lines(skipped.map(|excluded| format!("{} was skipped: {}", excluded.node, excluded.why)));
+        let excluded = view.roll.iter().flat_map(|roll| &roll.left_alone);
+        let is_listed =
+            |node: &ExcludedNode| result.conclusion == Conclusion::Completed && node.reason.needs_attention();
+        let others = excluded.filter(|node| !is_listed(node));
+        ending.add_lines(others.map(|excluded| format!("{} was skipped: {}", excluded.node, excluded.why)));
         ending
     }
 
     /// Reports a run that stopped early for `reason`.
-    pub(super) fn of_stopped_run(exit: Exit, view: &RunView, reason: &str) -> Self {
+    fn of_stopped_run(exit: Exit, view: &RunView, reason: &str) -> Self {
         let id = &view.id;
         let mut ending = Self::new(exit, format!("run {id} stopped: {reason}"));
         let has_started = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node| node.began.is_some());
@@ -75,36 +94,6 @@ impl From<Failure> for Ending {
     fn from(failure: Failure) -> Self {
         Self::new(Exit::from_failure(failure.kind), failure.to_line())
     }
-}
-
-/// Returns a warning from the checks after a node that no one has decided on, and that has not been seen to clear.
-pub(super) fn open_warning(view: &RunView) -> Option<String> {
-    view.steps.iter().enumerate().find_map(|(index, step)| {
-        let StepState::Ended(Outcome::Warned(message), _) = &step.state else { return None };
-        let is_open = match step.step.kind {
-            StepKind::NodeRun => !is_warning_settled(view, index),
-            kind => matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery | StepKind::Components),
-        };
-        let subject = step.step.node.as_ref().map_or(step.step.kind.label(), |node| node.as_str());
-        is_open.then(|| format!("{subject} finished with a warning: {message}"))
-    })
-}
-
-/// Returns whether a roll has passed the warning of the node at `index`: it has started another node since, or has repeated
-/// the checks successfully. With `--keep-going` it does not stop for warnings, so neither counts.
-fn is_warning_settled(view: &RunView, index: usize) -> bool {
-    let Some(roll) = view.roll.as_ref().filter(|roll| !roll.options.keep_going) else { return false };
-    let ended = roll.node_run(index).and_then(|node_run| node_run.ended);
-    let is_rechecked = |step: &StepView| {
-        [GateId::Applications, GateId::LastCheck]
-            .iter()
-            .all(|name| step.gates.iter().any(|gate| gate.name == *name && gate.verdict.allows_progress()))
-    };
-    // The repeated checks cover all nodes, and are recorded on the last one that warned.
-    roll.node_runs.iter().any(|other| {
-        other.step != index && other.began >= ended
-            || other.ended >= ended && view.steps.get(other.step).is_some_and(is_rechecked)
-    })
 }
 
 /// Returns whether someone has aborted the run, even if its undo has not begun.

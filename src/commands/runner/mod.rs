@@ -8,7 +8,6 @@ mod follow;
 mod job;
 pub mod observe;
 mod scheduled;
-mod stop;
 
 pub use ending::Ending;
 pub use job::Job;

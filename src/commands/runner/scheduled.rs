@@ -1,14 +1,13 @@
 //! Decides what a Job of the CronJob does: nothing, continue the run of an earlier Job, or start a new one.
 
 use super::begin::Beginning;
-use super::ending::{has_abort, open_warning};
-use super::stop::describe_failure;
+use super::ending::has_abort;
 use super::{Ending, Runner};
 use crate::backend::clock::now;
 use crate::commands::headless::{Exit, print_notice};
 use crate::domain::resume::resume_blocker;
 use crate::domain::{
-    Change, Failure, FailureKind, LeaseRow, LockChoice, RunState, RunView, StepKind, StepView,
+    Change, Failure, FailureKind, LeaseRow, LockChoice, RunResult, RunState, RunView, StepKind, StepView,
 };
 use crate::engine::runner::scheduled::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
 use crate::engine::{Record, brakes, spec};
@@ -92,7 +91,11 @@ fn find_obstacle(records: &[Record], continued: Option<&Record>) -> Option<Endin
         let id = &view.id;
         let is_continued =
             view.paused_by.is_none() && continued.is_some_and(|record| record.header.run == *id);
-        let problem = open_warning(view).or_else(|| describe_node_failure(view)).filter(|_| !is_continued);
+        let problem = RunResult::of(view)
+            .warning_after_node()
+            .map(str::to_owned)
+            .or_else(|| describe_node_failure(view))
+            .filter(|_| !is_continued);
         let (exit, reason) = match problem {
             Some(problem) => (Exit::Findings, format!("stopped on a problem: {problem}")),
             None => (Exit::Done, format!("was paused by {}", view.paused_by.as_ref()?)),
@@ -119,7 +122,7 @@ fn describe_node_failure(view: &RunView) -> Option<String> {
     });
     let is_affected =
         has_disrupted(view) || open.any(|node_run| node_run.child.as_deref().is_none_or(has_disrupted));
-    describe_failure(view).filter(|_| is_affected)
+    view.describe_failure().filter(|_| is_affected)
 }
 
 /// Returns whether a roll stopped between nodes, and no person has ended it or taken it over. A roll that has not completed a

@@ -3,7 +3,8 @@
 use super::{ActiveRun, Executor, TaskResult, catch_panic, forward_run_events, log_message, not_connected};
 use crate::console::{Model, Msg};
 use crate::domain::{Failure, Level, OpId, Permit, RunId};
-use crate::engine::{self, Run, journal, remote_runs};
+use crate::engine::session::{self, Launch};
+use crate::engine::{Run, journal, remote_runs};
 use crate::tui::history;
 
 impl Executor {
@@ -28,9 +29,9 @@ impl Executor {
                 .into_iter()
                 .for_each(log_progress);
             if aborts {
-                engine::undo_run(backends, &record, permit, op, false)
+                session::abort(backends, &record, permit, Launch::new(op))
             } else {
-                engine::resume(backends, &record, permit, op, false)
+                session::resume(backends, &record, permit, Launch::new(op))
             }
         };
         self.spawn_takeover(op, work);

@@ -10,7 +10,8 @@ use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::run::{Outcome, RunChange};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use std::time::Duration;
 
 const ALARM: &str = "etcd is full and rejects writes (alarm NOSPACE on cp-1, cp-2, cp-3)";
@@ -68,7 +69,12 @@ async fn a_refused_worker_reboot_names_the_alarm_first() {
 
     // The preflight catches an alarm that is raised after the confirmation.
     let permit = permit(Kind::Reboot, &["worker-1"]);
-    let mut run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+    let mut run = session::begin(
+        stage.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     let report = loop {
         let change = run.events.recv().await.expect("a failed step").change;
         if let RunChange::StepEnded { outcome: Outcome::Failed(report), .. } = change {

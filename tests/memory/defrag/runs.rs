@@ -9,7 +9,8 @@ use pitstop::domain::leftover::LeftoverState;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState, text};
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::{PlanInput, Run, leftovers, plan, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Run, leftovers, plan};
 use pitstop::proto::AlarmType;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use std::time::Duration;
@@ -85,7 +86,16 @@ async fn follow(run: Run, mut on_step: impl FnMut(StepKind, &str)) -> DefragRun 
 async fn defrag_with(stage: &TestEnv, nodes: &[&str], on_step: impl FnMut(StepKind, &str)) -> DefragRun {
     let request = Request::new(Kind::Defrag, nodes.iter().map(|node| NodeName::from(*node)).collect());
     let plan = plan(&request, &PlanInput::fetch(&stage.backends).await.expect("facts"));
-    follow(start(stage.backends.clone(), plan, permit(Kind::Defrag, nodes), OpId(1), true), on_step).await
+    follow(
+        session::begin(
+            stage.backends.clone(),
+            plan,
+            permit(Kind::Defrag, nodes),
+            Launch::new(OpId(1)).automatic(true),
+        ),
+        on_step,
+    )
+    .await
 }
 
 async fn defrag(stage: &TestEnv, nodes: &[&str]) -> DefragRun {
@@ -93,7 +103,12 @@ async fn defrag(stage: &TestEnv, nodes: &[&str]) -> DefragRun {
 }
 
 async fn resumed(stage: &TestEnv, run: &DefragRun) -> DefragRun {
-    let run = resume(stage.backends.clone(), &run.record(stage), permit(Kind::Defrag, &[]), OpId(2), true);
+    let run = session::resume(
+        stage.backends.clone(),
+        &run.record(stage),
+        permit(Kind::Defrag, &[]),
+        Launch::new(OpId(2)).automatic(true),
+    );
     follow(run.expect("a resumable run"), |_, _| ()).await
 }
 

@@ -9,7 +9,8 @@ use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::Kind;
 use pitstop::domain::roll::{MaxUnavailable, RollOptions};
 use pitstop::domain::run::RunState;
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ async fn journal_copy_of_fifty_node_roll_stays_within_limits() {
     let network = Network::default();
     let mut ann = env.backends.clone();
     ann.cluster = network.cluster(&env.sim);
-    let run = start(ann, plan(&request, &facts), permit, OpId(1), true);
+    let run = session::begin(ann, plan(&request, &facts), permit, Launch::new(OpId(1)).automatic(true));
     let id = run.id.to_string();
     let (view, warnings) = RunDriver::new(run).finish().await;
     assert_eq!(view.state, RunState::Done, "{warnings:?}");

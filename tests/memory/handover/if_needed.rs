@@ -6,7 +6,7 @@ use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
 use crate::driver::block_on_paused;
 use crate::test_env::TestEnv;
 use pitstop::domain::node::annotation::REBOOT_INEFFECTIVE;
-use pitstop::domain::run::summarize_recorded_result;
+use pitstop::domain::run::RunResult;
 use pitstop::domain::{
     FailureKind, Kind, LockChoice, NodeName, Outcome, Policy, Request, RollOptions, RunState, RunView,
     StepKind, StepState,
@@ -134,7 +134,7 @@ async fn nothing_to_do_leaves_nothing(mut env: TestEnv) {
     let argv = vec!["false".to_owned()];
     env.backends.settings.service.before = Some(CommandSpec { argv, timeout: Duration::from_hours(1000) });
     let (view, warnings) = nightly(&env, RunState::Done).await;
-    assert_eq!(summarize_recorded_result(&view), "no node needs a reboot (5 checked)");
+    assert_eq!(RunResult::of(&view).summary(), "no node needs a reboot (5 checked)");
     assert!(warnings.is_empty() && reboots(&env).is_empty(), "{warnings:?}");
     let log = env.sim.store().audit_log();
     let patches =
@@ -184,11 +184,11 @@ async fn a_need_that_outlasts_the_reboot_is_reported_once(env: TestEnv) {
     let is_annotated =
         || env.nodes().iter().any(|node| node["metadata"]["annotations"][REBOOT_INEFFECTIVE].is_string());
     let (view, warnings) = nightly(&env, RunState::Done).await;
-    assert!(summarize_recorded_result(&view).ends_with("still needed on worker-1"), "{warnings:?}");
+    assert!(RunResult::of(&view).summary().ends_with("still needed on worker-1"), "{warnings:?}");
     assert!(is_annotated());
 
     let (view, warnings) = nightly(&env, RunState::Done).await;
-    assert!(summarize_recorded_result(&view).contains("skipping worker-1") && warnings.is_empty());
+    assert!(RunResult::of(&view).summary().contains("skipping worker-1") && warnings.is_empty());
     assert_eq!(reboots(&env), ["worker-1"]);
 
     mark(&env, "worker-1", 0);

@@ -5,6 +5,7 @@ use super::{bobs_backends, find_record, start_run, take_over};
 use crate::test_env::TestEnv;
 use pitstop::domain::node::annotation::REBOOT_REQUESTED;
 use pitstop::domain::{GateId, Kind, Request, RunState, RunView, StepKind};
+use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::NODES;
 use serde_json::Value;
 use std::time::Duration;
@@ -93,7 +94,7 @@ async fn blocks_a_power_cut_that_was_confirmed_earlier() {
     use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
     use pitstop::domain::guard::{Confirmation, GuardInput, grant};
     use pitstop::domain::{FailureKind, OpId, Outcome, Policy, RunChange};
-    use pitstop::engine::{PlanInput, plan, start};
+    use pitstop::engine::{PlanInput, plan};
     let env = aborted_during_slow_shutdown().await;
     let mut backends = bobs_backends(&env);
     // Any attempt to use this BMC fails with a local error.
@@ -106,7 +107,8 @@ async fn blocks_a_power_cut_that_was_confirmed_earlier() {
         let yes = Confirmation::Flag { context: None };
         let permit = grant(&Policy::default(), &request, GuardInput::default(), yes).expect("a permit");
         let plan = plan(&request, &PlanInput::fetch(&backends).await.expect("the nodes"));
-        let mut events = start(backends.clone(), plan, permit, OpId(1), true).events;
+        let mut events =
+            session::begin(backends.clone(), plan, permit, Launch::new(OpId(1)).automatic(true)).events;
         let mut failures = Vec::new();
         while let Some(event) = events.recv().await {
             if let RunChange::StepEnded { outcome: Outcome::Failed(failure), .. } = event.change {

@@ -15,8 +15,9 @@ use pitstop::domain::{
 };
 use pitstop::engine::gate::{evaluate_checks, host_access};
 use pitstop::engine::prepare::Readiness;
+use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{
-    Backends, Caller, CommandSpec, GateInput, PlanInput, RebootMethod, checklist, prepare, start,
+    Backends, Caller, CommandSpec, GateInput, PlanInput, RebootMethod, checklist, prepare,
 };
 use pitstop::sim::store::resources::{DAEMON_SETS, NODES};
 use serde_json::{Value, json};
@@ -42,7 +43,12 @@ async fn execute(env: &TestEnv, request: &Request, mut on_step: impl FnMut(StepK
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let (input, flag) = (GuardInput::from_cluster(&facts.cluster), Confirmation::Flag { context: None });
     let permit = grant(&Policy::default(), request, input, flag).expect("a permit");
-    let mut run = start(env.backends.clone(), pitstop::engine::plan(request, &facts), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        pitstop::engine::plan(request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     run.commands = tokio::sync::mpsc::channel(1).0;
     let mut view = RunView::from_first_event(&run.events.recv().await.expect("the plan")).expect("a view");
     while let Some(event) = run.events.recv().await {

@@ -8,7 +8,8 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{Analysis, Remedy, Resolution};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
 use pitstop::engine::resolve::diagnose_budget;
-use pitstop::engine::{PlanInput, Run, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Run, plan};
 use pitstop::sim::store::Resource;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS};
 use serde_json::{Value, json};
@@ -107,7 +108,12 @@ impl Fixture {
             ..Request::new(Kind::Resolve, nodes)
         };
         let (facts, permit) = self.permit(&request).await;
-        start(self.env.backends.clone(), plan(&request, &facts), permit, OpId(1), false)
+        session::begin(
+            self.env.backends.clone(),
+            plan(&request, &facts),
+            permit,
+            Launch::new(OpId(1)).automatic(false),
+        )
     }
 
     /// Runs `remedy` to completion.

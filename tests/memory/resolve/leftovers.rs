@@ -11,7 +11,8 @@ use pitstop::domain::remedy::Remedy;
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView};
 use pitstop::domain::state_diff::StateDiff;
 use pitstop::domain::undo::plan_undo;
-use pitstop::engine::{change_status, journal, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{change_status, journal};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::Span;
 use serde_json::json;
@@ -61,7 +62,11 @@ async fn revert_from_journal(fixture: &Fixture, record: &journal::Record) -> Run
     let request = Request { resolve: resolution.clone(), ..Request::new(Kind::Resolve, view.nodes.clone()) };
     let (_, permit) = fixture.permit(&request).await;
     let plan = Plan { resolve: resolution, ..Plan::new(Kind::Resolve, view.nodes, steps) };
-    run_to_end(start(fixture.env.backends.clone(), plan, permit, OpId(3), true), |_| {}).await
+    run_to_end(
+        session::begin(fixture.env.backends.clone(), plan, permit, Launch::new(OpId(3)).automatic(true)),
+        |_| {},
+    )
+    .await
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +110,8 @@ async fn resumed_surge_keeps_original_replica_count() {
     fixture.env.sim.act(pitstop::sim::scenario::Action::StallDisruptionController { length: soon }).await;
     let (_, permit) = fixture.permit(&record.request()).await;
     let run =
-        resume(fixture.env.backends.clone(), &record, permit, OpId(2), true).expect("it is gone on with");
+        session::resume(fixture.env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
+            .expect("it is gone on with");
     let mut max_changes = 0;
     let view = run_to_end(run, |change| {
         if let RunChange::TemporaryChanges { changes: borrowed } = change {
@@ -142,9 +148,9 @@ async fn take_over(fixture: &Fixture, record: &journal::Record, permit_for: Perm
         grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation).expect("a permit");
     let backends = fixture.env.backends.clone();
     let run = if permit_for == PermitPurpose::Undo {
-        pitstop::engine::undo_run(backends, record, permit, OpId(2), true)
+        session::abort(backends, record, permit, Launch::new(OpId(2)).automatic(true))
     } else {
-        pitstop::engine::resume(backends, record, permit, OpId(2), true)
+        session::resume(backends, record, permit, Launch::new(OpId(2)).automatic(true))
     };
     run_to_end(run.expect("taken up"), |_| {}).await
 }

@@ -7,7 +7,8 @@ use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::Remedy;
 use pitstop::domain::run::{Outcome, RunState};
-use pitstop::engine::{Run, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Run, plan};
 use serde_json::json;
 use std::time::Duration;
 
@@ -105,7 +106,12 @@ async fn reverts_surge_after_timeout() {
 async fn start_drain(fixture: &Fixture, node: &str, op: u64) -> Run {
     let request = Request { blocked: true, ..Request::new(Kind::Drain, vec![NodeName::from(node)]) };
     let (facts, permit) = fixture.permit(&request).await;
-    start(fixture.env.backends.clone(), plan(&request, &facts), permit, OpId(op), true)
+    session::begin(
+        fixture.env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(op)).automatic(true),
+    )
 }
 
 #[tokio::test(start_paused = true)]

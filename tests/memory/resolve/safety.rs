@@ -11,8 +11,9 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{Remedy, Waiting};
 use pitstop::domain::run::{Outcome, RunState};
 use pitstop::engine::forecast::forecast;
+use pitstop::engine::plan;
 use pitstop::engine::resolve::preview_diagnosis;
-use pitstop::engine::{plan, start};
+use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::{NODES, PODS};
 use serde_json::json;
 use std::time::Duration;
@@ -76,8 +77,16 @@ async fn skip_node_lifts_only_our_own_cordon() {
     store.modify(&NODES, "", &node, |node| node["spec"]["unschedulable"] = json!(false)).expect("the node");
     let request = Request::new(Kind::Cordon, vec![node.as_str().into()]);
     let (facts, permit) = bench.permit(&request).await;
-    run_to_end(start(bench.env.backends.clone(), plan(&request, &facts), permit, OpId(2), true), |_| {})
-        .await;
+    run_to_end(
+        session::begin(
+            bench.env.backends.clone(),
+            plan(&request, &facts),
+            permit,
+            Launch::new(OpId(2)).automatic(true),
+        ),
+        |_| {},
+    )
+    .await;
     assert!(is_cordoned(&bench, &node));
     assert_done(&bench.run_remedy("billing/ledger", Remedy::SkipNode).await);
     assert!(!is_cordoned(&bench, &node));

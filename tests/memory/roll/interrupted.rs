@@ -7,8 +7,9 @@ use pitstop::domain::guard::Permit;
 use pitstop::domain::time::Stamp;
 use pitstop::domain::upgrade::Upgrade;
 use pitstop::domain::window::{Window, Windows};
+use pitstop::engine::Backends;
 use pitstop::engine::journal::Record;
-use pitstop::engine::{Backends, undo_run};
+use pitstop::engine::session::{self, Launch};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use std::path::PathBuf;
 
@@ -52,7 +53,7 @@ fn read_record(env: &TestEnv, view: &RunView) -> Record {
 fn resume_roll(env: &TestEnv, backends: &Backends, record: &Record, is_automatic: bool) -> RollDriver {
     let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
     take_over(env, record, permit_for, |permit| {
-        resume(backends.clone(), record, permit, OpId(2), is_automatic)
+        session::resume(backends.clone(), record, permit, Launch::new(OpId(2)).automatic(is_automatic))
     })
 }
 
@@ -152,7 +153,8 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
     );
     let count_blockers = async || hosts.check_readiness(&row).await.expect("checked").blocking().count();
     assert_eq!(count_blockers().await, 1, "reboots are blocked during the upgrade");
-    let abort = |permit| undo_run(env.backends.clone(), &record, permit, OpId(2), true);
+    let abort =
+        |permit| session::abort(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true));
     let (view, watch) = take_over(&env, &record, PermitPurpose::Undo, abort).finish().await;
     assert_eq!(count_blockers().await, 0);
     let node_run =

@@ -19,7 +19,8 @@ use pitstop::domain::{
     RunState, RunView, StepKind,
 };
 use pitstop::engine::report::RunReport;
-use pitstop::engine::{Backends, PlanInput, Reservations, attach, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, Reservations, attach, plan};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS, POD_DISRUPTION_BUDGETS};
 use serde_json::{Value, json};
@@ -351,7 +352,12 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
     let (facts, policy) = (PlanInput::fetch(&env.backends).await.unwrap(), Policy::default());
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&policy, &request, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
-    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     let (id, bob) = (run.id.to_string(), laptop(&env));
     let options = RunOptions {
         is_confirmed: true,

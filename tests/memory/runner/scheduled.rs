@@ -12,7 +12,8 @@ use pitstop::commands::headless::Exit;
 use pitstop::domain::guard::grant;
 use pitstop::domain::window::Windows;
 use pitstop::domain::{Confirmation, GuardInput, Kind, OpId, Policy, Request, RunChange, RunState};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NAMESPACES;
 use serde_json::json;
@@ -70,7 +71,12 @@ async fn lock_of_a_person_succeeds_only_while_it_is_renewed() {
     let facts = PlanInput::fetch(&env.backends).await.unwrap();
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
-    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(false),
+    );
     for step in 0..2 {
         while !matches!(
             run.events.recv().await.unwrap().change,
@@ -192,7 +198,12 @@ async fn nothing_starts_while_a_failed_run_has_left_a_node_cordoned() {
     let flag = Confirmation::Flag { context: None };
     let permit =
         grant(&Policy::default(), &uncordon, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
-    let mut run = start(env.backends.clone(), plan(&uncordon, &facts), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&uncordon, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     while run.events.recv().await.is_some() {}
     let summary =
         TestJob::scheduled(&env, "wednesday", "roll worker-3").expect_on("cp-1", Exit::Findings).await;

@@ -6,7 +6,8 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunCommand, RunState};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 
 use super::RunDriver;
 use crate::test_env::TestEnv;
@@ -16,7 +17,12 @@ async fn start_interactive(env: &TestEnv, kind: Kind, node: Option<&str>) -> Run
     let request = Request::new(kind, node.into_iter().map(Into::into).collect());
     let typed = Confirmation::Typed(node.map_or_else(|| kind.to_string(), str::to_owned));
     let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&input.cluster), typed);
-    let run = start(env.backends.clone(), plan(&request, &input), permit.expect("a permit"), OpId(1), false);
+    let run = session::begin(
+        env.backends.clone(),
+        plan(&request, &input),
+        permit.expect("a permit"),
+        Launch::new(OpId(1)).automatic(false),
+    );
     RunDriver { run, view: None }
 }
 

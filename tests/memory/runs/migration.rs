@@ -11,7 +11,8 @@ use pitstop::domain::plan::Kind;
 use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ReportTrigger};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
 use pitstop::engine::probe::ProbeRunner;
-use pitstop::engine::{CommandSpec, PlanInput, journal, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{CommandSpec, PlanInput, journal, plan};
 use pitstop::sim::api::faults::ServiceFault;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ async fn migration_confirms_and_journals_each_step() {
     let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
     let steps = plan(&request, &plan_input);
     let last = steps.steps.len() - 1;
-    let mut run = start(env.backends.clone(), steps, permit, OpId(1), false);
+    let mut run = session::begin(env.backends.clone(), steps, permit, Launch::new(OpId(1)).automatic(false));
     let (mut step, mut rejections) = (0, Vec::new());
     while let Some(event) = run.events.recv().await {
         match event.change {
@@ -112,7 +113,12 @@ async fn migrate(env: &TestEnv, mut on_end: impl FnMut(usize, Outcome)) -> Optio
     let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
     let guard_input = GuardInput::from_cluster(&facts.cluster);
     let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
-    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(false),
+    );
     let (mut step, mut failed) = (0, None);
     while let Some(event) = run.events.recv().await {
         let command = match event.change {
@@ -146,7 +152,12 @@ async fn interrupted_migration_lists_the_manual_steps_that_were_done() {
     let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
     let guard_input = GuardInput::from_cluster(&facts.cluster);
     let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
-    let mut run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &facts),
+        permit,
+        Launch::new(OpId(1)).automatic(false),
+    );
     let (mut next, mut remaining) = (0, Vec::new());
     while let Some(event) = run.events.recv().await {
         match event.change {

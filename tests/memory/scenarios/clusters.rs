@@ -11,7 +11,8 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::run::{RunState, RunView};
 use pitstop::engine::forecast::{DrainForecast, forecast};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::PODS;
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError, TestRunner};
@@ -169,7 +170,12 @@ async fn run_drain(case: &TestCase, env: &TestEnv, request: &Request, plan_input
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
     let permit = grant(&Policy::default(), request, guard_input, Confirmation::Flag { context: None })
         .expect("a permit");
-    let run = start(env.backends.clone(), plan(request, plan_input), permit, OpId(1), true);
+    let run = session::begin(
+        env.backends.clone(),
+        plan(request, plan_input),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     drive_run("a small cluster", case, env, run).await
 }
 

@@ -6,7 +6,8 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::LEASES;
 use serde_json::json;
 
@@ -19,7 +20,12 @@ async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {
     let locked = GuardInput { lock: Some("bob@there"), ..guard_input };
     let denied = grant(&Policy::default(), &request, locked, Confirmation::Typed(node.to_owned()));
     assert!(denied.expect_err("locked").message.contains("the maintenance lock is held"));
-    let mut run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &plan_input),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     let mut view: Option<RunView> = None;
     while let Some(event) = run.events.recv().await {
         match &mut view {

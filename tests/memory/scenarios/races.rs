@@ -7,7 +7,8 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
-use pitstop::engine::{Backends, PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, plan};
 use pitstop::sim::{self, Pace, Scenario};
 use std::time::Duration;
 
@@ -135,7 +136,8 @@ async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
     let confirmation = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    let mut run = start(backends, plan(&request, &plan_input), permit, OpId(1), false);
+    let mut run =
+        session::begin(backends, plan(&request, &plan_input), permit, Launch::new(OpId(1)).automatic(false));
     let mut view: Option<RunView> = None;
     while let Some(event) = run.events.recv().await {
         match &mut view {

@@ -10,7 +10,8 @@ use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::run::{RunChange, RunState};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use std::time::Duration;
 
 /// Runs `future` on a single-threaded runtime with a paused clock.
@@ -42,7 +43,12 @@ async fn execute_run(env: &TestEnv, kind: Kind, node: &str) -> RunState {
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
     let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None })
         .expect("a permit");
-    let mut run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
+    let mut run = session::begin(
+        env.backends.clone(),
+        plan(&request, &plan_input),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     while let Some(event) = run.events.recv().await {
         match event.change {
             RunChange::Finished { state, .. } => return state,

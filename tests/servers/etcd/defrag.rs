@@ -10,7 +10,8 @@ use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 
 /// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised NOSPACE.
 async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {
@@ -32,8 +33,13 @@ async fn defrag(members: &EtcdCluster) -> RunView {
     let (stage, _) = env_with_real_etcd(members, "[size]\ncontrol_planes = 3\nworkers = 1\n");
     let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let plan = plan(&Request::new(Kind::Defrag, Vec::new()), &facts);
-    run_to_completion(start(stage.backends.clone(), plan, rows::permit(Kind::Defrag, &[]), OpId(1), true))
-        .await
+    run_to_completion(session::begin(
+        stage.backends.clone(),
+        plan,
+        rows::permit(Kind::Defrag, &[]),
+        Launch::new(OpId(1)).automatic(true),
+    ))
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,8 @@ use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
-use pitstop::engine::{PlanInput, Timing, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Timing, plan};
 use pitstop::sim::machine::Machine;
 use pitstop::sim::pace::Pace;
 use std::sync::{Arc, Mutex};
@@ -46,7 +47,12 @@ async fn run_reboot(env: &TestEnv, node: &str) -> RunView {
     let request = Request::new(Kind::Reboot, vec![node.into()]);
     let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let permit = rows::permit(Kind::Reboot, &[node]);
-    let run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
+    let run = session::begin(
+        env.backends.clone(),
+        plan(&request, &plan_input),
+        permit,
+        Launch::new(OpId(1)).automatic(true),
+    );
     run_to_completion(run).await
 }
 

@@ -12,7 +12,8 @@ use pitstop::domain::guard::Request;
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::RunState;
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::NODES;
 use std::future::{Ready, ready};
 use std::time::Duration;
@@ -92,7 +93,12 @@ async fn replaces_lost_member_with_new_one() {
     let request = Request::new(Kind::Replace, vec![node.clone()]);
     let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let permit = rows::permit(Kind::Replace, &["cp-2"]);
-    let run = start(env.backends.clone(), plan(&request, &plan_input), permit.clone(), OpId(1), true);
+    let run = session::begin(
+        env.backends.clone(),
+        plan(&request, &plan_input),
+        permit.clone(),
+        Launch::new(OpId(1)).automatic(true),
+    );
     let run = tokio::spawn(run_to_completion(run));
 
     // Act as the operator once the old Node is deleted.

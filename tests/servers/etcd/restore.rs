@@ -13,7 +13,8 @@ use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::RunState;
 use pitstop::engine::node_cache::diagnose_api_failure;
-use pitstop::engine::{Backends, PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{Backends, PlanInput, plan};
 use pitstop::sim::api::faults::Connection;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -42,12 +43,11 @@ async fn run_snapshot(backends: &Backends) -> String {
     let start_time = Instant::now();
     let request = Request::new(Kind::Snapshot, Vec::new());
     let plan_input = PlanInput::new(backends, ClusterState::default());
-    let run = start(
+    let run = session::begin(
         backends.clone(),
         plan(&request, &plan_input),
         rows::permit(Kind::Snapshot, &[]),
-        OpId(1),
-        true,
+        Launch::new(OpId(1)).automatic(true),
     );
     let view = run_to_completion(run).await;
     assert!(start_time.elapsed() < Duration::from_secs(10), "{:?}", start_time.elapsed());

@@ -5,7 +5,8 @@ use crate::test_env::TestEnv;
 use pitstop::backend::clock::{ago, now, rfc3339};
 use pitstop::domain::guard::grant;
 use pitstop::domain::{Confirmation, GuardInput, Kind, OpId, Policy, Request, RunChange, RunState, Verdict};
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, plan};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -219,7 +220,8 @@ async fn a_run_does_not_retry_until_a_lucky_reading() {
         let permit = grant(&Policy::default(), &request, input, flag).expect("a permit");
         let mut plan = plan(&request, &facts);
         plan.steps.retain(|step| step.kind == pitstop::domain::StepKind::Health);
-        let mut run = start(env.backends.clone(), plan, permit, OpId(1), true);
+        let mut run =
+            session::begin(env.backends.clone(), plan, permit, Launch::new(OpId(1)).automatic(true));
         let state = loop {
             match run.events.recv().await.expect("an event").change {
                 RunChange::State { state: state @ RunState::Failed, .. }

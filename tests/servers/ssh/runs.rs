@@ -12,7 +12,8 @@ use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::{PlanInput, Timing, plan, resume, start};
+use pitstop::engine::session::{self, Launch};
+use pitstop::engine::{PlanInput, Timing, plan};
 use pitstop::sim::machine::{Machine, RebootOutcome};
 use pitstop::sim::pace::Pace;
 use pitstop::sim::store::resources::{LEASES, NODES};
@@ -55,12 +56,11 @@ impl Fixture {
     async fn run_reboot(&self) -> RunView {
         let backends = &self.env.backends;
         let plan_input = PlanInput::fetch(backends).await.expect("facts");
-        let run = start(
+        let run = session::begin(
             backends.clone(),
             plan(&reboot_request(), &plan_input),
             permit(Kind::Reboot, &[NODE]),
-            OpId(1),
-            true,
+            Launch::new(OpId(1)).automatic(true),
         );
         run_to_completion(run).await
     }
@@ -68,7 +68,12 @@ impl Fixture {
     async fn resume_run(&self) -> RunView {
         let record = self.journal_record().await;
         let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-        let run = resume(self.env.backends.clone(), &record, self.permit(permit_for).await, OpId(2), true);
+        let run = session::resume(
+            self.env.backends.clone(),
+            &record,
+            self.permit(permit_for).await,
+            Launch::new(OpId(2)).automatic(true),
+        );
         run_to_completion(run.expect("resumed")).await
     }
 

@@ -169,6 +169,8 @@ pub struct NodesOutcome {
     pub is_single: bool,
     /// Whether each node is cordoned, or `None` if it was not checked.
     pub cordoned: Vec<Option<bool>>,
+    /// Whether taints keep pods off a node that the run has uncordoned.
+    pub is_tainted: bool,
     /// A phrase for what the nodes received, such as ` with v1.36.3`.
     pub suffix: String,
 }
@@ -184,7 +186,7 @@ impl NodesOutcome {
 
     fn ready_message(&self) -> String {
         let state = match self.cordoned.iter().filter(|now| **now == Some(true)).count() {
-            0 if self.has_cordon_state(None) => String::new(),
+            0 if self.is_tainted || self.has_cordon_state(None) => String::new(),
             0 => " and schedulable".to_owned(),
             all if all == self.cordoned.len() => ", still cordoned as before".to_owned(),
             count => format!(", {count} of them still cordoned as before"),

@@ -14,7 +14,13 @@ pub(super) static RULES: KindRules = KindRules {
     consequence: "New pods can be scheduled immediately",
     command: "kubectl uncordon",
     result: |on| {
-        let state = if on.has_cordon_state(Some(true)) { "cordoned again" } else { "schedulable" };
+        let state = if on.has_cordon_state(Some(true)) {
+            "cordoned again"
+        } else if on.is_tainted {
+            "uncordoned"
+        } else {
+            "schedulable"
+        };
         format!("{} {} {state}", on.nodes, on.is_or_are())
     },
     nodes: NodeScope::Several,

@@ -9,8 +9,10 @@ mod excluded;
 mod legacy;
 mod needed;
 mod quota;
+pub mod schedule;
 mod skipped;
 mod view;
+mod wait;
 
 pub use brakes::Brake;
 pub use excluded::{ExcludedNode, Exclusion, excluded_nodes, manual_cordon_reason};
@@ -18,6 +20,7 @@ pub use needed::Selection;
 pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};
 pub use view::{NodeRunView, RollView};
+pub use wait::Wait;
 
 use super::text::{join, pluralize};
 use crate::{ClusterState, EtcdView, NodeName, NodeRow, Upgrade};

@@ -1,12 +1,12 @@
 //! Summarizes a completed run in one line, including whether its nodes are Ready and schedulable.
 
-use super::{Outcome, RunView, StepState, StepView};
+use super::{Caveat, Outcome, RunView, StepState, StepView};
 use crate::kinds::{Kind, NodesOutcome};
 use crate::text::{abbreviate, pluralize, prefixed};
 use crate::{NodeName, RollAction, StepKind};
 
 /// Summarizes a completed run. `is_cordoned` returns a node's current cordon state, or `None` if it is unknown.
-pub fn summarize_result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option<bool>) -> String {
+pub(super) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option<bool>) -> String {
     // The last step's message contains the snapshot's location.
     if run.kind == Kind::Snapshot
         && let Some(StepState::Ended(Outcome::Done(message), _)) = run.steps.last().map(|view| &view.state)
@@ -25,7 +25,9 @@ pub fn summarize_result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     let kind = if is_drain(run) { Kind::Drain } else { run.kind };
     let nodes = serviced_nodes(run);
     let cordoned: Vec<Option<bool>> = nodes.iter().map(is_cordoned).collect();
-    let message = format_result(kind, &nodes, &cordoned, &suffix) + &describe_persistent_needs(run);
+    let is_tainted = run.steps.iter().any(|step| matches!(step.caveat, Some(Caveat::Tainted { .. })));
+    let outcome = NodesOutcome { suffix, is_tainted, ..nodes_outcome(&nodes, &cordoned) };
+    let message = (kind.rules().result)(&outcome) + &describe_persistent_needs(run);
     match run.nodes.len() - nodes.len() {
         0 => message,
         skipped => format!("{message}; {} skipped", pluralize(skipped, "node")),
@@ -58,12 +60,8 @@ pub fn uncordon_reminder(run: &RunView) -> Option<String> {
         .then(|| format!("when you are done, run {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
 }
 
-/// Summarizes a completed run from its own steps, without the current node state.
-pub fn summarize_recorded_result(run: &RunView) -> String {
-    summarize_result(run, |node| is_uncordoned(run, node).then_some(false))
-}
-
-fn is_uncordoned(run: &RunView, node: &NodeName) -> bool {
+/// Returns whether a step of the run has uncordoned `node`.
+pub(super) fn is_uncordoned(run: &RunView, node: &NodeName) -> bool {
     let uncordons_node = |view: &StepView| {
         view.step.kind == StepKind::Uncordon
             && view.step.node.as_ref() == Some(node)
@@ -74,13 +72,15 @@ fn is_uncordoned(run: &RunView, node: &NodeName) -> bool {
         || node_runs.filter_map(|node_run| node_run.child.as_deref()).any(|child| is_uncordoned(child, node))
 }
 
-fn format_result(kind: Kind, nodes: &[NodeName], cordoned: &[Option<bool>], suffix: &str) -> String {
-    let (nodes, is_one) = match nodes {
-        [node] => (node.to_string(), true),
-        nodes => (pluralize(nodes.len(), "node"), false),
-    };
-    let (cordoned, suffix) = (cordoned.to_vec(), suffix.to_owned());
-    (kind.rules().result)(&NodesOutcome { nodes, is_single: is_one, cordoned, suffix })
+fn nodes_outcome(nodes: &[NodeName], cordoned: &[Option<bool>]) -> NodesOutcome {
+    let subject = if let [node] = nodes { node.to_string() } else { pluralize(nodes.len(), "node") };
+    NodesOutcome {
+        nodes: subject,
+        is_single: nodes.len() == 1,
+        cordoned: cordoned.to_vec(),
+        is_tainted: false,
+        suffix: String::new(),
+    }
 }
 
 #[cfg(test)]
@@ -103,7 +103,7 @@ mod tests {
             (Kind::Drain, &[schedulable], "w1 is drained and no longer cordoned"),
             (Kind::PowerCycle, &[None], "w1 was power-cycled"),
         ] {
-            assert_eq!(format_result(kind, &nodes[..states.len()], states, ""), expected);
+            assert_eq!((kind.rules().result)(&nodes_outcome(&nodes[..states.len()], states)), expected);
         }
     }
 }

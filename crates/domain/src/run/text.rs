@@ -1,8 +1,6 @@
 //! Formats run events as log entries, which the log pane, the CLI and the report share.
 
-use super::{
-    Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, summarize_recorded_result, uncordon_reminder,
-};
+use super::{Outcome, RunChange, RunCommand, RunEvent, RunResult, RunState, RunView, uncordon_reminder};
 use crate::checklist::{regressions, summary};
 use crate::gate::GateGroup;
 use crate::host::{RebootNeed, RebootRequirement};
@@ -366,10 +364,11 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
         _ if lines.is_empty() => lines.push(describe_no_leftovers(run).to_owned()),
         _ => {}
     }
-    let result = prefixed(": ", (state == RunState::Done).then(|| summarize_recorded_result(run)));
-    LogEntry::info(format!("run {} {}{result}", run.id, state.verb_phrase()))
+    let result = RunResult::of(run);
+    let headline = prefixed(": ", (state == RunState::Done).then(|| result.headline()));
+    LogEntry::info(format!("run {} {}{headline}", run.id, state.verb_phrase()))
         .with_lines(lines)
-        .warn_if(state != RunState::Done || !leftovers.is_empty())
+        .warn_if(state != RunState::Done || !leftovers.is_empty() || !result.warnings.is_empty())
 }
 
 #[cfg(test)]

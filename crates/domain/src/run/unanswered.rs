@@ -28,7 +28,7 @@ impl Unanswered {
     pub(super) fn apply(&mut self, change: &RunChange, steps: &[StepView]) {
         match change {
             RunChange::StepEnded { step, outcome: Outcome::Warned(_), .. } => {
-                drop(self.warnings.insert(*step))
+                self.warnings.insert(*step);
             }
             RunChange::Held { why, reason, .. } => {
                 self.hold = Some(ReportedHold { reason: *reason, why: why.clone() });

@@ -114,7 +114,7 @@ impl StepContext {
                 JournalLine::Intent { at: now(), step: self.index, change: change.journal_key(), what };
             self.shared.events.record(&line, index + 1 == changes.len())?;
         }
-        let is_in_job = self.settings().runner.is_some();
+        let is_in_job = self.shared.attendance.is_job();
         if direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible)) {
             let stored = if is_in_job {
                 runner::store_intent(self, changes).await

@@ -6,14 +6,12 @@ use crate::gate::describe_gates;
 use crate::text::millis;
 use crate::{StepContext, StepResult, health};
 use futures::FutureExt;
-use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, Gate, Outcome, RunChange, RunCommand, RunState, StepKind};
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 /// How long a cancelled step may take to shut down cleanly. It cannot start anything new in that time.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
@@ -32,18 +30,19 @@ pub(super) enum Attempt {
 impl Driver {
     /// Runs step `index` once and records its start and end.
     pub(super) async fn attempt(&mut self, index: usize) -> Attempt {
-        let Some(ctx) = self.step_context(index) else {
+        let Some(ctx) = self.shared.step_context(index) else {
             return Attempt::Ended(Outcome::Failed(failure!(Unexpected, "step not found")));
         };
         self.set_state(RunState::Running).await;
-        let attempt = self.shared.events.view().map_or(0, |view| view.steps[index].attempts) + 1;
+        let attempt = self.shared.events.with_step(index, |step| step.attempts) + 1;
         self.shared.events.emit(RunChange::StepStarted { step: index, attempt }).await;
         if let Some(renewer) = self.shared.renewer() {
             renewer.set_step(ctx.step.kind.label());
         }
         let started = Instant::now();
         self.status.step_started(&ctx);
-        let (outcome, stop) = self.supervise(&ctx).await;
+        let span = tracing::info_span!("step", name = ctx.step.kind.label(), attempt);
+        let (outcome, stop) = self.supervise(&ctx).instrument(span).await;
         self.status.step_ended(&ctx, &outcome);
         let took_ms = millis(started.elapsed());
         if matches!(outcome, Outcome::Failed(_)) {
@@ -63,29 +62,9 @@ impl Driver {
     /// Ends the run's silences in Alertmanager, and reports that under the last step that has started.
     pub(super) async fn end_silences(&self) {
         let last = self.shared.events.with_view(|view| view.steps.iter().rposition(|step| step.attempts > 0));
-        if let Some(ctx) = last.flatten().and_then(|index| self.step_context(index)) {
+        if let Some(ctx) = last.flatten().and_then(|index| self.shared.step_context(index)) {
             health::end_silences(&ctx).boxed().await;
         }
-    }
-
-    /// Builds the context for step `index`, or returns `None` if there is no such step.
-    pub(crate) fn step_context(&self, index: usize) -> Option<StepContext> {
-        let mut step = self.shared.events.view()?.steps.get(index)?.step.clone();
-        if step.kind == StepKind::Settle {
-            let planned = self.shared.backends.settings.timing.planned_settle_period(&self.shared.plan);
-            step.timeout = (step.timeout + *self.shared.settle.borrow()).saturating_sub(planned);
-        }
-        let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
-        let (shared, cancel) = (self.shared.clone(), CancellationToken::new());
-        Some(StepContext {
-            shared,
-            index,
-            step,
-            cancel,
-            deadline,
-            extension: Arc::default(),
-            caveat: Arc::default(),
-        })
     }
 
     async fn supervise(&mut self, ctx: &StepContext) -> (Outcome, Option<Attempt>) {
@@ -108,7 +87,7 @@ impl Driver {
                 }
                 command = self.commands.recv(), if is_channel_open => match command {
                     None => is_channel_open = false,
-                    Some(RunCommand::Abort) if !self.is_undoing => {
+                    Some(RunCommand::Abort) if !self.control.is_undoing() => {
                         self.record_decision(ctx.index, RunCommand::Abort, ()).await;
                         return (cancel_step(ctx, &mut work).await, Some(Attempt::Aborted));
                     }

@@ -2,10 +2,9 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::Confirmation;
-use pitstop_domain::config::ConfirmMode;
+use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::time::format_rounded;
-use pitstop_domain::{GateId, RunChange, RunCommand, RunState, Step, StepKind};
+use pitstop_domain::{GateId, RunChange, RunCommand, RunState, RunView, Step};
 use std::time::Duration;
 
 /// The decision on a step that is waiting or has failed.
@@ -16,40 +15,12 @@ pub(super) enum Decision {
     Recheck,
     Skip,
     Abort,
-    /// The command channel was closed, so the run ends as it is.
-    Disconnected,
+    /// No decision will come, because the command channel was closed.
+    Abandoned,
     Interrupt,
 }
 
 impl Driver {
-    /// Returns whether a step must be confirmed before it starts.
-    fn needs_confirmation(&self, kind: Option<StepKind>) -> bool {
-        let follows_warning = self.has_warning && kind.is_some_and(StepKind::is_mutating);
-        let prompts = if self.is_undoing {
-            // Undoing a node run is part of the roll's undo, which is already confirmed.
-            self.prompts_at_every_step() && self.shared.plan.parent.is_none()
-        } else if !self.confirms_each_step() {
-            follows_warning
-        } else {
-            // The lock alone affects nothing, so the prompt for the next action can show the warning.
-            self.prompts_at_every_step()
-                || kind.is_some_and(StepKind::is_action)
-                || follows_warning && kind != Some(StepKind::Lock)
-                || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or(false)
-        };
-        // Only the user can confirm that a manual step is done.
-        kind == Some(StepKind::ByHand)
-            || !kind.is_some_and(StepKind::follows_automatically)
-                && (self.is_paused || (prompts && !self.is_automatic))
-    }
-
-    /// Returns whether checks and bookkeeping wait for confirmation too. With `--yes` they do, because the command
-    /// confirms each step itself and reports that in its JSON events. In a Job they never do.
-    fn prompts_at_every_step(&self) -> bool {
-        let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
-        !self.is_in_job() && (self.shared.backends.settings.confirm == ConfirmMode::Steps || is_by_flag)
-    }
-
     /// Applies pending commands, then waits for confirmation of step `index` if it needs one.
     pub(super) async fn await_confirmation(&mut self, index: usize) -> Decision {
         loop {
@@ -69,15 +40,19 @@ impl Driver {
             }
         }
         let is_held = self.hold_outside_window(index).await || self.hold_for_probes(index).await;
-        let kind = self.step(index).map(|step| step.kind);
-        let waits = is_held || self.needs_confirmation(kind);
+        let needs_confirmation = |view: &RunView| {
+            let step = view.steps.get(index)?;
+            Some(self.control.needs_confirmation(step.step.kind, view.held.is_some()))
+        };
+        // A step that cannot be found never starts by itself.
+        let waits = is_held || self.shared.events.with_view(needs_confirmation).flatten().unwrap_or(true);
         if self.cancel.is_cancelled() || self.shared.hand_over.is_cancelled() {
             return Decision::Interrupt;
         }
         if !waits {
             return Decision::Proceed;
         }
-        self.set_state(if self.is_paused { RunState::Paused } else { RunState::Waiting }).await;
+        self.set_state(if self.control.is_paused() { RunState::Paused } else { RunState::Waiting }).await;
         loop {
             let command = match self.next_valid_command(index).await {
                 Err(decision) => return decision,
@@ -85,9 +60,7 @@ impl Driver {
             };
             match command {
                 RunCommand::Confirm(step) | RunCommand::Named { step, .. } if step == index => {
-                    self.is_automatic |= self.is_in_job();
-                    self.is_paused = false;
-                    self.has_warning = false;
+                    self.control.apply(Trigger::Confirmed);
                     self.alarm = None;
                     return self.record_decision(index, command, Decision::Proceed).await;
                 }
@@ -105,11 +78,10 @@ impl Driver {
                     }
                 }
                 RunCommand::Skip if self.may_skip(index) => {
-                    // Skipping a step does not pass the warning that stopped the run.
-                    self.is_automatic |= self.is_in_job() && !self.has_warning;
+                    self.control.apply(Trigger::Skipped);
                     return self.record_decision(index, command, Decision::Skip).await;
                 }
-                RunCommand::Abort if !self.is_undoing => {
+                RunCommand::Abort if !self.control.is_undoing() => {
                     return self.record_decision(index, command, Decision::Abort).await;
                 }
                 RunCommand::Pause => {
@@ -124,19 +96,20 @@ impl Driver {
     /// Turns off automatic mode and waits for the user to retry, skip or abort a failed step.
     pub(super) async fn await_failure_decision(&mut self, index: usize) -> Decision {
         // No node has been changed, so an unattended run has nothing to wait for.
-        if self.shared.plan.is_query() && self.shared.is_confirmed_by_flag() {
-            return Decision::Disconnected;
+        if self.shared.plan.is_query() && self.shared.attendance.is_unattended() {
+            return Decision::Abandoned;
         }
-        self.is_automatic = false;
+        self.control.apply(Trigger::Stopped);
         self.set_state(RunState::Failed).await;
         loop {
             let command = match self.next_command().await {
-                Err(decision) => return self.decide_alone(decision, true),
+                Err(Decision::Abandoned) => return self.decide_alone(true),
+                Err(decision) => return decision,
                 Ok(command) => command,
             };
             match command {
                 RunCommand::Retry => {
-                    self.is_automatic = self.is_in_job();
+                    self.control.apply(Trigger::Decided);
                     return self.record_decision(index, command, Decision::Proceed).await;
                 }
                 RunCommand::Resume { .. } | RunCommand::Unblock { .. } => {
@@ -145,7 +118,7 @@ impl Driver {
                     }
                 }
                 RunCommand::Skip if self.may_skip(index) => {
-                    self.is_automatic = self.is_in_job();
+                    self.control.apply(Trigger::Decided);
                     return self.record_decision(index, command, Decision::Skip).await;
                 }
                 RunCommand::Abort => return self.record_decision(index, command, Decision::Abort).await,
@@ -214,7 +187,7 @@ impl Driver {
     }
 
     fn step(&self, index: usize) -> Option<Step> {
-        Some(self.shared.events.view()?.steps.get(index)?.step.clone())
+        self.shared.events.with_step(index, |view| Some(view.step.clone()))
     }
 
     /// Records `command` as a decision and returns `decision`.
@@ -258,7 +231,7 @@ impl Driver {
             biased;
             () = self.cancel.cancelled() => Err(Decision::Interrupt),
             () = self.shared.hand_over.cancelled() => Err(Decision::Interrupt),
-            command = self.commands.recv() => command.ok_or(Decision::Disconnected),
+            command = self.commands.recv() => command.ok_or(Decision::Abandoned),
         }
     }
 
@@ -273,16 +246,13 @@ impl Driver {
 
     /// Turns off automatic mode and pauses the run before its next step.
     pub(crate) async fn pause(&mut self, index: usize) {
-        self.is_automatic = false;
-        self.is_paused = true;
+        self.control.apply(Trigger::Paused);
         self.record_decision(index, RunCommand::Pause, ()).await;
     }
 
     /// Turns on automatic mode, clearing any pause and probe alarm.
     pub(crate) async fn enable_automatic(&mut self, index: usize) {
-        self.is_automatic = true;
-        self.has_warning = false;
-        self.is_paused = false;
+        self.control.apply(Trigger::Automatic);
         self.alarm = None;
         self.record_decision(index, RunCommand::Automatic, ()).await;
     }

@@ -5,7 +5,7 @@ use pitstop_domain::remedy::Waiting;
 use pitstop_domain::run::{Hold, RunChange, RunCommand, RunState, RunView};
 
 use super::Driver;
-use crate::context::StepContext;
+use crate::context::{RunContext, StepContext};
 use crate::copier::Copier;
 
 impl Driver {
@@ -16,38 +16,37 @@ impl Driver {
             self.record_decision(step, RunCommand::HandOver, ()).await;
         }
     }
+}
 
-    pub(super) fn is_handed_over(&self, end: RunState) -> bool {
-        end == RunState::Interrupted
-            && self.shared.plan.parent.is_none()
-            && self.shared.hand_over.is_cancelled()
-            && !self.cancel.is_cancelled()
-    }
+/// Returns whether a run that ends in the state `end` does so for a handover.
+pub(super) fn is_handed_over(shared: &RunContext, end: RunState) -> bool {
+    end == RunState::Interrupted
+        && shared.plan.parent.is_none()
+        && shared.hand_over.is_cancelled()
+        && !shared.stop.is_cancelled()
+}
 
-    /// Copies the journal to the cluster, and reports the resume command or why no other machine can resume the run.
-    pub(super) async fn complete_handover(&self, step: usize) {
-        let shared = &self.shared;
-        self.acknowledge_handover(step).await;
-        // A run without the lock has not copied its journal so far.
-        shared.copier();
-        // The run's own copier reports only its first failure.
-        let copier = Copier::new(&shared.backends, &shared.run, &shared.permit);
-        let resume = crate::cmd!("pitstop runs resume {}", shared.run);
-        let change = match Box::pin(copier.copy(shared.renewer().as_deref(), true)).await {
-            // The runner reports who continues: its Job's next pod, or a person.
-            None if self.is_in_job() => {
-                RunChange::Noted { step, text: "handed over".to_owned(), warn: false, is_output: false }
-            }
-            None => RunChange::Noted {
-                step,
-                text: format!("handed over; to resume it, run: {resume}"),
-                warn: false,
-                is_output: false,
-            },
-            Some(reason) => Hold::HandoverFailed(reason).at(step),
-        };
-        shared.events.emit(change).await;
-    }
+/// Copies the journal to the cluster, and reports the resume command or why no other machine can resume the run.
+pub(super) async fn complete_handover(shared: &RunContext, step: usize) {
+    // A run without the lock has not copied its journal so far.
+    shared.copier();
+    // The run's own copier reports only its first failure.
+    let copier = Copier::new(&shared.backends, &shared.run, &shared.permit);
+    let resume = crate::cmd!("pitstop runs resume {}", shared.run);
+    let change = match Box::pin(copier.copy(shared.renewer().as_deref(), true)).await {
+        // The runner reports who continues: its Job's next pod, or a person.
+        None if shared.attendance.is_job() => {
+            RunChange::Noted { step, text: "handed over".to_owned(), warn: false, is_output: false }
+        }
+        None => RunChange::Noted {
+            step,
+            text: format!("handed over; to resume it, run: {resume}"),
+            warn: false,
+            is_output: false,
+        },
+        Some(reason) => Hold::HandoverFailed(reason).at(step),
+    };
+    shared.events.emit(change).await;
 }
 
 /// Completes as soon as the step has nothing in progress that a handover should wait for.

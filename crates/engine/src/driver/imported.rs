@@ -1,7 +1,7 @@
 //! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy cannot be trusted with.
 
-use super::Driver;
 use crate::cancel::unless_cancelled;
+use crate::context::RunContext;
 use crate::journal::{self, Journal};
 use crate::spec::{self, RestoredSettings};
 use crate::{Backends, Checkpoint, PlanInput, Record};
@@ -86,22 +86,20 @@ pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Ch
     }
 }
 
-impl Driver {
-    /// Checks an imported journal against the live cluster, and replaces the node address that it recorded.
-    pub(super) async fn check_imported(&self, record: &Record) -> Result<(), Failure> {
-        let backends = &self.shared.backends;
-        let fetch = Box::pin(PlanInput::fetch_with_retry(backends.clone()));
-        // If the run is interrupted, its first step notices that and changes nothing.
-        let Some(facts) = unless_cancelled(&self.cancel, fetch).await.transpose()? else { return Ok(()) };
-        if record.header.parent.is_none() {
-            spec::check_against_cluster(record, backends, &facts.cluster)?;
-        }
-        self.shared.save(|checkpoint| {
-            if let Some(saved) = &mut checkpoint.node
-                && let Some(live) = facts.cluster.nodes.get(&saved.name)
-            {
-                (saved.address, saved.addresses) = (live.address.clone(), live.addresses.clone());
-            }
-        })
+/// Checks an imported journal against the live cluster, and replaces the node address that it recorded.
+pub(super) async fn check_imported(shared: &RunContext, record: &Record) -> Result<(), Failure> {
+    let backends = &shared.backends;
+    let fetch = Box::pin(PlanInput::fetch_with_retry(backends.clone()));
+    // If the run is interrupted, its first step notices that and changes nothing.
+    let Some(facts) = unless_cancelled(&shared.stop, fetch).await.transpose()? else { return Ok(()) };
+    if record.header.parent.is_none() {
+        spec::check_against_cluster(record, backends, &facts.cluster)?;
     }
+    shared.save(|checkpoint| {
+        if let Some(saved) = &mut checkpoint.node
+            && let Some(live) = facts.cluster.nodes.get(&saved.name)
+        {
+            (saved.address, saved.addresses) = (live.address.clone(), live.addresses.clone());
+        }
+    })
 }

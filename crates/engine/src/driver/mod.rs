@@ -1,14 +1,23 @@
 //! Executes a plan: waits for confirmation if a step needs one, runs the step, and waits for a decision if it fails.
 //!
-//! The driver is independent of what the steps do. It owns their order, confirmations and timeouts, and the undo after
-//! an abort.
+//! The driver is independent of what the steps do. It owns their order and timeouts, and the undo after an abort. Whether a
+//! step waits is decided by [`Control`], to which the driver reports every event that matters.
+//!
+//! | `RunState` | Event | Next state |
+//! | --- | --- | --- |
+//! | `Running` | The next step needs a confirmation | `Waiting` or `Paused` |
+//! | `Running` | A step fails | `Failed` |
+//! | `Running` | The last step, or the last step of an undo, ends | `Done` or `Aborted` |
+//! | `Waiting`, `Paused`, `Failed` | A decision arrives, including an abort | `Running` |
+//! | `Waiting`, `Paused`, `Failed` | No decision will come | `Running`, if a Job can return the node to service; otherwise the run ends |
+//! | any | A signal, a handover or a takeover | `Interrupted` |
 
 mod attempt;
 mod commands;
 mod finish;
 mod handover;
 mod imported;
-mod in_job;
+mod leftovers;
 mod probes;
 mod run_probes;
 mod selection;
@@ -22,14 +31,13 @@ mod window;
 pub use imported::verified_plan;
 pub(super) use probes::wait_for_alarm as probe_alarm;
 pub(super) use takeover::take_over_node_run;
-pub use takeover::{check_takeover, resume, undo_run};
+pub(crate) use takeover::{Takeover, check_takeover, take_over_run};
 
 use super::context::RunContext;
 use super::event_log::EventLog;
 use super::journal;
-use super::lock::taken_over_failure;
 use super::probe::Baselines;
-use super::roll::RollOutcome;
+use super::roll::{self, Roll};
 use super::roll_context::RollContext;
 use super::simulations;
 use crate::attach::Inbox;
@@ -39,15 +47,17 @@ use commands::Decision;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::resume::OnResume;
+use pitstop_domain::run::policy::{Abandoned, Control, RollEnding, Trigger};
 use pitstop_domain::{
-    Confirmation, Failure, Hold, Kind, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId,
-    RunState, RunView, StepKind, WindowState,
+    Failure, Hold, Kind, Mode, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId, RunState,
+    RunView, StepKind, WindowState,
 };
 use run_probes::RunProbes;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 /// A handle to a run in progress.
 #[derive(Debug)]
@@ -61,23 +71,17 @@ pub struct Run {
     pub cancel: CancellationToken,
 }
 
-/// Spawns a run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
-pub fn start(backends: Backends, plan: Plan, permit: Permit, op: OpId, is_automatic: bool) -> Run {
-    let id = run_id(&plan);
-    start_with_id(backends, plan, permit, op, id, is_automatic)
-}
-
-/// Like [`start`], for a run whose ID was chosen in advance.
-pub fn start_with_id(
+/// Spawns a new run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
+pub(crate) fn start_run(
     backends: Backends,
     mut plan: Plan,
     permit: Permit,
     op: OpId,
     id: RunId,
-    is_automatic: bool,
+    mode: Mode,
 ) -> Run {
     simulations::annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut plan);
-    spawn_run(backends, plan, permit, op, id, is_automatic, None)
+    spawn_run(backends, plan, permit, op, id, mode, None)
 }
 
 /// Starts a node run within a roll. It runs in automatic mode until a step fails or warns.
@@ -89,7 +93,12 @@ pub(super) fn start_node_run(
     id: RunId,
     roll: RollContext,
 ) -> Run {
-    spawn_run(backends, plan, permit, op, id, true, Some(roll))
+    spawn_run(backends, plan, permit, op, id, Mode::Automatic, Some(roll))
+}
+
+/// Returns the span that every log line of a run is written in. That of a node run lies within its roll's.
+fn run_span(id: &RunId) -> tracing::Span {
+    tracing::info_span!("run", id = %id)
 }
 
 fn spawn_run(
@@ -98,7 +107,7 @@ fn spawn_run(
     permit: Permit,
     op: OpId,
     id: RunId,
-    is_automatic: bool,
+    mode: Mode,
     roll: Option<RollContext>,
 ) -> Run {
     let (commands, command_rx) = mpsc::channel(16);
@@ -107,7 +116,9 @@ fn spawn_run(
     let target = backends.cluster.command_target();
     let driver = RunStart { backends, plan, permit, op, id: id.clone(), events_tx, roll };
     // Boxed because a roll starts nested runs, which would make the future's type recursive.
-    tokio::spawn(target.scope(driver.run(command_rx, is_automatic, cancel.clone()).boxed()));
+    tokio::spawn(
+        target.scope(driver.run(command_rx, mode, cancel.clone()).instrument(run_span(&id)).boxed()),
+    );
     Run { id, commands, events, cancel }
 }
 
@@ -171,12 +182,7 @@ struct RunStart {
 }
 
 impl RunStart {
-    async fn run(
-        self,
-        command_rx: mpsc::Receiver<RunCommand>,
-        is_automatic: bool,
-        cancel: CancellationToken,
-    ) {
+    async fn run(self, command_rx: mpsc::Receiver<RunCommand>, mode: Mode, cancel: CancellationToken) {
         let settings = &self.backends.settings;
         let mut header = journal_header(&self.id, &self.plan, &self.backends, &self.permit);
         if self.plan.parent.is_none() {
@@ -191,12 +197,12 @@ impl RunStart {
         let shared = RunContext::new(self.backends, self.permit, self.id, self.plan, events, cancel);
         let shared = Arc::new(shared.with_roll(self.roll));
         shared.events.emit(RunChange::Planned { plan }).await;
-        let mut driver = Driver::new(shared, command_rx, is_automatic);
+        let mut driver = Driver::new(shared, command_rx, mode);
         if let Some(failure) = journal_failure {
             let end = driver.fail_at_start(failure).await;
             return driver.finish(end).boxed().await;
         }
-        driver.capture_initial_state().await;
+        finish::capture_initial_state(&driver.shared).await;
         driver.start_probes(&Baselines::new()).await;
         let end = driver.run_steps().boxed().await;
         driver.release_host_pods().boxed().await;
@@ -208,13 +214,7 @@ impl RunStart {
 pub(super) struct Driver {
     pub(super) shared: Arc<RunContext>,
     pub(super) commands: Inbox,
-    pub(super) is_automatic: bool,
-    pub(super) is_paused: bool,
-    /// Whether an abort is in progress, in which case further aborts are ignored.
-    is_undoing: bool,
-    /// Whether a step ended with a warning. The next change then needs confirmation unless the run is in automatic
-    /// mode.
-    has_warning: bool,
+    pub(super) control: Control,
     /// How to treat each step when resuming. Steps without an entry run normally.
     resume_actions: Vec<OnResume>,
     /// Whether a user confirmed the whole run outside the maintenance windows, which exempts it from them.
@@ -226,19 +226,18 @@ pub(super) struct Driver {
     alarm: Option<String>,
     status: status::StatusPublisher,
     pub(super) cancel: CancellationToken,
+    /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be published in any case.
     pub(super) state: Option<(RunState, bool)>,
 }
 
 impl Driver {
-    fn new(shared: Arc<RunContext>, command_rx: mpsc::Receiver<RunCommand>, is_automatic: bool) -> Self {
+    fn new(shared: Arc<RunContext>, command_rx: mpsc::Receiver<RunCommand>, mode: Mode) -> Self {
         let cancel = shared.stop.clone();
+        let confirm = shared.backends.settings.confirm;
         Self {
             commands: Inbox::new(shared.clone(), command_rx),
+            control: Control::new(shared.attendance, shared.plan.kind, shared.role(), confirm, mode),
             shared,
-            is_automatic,
-            is_paused: false,
-            is_undoing: false,
-            has_warning: false,
             is_window_overridden: false,
             window: None,
             resume_actions: Vec::new(),
@@ -261,40 +260,6 @@ impl Driver {
         }
     }
 
-    async fn conclude(mut self, end: RunState) {
-        let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
-        if let Some(message) = self.shared.find_new_owner().await {
-            // The leftover changes now belong to whoever resumed the run.
-            let text = taken_over_failure(&message).to_line();
-            self.shared.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
-            let show = crate::cmd!("pitstop runs show {}", self.shared.lock_owner());
-            let left = vec![format!("unknown, because another process took over the run; run {show}")];
-            let end = RunChange::Finished { state: RunState::Interrupted, left, open: vec![None] };
-            return self.shared.events.emit(end).await;
-        }
-        self.end_silences().await;
-        if self.is_handed_over(end) {
-            self.complete_handover(step).await;
-        }
-        self.untaint_if_parked(end).boxed().await;
-        let mut leftovers = self.finalize_leftovers(end).await;
-        let uncleared = self.finish_status(end).await;
-        let unrecorded = self.find_unrecorded(&leftovers, end, &uncleared).boxed().await;
-        leftovers.extend(unrecorded);
-        self.compare_with_initial_state(end).await;
-        self.finish_probes().await;
-        self.report_remaining_nodes(end).await;
-        self.log_backup_locations(end).await;
-        // Read last, so that the result is as recent as possible.
-        let lock = self.find_unrecorded_lock(&leftovers, end).boxed().await;
-        leftovers.extend(lock);
-        let (leftovers, open) =
-            leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
-        self.shared.events.emit(RunChange::Finished { state: end, left: leftovers, open }).await;
-        self.shared.sync_journal_copy(step, false).await;
-        self.store_final_copy().await;
-    }
-
     async fn fail_at_start(&mut self, failure: Failure) -> RunState {
         self.shared.events.emit(RunChange::StepStarted { step: 0, attempt: 1 }).await;
         let outcome = Outcome::Failed(failure);
@@ -308,6 +273,7 @@ impl Driver {
         self.restore_stop_reason().await;
         self.check_initial_window().await;
         let mut index = 0;
+        // Whether the step at `index` starts without a new decision, as a retry does.
         let mut is_decided = false;
         let mut end = RunState::Done;
         while let Some(step) = self.shared.plan.steps.get(index).cloned() {
@@ -317,22 +283,26 @@ impl Driver {
                 continue;
             }
             if step.kind == StepKind::NodeRun {
-                match self.run_roll_phase().await {
-                    Ok(state) => end = state,
-                    Err(now) => return now,
+                end = match self.run_nodes().await {
+                    RollEnding::Completed => RunState::Done,
+                    RollEnding::CompletedWithFailures => RunState::Failed,
+                    RollEnding::Aborted => return self.abort().boxed().await,
+                    RollEnding::Failed => return RunState::Failed,
+                    RollEnding::Interrupted => return RunState::Interrupted,
+                };
+                index = roll::step_after_node_runs(&self.shared.plan, index);
+                continue;
+            }
+            match self.resume_actions.get(index) {
+                Some(OnResume::Keep) => {
+                    index += 1;
+                    continue;
                 }
-                index = self.step_after_node_runs(index);
-                continue;
+                // A step that succeeded in an earlier process was already confirmed there.
+                Some(OnResume::Recheck) => is_decided = true,
+                Some(OnResume::Run) | None => {}
             }
-            let resume_action = self.resume_actions.get(index).copied().unwrap_or(OnResume::Run);
-            if resume_action == OnResume::Keep {
-                index += 1;
-                continue;
-            }
-            // A step that succeeded in an earlier process was already confirmed there.
-            is_decided |= resume_action == OnResume::Recheck;
-            let decision = self.decide(index, std::mem::take(&mut is_decided)).await;
-            match decision {
+            match self.decide(index, std::mem::take(&mut is_decided)).await {
                 Decision::Proceed => {}
                 Decision::Recheck => {
                     index = self.rewind(index);
@@ -344,7 +314,7 @@ impl Driver {
                     continue;
                 }
                 Decision::Abort => return self.abort().boxed().await,
-                Decision::Disconnected | Decision::Interrupt => return RunState::Interrupted,
+                Decision::Abandoned | Decision::Interrupt => return RunState::Interrupted,
             }
             match self.attempt(index).boxed().await {
                 Attempt::Interrupted => return RunState::Interrupted,
@@ -356,13 +326,19 @@ impl Driver {
                         index += 1;
                     }
                     Decision::Abort => return self.abort().boxed().await,
-                    Decision::Disconnected => return RunState::Failed,
+                    Decision::Abandoned => return RunState::Failed,
                     Decision::Interrupt => return RunState::Interrupted,
                 },
-                Attempt::Ended(outcome) => {
-                    self.handle_outcome(index, outcome).await;
+                Attempt::Ended(Outcome::Warned(message)) => {
                     index += 1;
+                    if self.control.warn(step.kind) {
+                        self.shared
+                            .events
+                            .emit(Hold::StepWarned { step: step.kind, message }.at(index))
+                            .await;
+                    }
                 }
+                Attempt::Ended(Outcome::Done(_) | Outcome::Skipped(_)) => index += 1,
             }
         }
         end
@@ -379,83 +355,52 @@ impl Driver {
 
     /// Decides whether to run a step, without prompting if it has already been confirmed.
     async fn decide(&mut self, index: usize, is_decided: bool) -> Decision {
-        match is_decided {
-            _ if self.shared.hand_over.is_cancelled() => Decision::Interrupt,
-            true => Decision::Proceed,
-            false => {
-                let decision = self.await_confirmation(index).await;
-                self.decide_alone(decision, false)
-            }
-        }
-    }
-
-    async fn handle_outcome(&mut self, index: usize, outcome: Outcome) {
-        if let Outcome::Warned(message) = outcome {
-            self.has_warning = true;
-            self.hold_after_warning(index, &message).await;
-        }
-    }
-
-    /// Runs a roll's node runs. Returns `Ok` with the state so far if the remaining steps should run, or `Err` with the
-    /// final state.
-    async fn run_roll_phase(&mut self) -> Result<RunState, RunState> {
         if self.shared.hand_over.is_cancelled() {
-            return Err(RunState::Interrupted);
+            return Decision::Interrupt;
+        }
+        if is_decided {
+            return Decision::Proceed;
+        }
+        match self.await_confirmation(index).await {
+            Decision::Abandoned => self.decide_alone(false),
+            decision => decision,
+        }
+    }
+
+    /// Decides what to do now that no decision will come. `has_failed` is whether the current step has failed.
+    fn decide_alone(&mut self, has_failed: bool) -> Decision {
+        match self.shared.events.with_view(|view| self.control.when_abandoned(view, has_failed)) {
+            Some(Abandoned::Undo) => Decision::Abort,
+            Some(Abandoned::Complete) => {
+                self.control.apply(Trigger::Abandoned);
+                Decision::Proceed
+            }
+            Some(Abandoned::Leave) | None => Decision::Abandoned,
+        }
+    }
+
+    /// Runs the node runs of a roll.
+    async fn run_nodes(&mut self) -> RollEnding {
+        if self.shared.hand_over.is_cancelled() {
+            return RollEnding::Interrupted;
         }
         // Each node run starts its own pod.
         self.release_host_pods().boxed().await;
-        match self.run_nodes().await {
-            RollOutcome::Finished(false) => Ok(RunState::Done),
-            RollOutcome::Finished(true) => Ok(RunState::Failed),
-            RollOutcome::Aborted => Err(self.abort().boxed().await),
-            RollOutcome::Failed => Err(RunState::Failed),
-            RollOutcome::Interrupted => Err(RunState::Interrupted),
-        }
-    }
-
-    async fn hold_after_warning(&mut self, index: usize, message: &str) {
-        if self.is_warning_informational(index) {
-            return;
-        }
-        if self.confirms_each_step() && std::mem::replace(&mut self.is_automatic, false) {
-            let hold =
-                Hold::StepWarned { step: self.shared.plan.steps[index].kind, message: message.to_owned() };
-            self.shared.events.emit(hold.at(index + 1)).await;
-        }
-    }
-
-    /// Returns whether a warning from this roll step leaves automatic mode on.
-    ///
-    /// This applies to the forecast of an unattended roll, which each node run repeats, and to steps followed only by
-    /// cleanup of the taints and the lock.
-    fn is_warning_informational(&self, index: usize) -> bool {
-        let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
-        let kind = self.shared.plan.steps.get(index).map(|step| step.kind);
-        self.shared.plan.kind == Kind::Roll
-            && match kind {
-                Some(StepKind::Predict) => is_by_flag,
-                Some(StepKind::Components | StepKind::Untaint) => true,
-                _ => false,
-            }
-    }
-
-    /// Returns whether each step needs its own confirmation. For single actions, the initial dialog is the
-    /// confirmation.
-    fn confirms_each_step(&self) -> bool {
-        self.shared.plan.kind.rules().confirms_each_step || self.shared.plan.parent.is_some()
+        Roll::new(self).run().boxed().await
     }
 
     /// Emits a state event if the state or the automatic mode has changed.
     pub(super) async fn set_state(&mut self, state: RunState) {
-        let next = (state, self.is_automatic);
-        if self.state != Some(next) {
-            self.state = Some(next);
-            let change = RunChange::State { state, automatic: self.is_automatic };
-            self.shared.events.emit(change).await;
-            if self.is_in_job() && state != RunState::Running {
-                // A successor must know of a pause.
-                self.shared.sync_journal_copy(0, false).await;
-            }
+        debug_assert!(!state.is_terminal(), "only the last event ends a run");
+        let automatic = self.control.is_automatic();
+        if self.state == Some((state, automatic)) {
+            return;
+        }
+        self.state = Some((state, automatic));
+        self.shared.events.emit(RunChange::State { state, automatic }).await;
+        if self.shared.attendance.is_job() && state != RunState::Running {
+            // A successor must know of a pause.
+            self.shared.sync_journal_copy(0, false).await;
         }
     }
 

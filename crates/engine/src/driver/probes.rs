@@ -6,6 +6,7 @@ use super::run_probes::RunProbes;
 use crate::cancel::unless_cancelled;
 use crate::probe::Baselines;
 use pitstop_domain::probe::suggest_longer_interval;
+use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::{Hold, Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
 
 /// Waits until the error budget is exhausted. Never completes if there are no probes.
@@ -30,7 +31,8 @@ impl Driver {
         if unless_cancelled(&self.cancel, probes.wait_for_baselines()).await.is_none() {
             return;
         }
-        let step = self.shared.events.with_view(RunView::current).flatten().filter(|_| !self.is_undoing);
+        let step =
+            self.shared.events.with_view(RunView::current).flatten().filter(|_| !self.control.is_undoing());
         if let Some(step) = step
             && let Err(failure) = crate::step::migration::follow_traffic(&self.shared, step).await
         {
@@ -78,7 +80,7 @@ impl Driver {
             self.shared.events.warn(index, advice).await;
         }
         if self.advances_unprompted() {
-            self.is_automatic = false;
+            self.control.apply(Trigger::Stopped);
             self.shared.events.emit(Hold::Probes(reason.clone()).at(index)).await;
             // Publish the change of automatic mode, although the state is unchanged.
             self.set_state(pitstop_domain::run::RunState::Running).await;
@@ -103,20 +105,17 @@ impl Driver {
     }
 
     fn advances_unprompted(&self) -> bool {
-        self.is_automatic || self.shared.is_confirmed_by_flag() || !self.confirms_each_step()
+        self.control.is_unprompted() || !self.control.confirms_each_step()
     }
 
-    /// Returns whether the probes can delay a step. They do not delay the wait for a requested reboot, or the final
-    /// steps that only observe or release.
     fn is_guarded_by_probes(&self, index: usize) -> bool {
-        let Some(kind) = self.shared.plan.steps.get(index).map(|step| step.kind) else { return false };
-        let is_exempt = kind.follows_automatically() || matches!(kind, StepKind::Settle | StepKind::Unlock);
-        !self.is_undoing && !is_exempt && (self.confirms_each_step() || kind.is_mutating())
+        self.shared.plan.steps.get(index).is_some_and(|step| self.control.obeys_probes(step.kind))
     }
 
     /// Returns why a step that would start automatically must wait for a slow application. Automatic mode stays on.
     pub(crate) fn slowdown_reason(&self, index: usize) -> Option<String> {
-        let applies = self.is_guarded_by_probes(index) && !self.is_paused && self.advances_unprompted();
+        let applies =
+            self.is_guarded_by_probes(index) && !self.control.is_paused() && self.advances_unprompted();
         self.probes.as_ref().filter(|_| applies)?.probes().watch_slowdown().borrow().clone()
     }
 

@@ -35,7 +35,7 @@ impl Driver {
             simulations::annotate_plan(&settings.state_dir, &settings.context, &mut plan);
             let (op, events_tx) = (self.shared.events.op(), self.shared.events.sender());
             let start = RunStart { backends, plan, permit, op, id, events_tx, roll: None };
-            start.run(self.commands.into_local(), self.is_automatic, self.cancel).boxed().await;
+            start.run(self.commands.into_local(), self.control.mode(), self.cancel).boxed().await;
             ControlFlow::Break(())
         }
         .boxed()

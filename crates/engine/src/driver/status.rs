@@ -2,9 +2,8 @@
 //!
 //! The requests are sent in the background and never fail a step. The end of the run waits briefly for those in flight.
 
-use super::Driver;
 use crate::StepContext;
-use crate::context::{Direction, backoff_delay};
+use crate::context::{Direction, RunContext, backoff_delay};
 use crate::gate::failed_gates;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -210,41 +209,42 @@ async fn set_conditions(ctx: &StepContext, node: &NodeName, state: MaintenanceSt
     result
 }
 
-impl Driver {
+impl StatusPublisher {
     /// Publishes an abort, waits briefly for the requests in flight, and reports a missing permission.
     /// Returns the nodes whose conditions could not be removed.
-    pub(super) async fn finish_status(&mut self, end: RunState) -> BTreeSet<NodeName> {
-        let publishes = |kind| completed_action(kind, self.shared.plan.kind).is_some();
-        let step = self.shared.plan.steps.iter().position(|step| publishes(step.kind)).unwrap_or(0);
-        if let Some(ctx) = self.step_context(step).filter(|ctx| end == RunState::Aborted && has_begun(ctx)) {
+    pub(super) async fn finish(&mut self, shared: &Arc<RunContext>, end: RunState) -> BTreeSet<NodeName> {
+        let publishes = |kind| completed_action(kind, shared.plan.kind).is_some();
+        let step = shared.plan.steps.iter().position(|step| publishes(step.kind)).unwrap_or(0);
+        if let Some(ctx) = shared.step_context(step).filter(|ctx| end == RunState::Aborted && has_begun(ctx))
+        {
             for node in &ctx.shared.plan.nodes {
                 // An abort has no uncordon step for a node that was already cordoned.
-                self.status.conditions(&ctx, node, MaintenanceState::Ended);
-                self.status.event(&ctx, node, "MaintenanceAborted", "Aborted the run");
+                self.conditions(&ctx, node, MaintenanceState::Ended);
+                self.event(&ctx, node, "MaintenanceAborted", "Aborted the run");
             }
         }
         // The process that uncordoned a node may have been killed before it removed the conditions.
-        for (index, planned) in self.shared.plan.steps.iter().enumerate() {
+        for (index, planned) in shared.plan.steps.iter().enumerate() {
             let node =
                 planned.node.clone().filter(|_| end == RunState::Done && planned.kind == StepKind::Uncordon);
             if let Some(node) = node
-                && !self.status.last.contains_key(&(node.clone(), Channel::Conditions))
-                && let Some(ctx) = self.step_context(index)
+                && !self.last.contains_key(&(node.clone(), Channel::Conditions))
+                && let Some(ctx) = shared.step_context(index)
             {
-                self.status.conditions(&ctx, &node, MaintenanceState::Ended);
+                self.conditions(&ctx, &node, MaintenanceState::Ended);
             }
         }
-        let pending = std::mem::take(&mut self.status.last);
+        let pending = std::mem::take(&mut self.last);
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(pending.into_values())).await;
-        let Problems { forbidden, uncleared } = std::mem::take(&mut *self.status.problems.lock());
+        let Problems { forbidden, uncleared } = std::mem::take(&mut *self.problems.lock());
         if !forbidden.is_empty() {
-            self.report_denial(step, &forbidden).await;
+            Self::report_denial(shared, step, &forbidden).await;
         }
         uncleared
     }
 
-    async fn report_denial(&self, step: usize, forbidden: &BTreeSet<Channel>) {
-        let roll = self.shared.siblings.as_ref();
+    async fn report_denial(shared: &RunContext, step: usize, forbidden: &BTreeSet<Channel>) {
+        let roll = shared.siblings.as_ref();
         if roll.is_some_and(|roll| roll.has_reported_status_denial.swap(true, Ordering::Relaxed)) {
             return;
         }
@@ -256,6 +256,6 @@ impl Driver {
             "maintenance status not published on the node: no permission to {}; reapply rbac.yaml",
             join(permissions, " or ")
         );
-        self.shared.events.warn(step, text).await;
+        shared.events.warn(step, text).await;
     }
 }

@@ -11,7 +11,7 @@ use pitstop_domain::{Outcome, RunCommand, RunView, StepKind, StepState};
 pub(super) fn warned_steps(view: &RunView) -> Vec<usize> {
     let last_started = view.steps.iter().rposition(|step| step.attempts > 0);
     let must_repeat = |index: usize, kind: StepKind| match kind {
-        StepKind::Back | StepKind::Settle | StepKind::WorkloadRecovery | StepKind::Components => true,
+        _ if kind == StepKind::Back || kind.is_final_check() => true,
         StepKind::Backup | StepKind::Drain => last_started == Some(index),
         _ => !kind.is_mutating() && last_started == Some(index),
     };

@@ -3,8 +3,8 @@
 //! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process. Only one
 //! process can hold a journal open, so two processes never drive the same run.
 
-use super::imported::{distrust, open_with_settings, verified_plan};
-use super::{Driver, Run, journal_header};
+use super::imported::{check_imported, distrust, open_with_settings, verified_plan};
+use super::{Driver, Run, journal_header, run_span};
 use crate::cancel::unless_cancelled;
 use crate::context::{RunContext, backoff_delay};
 use crate::event_log::EventLog;
@@ -16,8 +16,8 @@ use futures::FutureExt;
 use pitstop_backend::Error;
 use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::{
-    Failure, FailureKind, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView, Step, StepKind,
-    cmd,
+    Failure, FailureKind, Mode, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView, Step,
+    StepKind, cmd,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,19 +25,28 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 /// How long to wait for the API server, which may be restarting.
 const API_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Resumes the run in `record`. Fails if its journal cannot be opened or the run cannot be resumed here.
-pub fn resume(
+/// How a run is taken over.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Takeover {
+    pub op: OpId,
+    pub mode: Mode,
+    /// Whether its changes are undone, instead of its steps being continued.
+    pub aborts: bool,
+}
+
+/// Resumes or undoes the run in `record`. Fails if its journal cannot be opened or the run cannot be taken over here.
+pub(crate) fn take_over_run(
     backends: Backends,
     record: &Record,
     permit: Permit,
-    op: OpId,
-    is_automatic: bool,
+    takeover: Takeover,
 ) -> Result<Run, Failure> {
-    take_over(backends, record, permit, op, TakeoverOptions { is_automatic, aborts: false, roll: None })
+    take_over(backends, record, permit, takeover, None)
 }
 
 /// Takes over a node run within its roll, either to resume it in automatic mode or to undo it.
@@ -49,29 +58,11 @@ pub(crate) fn take_over_node_run(
     roll: RollContext,
     aborts: bool,
 ) -> Result<Run, Failure> {
-    take_over(backends, record, permit, op, TakeoverOptions { is_automatic: true, aborts, roll: Some(roll) })
-}
-
-/// Options for taking over a run.
-struct TakeoverOptions {
-    is_automatic: bool,
-    aborts: bool,
-    roll: Option<RollContext>,
-}
-
-/// Undoes the changes of an unfinished run. `is_automatic` suppresses any prompts for the undo steps.
-pub fn undo_run(
-    backends: Backends,
-    record: &Record,
-    permit: Permit,
-    op: OpId,
-    is_automatic: bool,
-) -> Result<Run, Failure> {
-    take_over(backends, record, permit, op, TakeoverOptions { is_automatic, aborts: true, roll: None })
+    take_over(backends, record, permit, Takeover { op, mode: Mode::Automatic, aborts }, Some(roll))
 }
 
 /// Checks that the run can be resumed here, or aborted if `aborts` is set.
-pub fn check_takeover(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
+pub(crate) fn check_takeover(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
     reject_node_run(record, settings)?;
     check_context_and_state(record, settings, aborts)
 }
@@ -114,10 +105,9 @@ fn take_over(
     mut backends: Backends,
     record: &Record,
     permit: Permit,
-    op: OpId,
-    options: TakeoverOptions,
+    Takeover { op, mode, aborts }: Takeover,
+    roll: Option<RollContext>,
 ) -> Result<Run, Failure> {
-    let TakeoverOptions { is_automatic, aborts, roll } = options;
     let watched = record.lock.clone().filter(|_| record.is_lock_idle);
     // The run of a node inherits the settings that its roll has restored.
     let (journal, mut record, approved) = if roll.is_some() {
@@ -155,10 +145,11 @@ fn take_over(
         .with_roll(roll);
     shared.idle_lock = watched;
     restore_decisions(&shared, &record, &view);
-    let mut driver = Driver::new(Arc::new(shared), command_rx, is_automatic);
+    let mut driver = Driver::new(Arc::new(shared), command_rx, mode);
     driver.resume_actions = resume_actions;
-    // A roll keeps its pause in its view.
-    driver.is_paused = driver.is_in_job() && !aborts && view.roll.is_none() && view.paused_by.is_some();
+    if !aborts {
+        driver.control.restore_pause(&view);
+    }
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;
@@ -179,7 +170,7 @@ fn take_over(
         }
         driver.finish(end).await;
     });
-    tokio::spawn(work.boxed());
+    tokio::spawn(work.instrument(run_span(&id)).boxed());
     Ok(Run { id, commands, events, cancel })
 }
 
@@ -203,7 +194,7 @@ fn restore_decisions(shared: &RunContext, record: &Record, view: &RunView) {
 impl Driver {
     async fn resume_steps(&mut self, record: Record) -> RunState {
         if record.is_imported()
-            && let Err(failure) = self.check_imported(&record).await
+            && let Err(failure) = check_imported(&self.shared, &record).await
         {
             return self.fail_takeover(failure).await;
         }
@@ -227,7 +218,7 @@ impl Driver {
         let plan = &self.shared.plan;
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
         let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
-        let Some(ctx) = index.and_then(|index| self.step_context(index)) else { return Ok(()) };
+        let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return Ok(()) };
         let acquire = tokio::time::timeout(API_TIMEOUT, reacquire_for_takeover(&ctx));
         match unless_cancelled(&self.cancel, acquire).await {
             None => Err(failure!(Cancelled, "stopped before acquiring the lock")),

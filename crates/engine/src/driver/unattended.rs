@@ -3,6 +3,7 @@
 use super::Driver;
 use super::stop_reason::warned_steps;
 use pitstop_domain::resume::OnResume;
+use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::{GateId, Outcome, RunChange, RunCommand, RunView, StepKind, StepState};
 use std::collections::BTreeMap;
 
@@ -42,16 +43,15 @@ impl Driver {
             self.reject(index, reason).await;
             return false;
         }
-        (self.is_automatic, self.is_paused, self.has_warning, self.alarm) = (true, false, false, None);
+        self.control.apply(Trigger::Automatic);
+        self.alarm = None;
         self.accept_and_record(index, command).await;
         true
     }
 
     /// Applies `Resume` or `Unblock` to a run that has not stopped. It cancels a pause, but passes no warning.
     pub(super) async fn resume_running(&mut self, index: usize, command: RunCommand) {
-        if std::mem::take(&mut self.is_paused) {
-            self.is_automatic = !self.has_warning;
-        }
+        self.control.apply(Trigger::Unpaused);
         self.accept_and_record(index, command).await;
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A resumed run may know only an outdated journal, so its record alone cannot show that nothing remains.
 
-use super::Driver;
+use super::leftovers::Leftovers;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::{
@@ -15,14 +15,14 @@ use tokio::time::Instant;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Driver {
+impl Leftovers<'_> {
     /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort removes them.
     ///
     /// A taint does not name its roll, so this needs the lock. Whatever fails here is reported by [`Self::find_unrecorded`].
     pub(super) async fn adopt_unrecorded_taints(&self) {
         let shared = &self.shared;
         let is_roll = shared.events.with_view(|view| view.roll.is_some()).unwrap_or_default();
-        if !is_roll || !self.is_resumed() || shared.renewer().is_none() {
+        if !is_roll || !self.is_resumed || shared.renewer().is_none() {
             return;
         }
         let Ok(Ok(rows)) =
@@ -69,7 +69,7 @@ impl Driver {
         // Conditions are reported with their cordon, but a run also sets them on a node that someone else has cordoned.
         let mut unfinished = nodes_under_maintenance(&view, end);
         unfinished.retain(|node| !has_cordon(node, known));
-        let has_doubts = self.is_resumed() || is_roll || !uncleared.is_empty() || !unfinished.is_empty();
+        let has_doubts = self.is_resumed || is_roll || !uncleared.is_empty() || !unfinished.is_empty();
         if plan.parent.is_some() || !plan.kind.rules().drains || !has_doubts {
             return Vec::new();
         }
@@ -81,7 +81,7 @@ impl Driver {
             _ if !is_roll && known.is_empty() && !unfinished.is_empty() => {
                 return unfinished.iter().map(leftover_conditions).collect();
             }
-            _ if known.is_empty() && self.is_resumed() && end != RunState::Done => {
+            _ if known.is_empty() && self.is_resumed && end != RunState::Done => {
                 let text =
                     format!("unknown, because the nodes could not be read; run {}", cmd!("pitstop check"));
                 return vec![Leftover::from_description(text)];
@@ -105,7 +105,7 @@ impl Driver {
         let has_cordoned =
             |run: &RunView| run.steps.iter().any(|it| it.step.kind == StepKind::Cordon && it.attempts > 0);
         // A run that was refused must change nothing, and the marks on its nodes are not its own.
-        let has_begun = self.is_resumed()
+        let has_begun = self.is_resumed
             || has_cordoned(&view)
             || view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node_run| node_run.run.is_some());
         let deadline = Instant::now() + READ_TIMEOUT;
@@ -118,7 +118,7 @@ impl Driver {
 
     async fn remove_or_report_marks(&self, node: &NodeName, deadline: Instant) -> Option<Leftover> {
         let change = Change::Tidy(node.clone());
-        if let Some(ctx) = self.step_context(0) {
+        if let Some(ctx) = self.shared.step_context(0) {
             let remove = ctx.revert_change(&change, ctx.cluster().remove_stale_marks(node, ctx.permit()));
             if let Ok(Ok(())) = tokio::time::timeout_at(deadline, Box::pin(remove)).await {
                 return None;
@@ -133,9 +133,9 @@ impl Driver {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
         let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
         let is_known = known.iter().any(|leftover| leftover.change == change);
-        let may_be_second_pod = self.is_in_job() && is_missing;
+        let may_be_second_pod = shared.attendance.is_job() && is_missing;
         let may_be_second_user =
-            self.is_resumed() && end != RunState::Done && shared.events.any_step(StepKind::Lock, |_| true);
+            self.is_resumed && end != RunState::Done && shared.events.any_step(StepKind::Lock, |_| true);
         if !(may_be_second_pod || may_be_second_user) || shared.plan.parent.is_some() || is_known {
             return None;
         }
@@ -164,7 +164,7 @@ impl Driver {
         // The Node does not name the roll of a node run, so any cordon of pitstop's that is new since the start may be one.
         let initial = self.shared.checkpoint().found.and_then(|mut found| found.nodes.remove(node));
         let may_be_node_run =
-            view.roll.is_some() && self.is_resumed() && initial.is_none_or(|initial| !initial.cordoned);
+            view.roll.is_some() && self.is_resumed && initial.is_none_or(|initial| !initial.cordoned);
         if !(view.run_ids().contains(run) || may_be_node_run) || known.iter().any(|it| it.change == change) {
             return None;
         }

@@ -2,7 +2,8 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Hold, NodeName, RunChange, WindowState};
+use pitstop_domain::run::policy::Trigger;
+use pitstop_domain::{Hold, NodeName, RunChange, RunView, WindowState};
 use std::time::Duration;
 
 /// Divisor for the safety margin that is added to duration estimates.
@@ -15,10 +16,7 @@ impl Driver {
     /// individually.
     pub(super) async fn check_initial_window(&mut self) {
         let opening = self.refresh_window().await;
-        let is_interactive = !self.shared.is_confirmed_by_flag();
-        // A node run is confirmed as a whole when the roll starts it.
-        let is_confirmed_once = !self.confirms_each_step() || self.shared.plan.parent.is_some();
-        self.is_window_overridden = is_interactive && is_confirmed_once && !opening.is_open();
+        self.is_window_overridden = self.control.is_confirmed_as_a_whole() && !opening.is_open();
     }
 
     /// Returns the current state of the window, emitting an event if it has changed.
@@ -31,11 +29,11 @@ impl Driver {
         opening
     }
 
-    /// Returns whether the run is subject to the windows and proceeds without prompts, in automatic mode or confirmed
-    /// by a flag.
-    fn is_unattended(&self) -> bool {
-        let is_unprompted = self.is_automatic || self.shared.is_confirmed_by_flag();
-        self.shared.plan.kind.rules().respects_windows && !self.is_window_overridden && is_unprompted
+    /// Returns whether the window can hold the run before step `index`.
+    fn obeys_window(&self, index: usize) -> bool {
+        let Some(step) = self.shared.plan.steps.get(index) else { return false };
+        let is_committed = self.shared.events.with_view(RunView::is_committed).unwrap_or_default();
+        !self.is_window_overridden && self.control.obeys_window(step.kind, is_committed)
     }
 
     /// Returns why the window prevents the step from starting automatically, if it does.
@@ -56,7 +54,7 @@ impl Driver {
         node: NodeName,
         (duration, estimate): (Duration, String),
     ) -> bool {
-        if self.is_undoing || !self.is_unattended() {
+        if !self.obeys_window(index) {
             return false;
         }
         let WindowState::Open(closes) = self.refresh_window().await else { return false };
@@ -72,8 +70,7 @@ impl Driver {
 
     /// Turns off automatic mode if the window prevents the step from starting, and returns whether it did.
     pub(crate) async fn hold_outside_window(&mut self, index: usize) -> bool {
-        // An undo cannot wait for the next window.
-        if self.is_undoing || !self.is_unattended() || self.outlasts_window(index) {
+        if !self.obeys_window(index) {
             return false;
         }
         let Some(reason) = self.window_blocker(index).await else { return false };
@@ -83,8 +80,7 @@ impl Driver {
 
     /// Turns off automatic mode before step `index`, and pauses a run whose steps are not confirmed individually.
     pub(super) async fn hold(&mut self, index: usize, hold: Hold) {
-        self.is_automatic = false;
-        self.is_paused |= !self.confirms_each_step();
+        self.control.apply(Trigger::Held);
         self.shared.events.emit(hold.at(index)).await;
     }
 }

@@ -136,7 +136,7 @@ async fn prepare_roll(ctx: &StepContext, selection: &Selection) -> Result<Prepar
     request.accept.extend(ctx.permit().accepted().clone());
     // The confirmation has been given, and `for_selection` checks what it covers.
     let policy = Policy { context: ctx.settings().context.clone(), ..Policy::default() };
-    let caller = if ctx.shared.is_confirmed_by_flag() { Caller::Unattended } else { Caller::Prompt };
+    let caller = if ctx.shared.attendance.is_unattended() { Caller::Unattended } else { Caller::Prompt };
     let mut backends = ctx.backends().clone();
     if backends.settings.runner.is_some() {
         // A window that has closed during the query is no failure. The roll stops for it before its first change.

@@ -16,12 +16,11 @@ pub use steps::{AttemptReport, GateReport, StepReport};
 use crate::Record;
 use crate::journal::{AnnouncedChange, JournalHeader, read_node_runs};
 use crate::text::millis;
-use pitstop_domain::run::summarize_recorded_result;
 use pitstop_domain::run::text::{self, LogEntry};
 use pitstop_domain::state_diff::StateDiff;
 use pitstop_domain::{
     ExpectedComponent, Kind, NodeName, PodKey, ProbeReading, ReportTrigger, RunChange, RunCommand, RunEvent,
-    RunId, RunState, RunView, Stamp,
+    RunId, RunResult, RunState, RunView, Stamp,
 };
 use serde::Serialize;
 
@@ -146,7 +145,9 @@ impl RunReport {
             id: header.run.clone(),
             kind: header.kind,
             what: view.map_or_else(|| header.kind.to_string(), RunView::operation_name),
-            result: view.filter(|_| record.state() == RunState::Done).map(summarize_recorded_result),
+            result: view
+                .filter(|_| record.state() == RunState::Done)
+                .map(|view| RunResult::of(view).headline()),
             nodes: header.nodes.clone(),
             context: header.context.clone(),
             state: record.state(),

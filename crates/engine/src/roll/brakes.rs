@@ -2,25 +2,20 @@
 //!
 //! No brake applies to a node in progress, because that would leave it out of service.
 
-use super::schedule::NextNode;
-use super::state::NodeRuns;
-use crate::Driver;
+use super::Roll;
+use super::schedule::Scheduling;
 use crate::brakes::{AWAITING_APPROVAL, describe_unreadable, find_pause};
 use pitstop_backend::clock::now;
-use pitstop_domain::roll::brakes::{
-    APPROVE_ANNOTATION, Brake, EXCLUDE_LABEL, approve_command, include_command, skew_reason,
-};
+use pitstop_domain::roll::Wait;
+use pitstop_domain::roll::brakes::{APPROVE_ANNOTATION, EXCLUDE_LABEL, approve_command};
+use pitstop_domain::run::policy::{Effect, effect};
 use pitstop_domain::{
-    ClusterState, FailureKind, NodeName, NodeRunView, Outcome, RollGroup, RollView, RunChange, RunCommand,
-    Stamp, StepKind, StepView,
+    FailureKind, NodeName, NodeRunView, Outcome, RollGroup, RunChange, RunCommand, Stamp, StepKind,
 };
 use std::ops::ControlFlow;
 
 /// How many polling intervals lie between two readings of an annotation.
 const POLL_FACTOR: u32 = 5;
-
-/// `Break` means that the node must not start now, and holds the time of the next reading.
-type BrakeResult = ControlFlow<Option<Stamp>>;
 
 /// What a roll remembers about its brakes.
 #[derive(Debug, Default)]
@@ -39,42 +34,7 @@ impl BrakeState {
     }
 }
 
-/// Returns whether an earlier process has begun to take the node out of service.
-fn is_in_progress(node_run: &NodeRunView) -> bool {
-    let has_begun = |step: &StepView| step.step.kind == StepKind::Cordon && step.attempts > 0;
-    node_run.child.as_ref().is_some_and(|run| run.steps.iter().any(has_begun))
-}
-
-/// Removes the nodes with the exclude label from `candidates`. Once no others are left, returns what to do about the first.
-///
-/// Deciding that late lets a user take the label back.
-pub(super) fn filter_excluded(
-    roll: &RollView,
-    candidates: &mut Vec<&NodeRunView>,
-    cluster: &ClusterState,
-) -> Option<NextNode> {
-    let is_excluded = |node_run: &NodeRunView| {
-        !is_in_progress(node_run) && cluster.nodes.get(&node_run.node).is_some_and(|row| row.is_excluded())
-    };
-    let first = candidates.iter().copied().find(|node_run| is_excluded(node_run))?;
-    candidates.retain(|node_run| !is_excluded(node_run));
-    if !candidates.is_empty() {
-        return None;
-    }
-    let has_workers = roll.node_runs.iter().any(|node_run| node_run.group != RollGroup::ControlPlane);
-    let row =
-        cluster.nodes.get(&first.node).filter(|_| has_workers && first.group == RollGroup::ControlPlane);
-    Some(match row.and_then(|row| skew_reason(&roll.options.action, row)) {
-        Some(reason) => NextNode::Wait(
-            format!("{reason}; to include it, run {}", include_command(&first.node)),
-            None,
-            true,
-        ),
-        None => NextNode::Exclude(first.step, first.node.clone()),
-    })
-}
-
-impl Driver {
+impl Roll<'_> {
     fn show_on_lock(&self, step: &str) {
         if let Some(renewer) = self.shared.renewer() {
             renewer.set_step(step);
@@ -88,16 +48,14 @@ impl Driver {
     /// Waits while rolls are paused. `next` is the step that is about to start, or `None` before one is selected.
     ///
     /// An idle roll reads the annotation before anything else, so that whatever people do during the pause cannot fail it.
-    pub(super) async fn wait_while_paused(
-        &mut self,
-        runs: &mut NodeRuns,
-        next: Option<usize>,
-    ) -> BrakeResult {
+    pub(super) async fn wait_while_paused(&mut self, next: Option<usize>) -> Scheduling {
         let applies = self.shared.events.with_roll(|roll| {
-            let is_open = |step: &usize| roll.node_run(*step).is_some_and(is_in_progress);
+            let is_open = |step: &usize| roll.node_run(*step).is_some_and(NodeRunView::is_in_progress);
             Some(match next {
                 Some(step) => !is_open(&step),
-                None => runs.active.is_empty() && !roll.queue.is_empty() && !roll.queue.iter().any(is_open),
+                None => {
+                    self.runs.active.is_empty() && !roll.queue.is_empty() && !roll.queue.iter().any(is_open)
+                }
             })
         });
         if applies != Some(true) {
@@ -107,7 +65,7 @@ impl Driver {
             Ok(None) => return ControlFlow::Continue(()),
             Ok(Some(pause)) => pause,
             Err(failure) if failure.kind == FailureKind::Forbidden => {
-                if !std::mem::replace(&mut runs.brakes.has_reported_denial, true) {
+                if !std::mem::replace(&mut self.runs.brakes.has_reported_denial, true) {
                     self.shared
                         .events
                         .warn(self.first_queued().unwrap_or(0), describe_unreadable(&failure))
@@ -116,19 +74,17 @@ impl Driver {
                 return ControlFlow::Continue(());
             }
             Err(failure) => {
-                let text = describe_unreadable(&failure);
-                return ControlFlow::Break(self.wait_for_next_node(runs, text, None, true).await);
+                return self.wait_for_next_node(Wait::External(describe_unreadable(&failure))).await;
             }
         };
         // A confirmation from before the pause says nothing about the cluster after it.
-        (runs.confirmed, runs.idle_since) = (None, None);
-        runs.brakes.end_request();
-        if runs.active.is_empty() {
+        (self.runs.confirmed, self.runs.idle_since) = (None, None);
+        self.runs.brakes.end_request();
+        if self.runs.active.is_empty() {
             self.show_on_lock("paused");
-            self.publish_status(runs, (pause.describe(), None, None), Some(Brake::Paused)).await;
+            self.publish_wait(Wait::AllPaused { pause: pause.describe(), is_finishing: false }, None).await;
         } else {
-            let text = format!("{}; finishing the nodes in progress", pause.summary());
-            self.publish_wait_status(runs, text, None, None).await;
+            self.publish_wait(Wait::AllPaused { pause: pause.summary(), is_finishing: true }, None).await;
         }
         ControlFlow::Break(Some(self.next_reading()))
     }
@@ -139,47 +95,47 @@ impl Driver {
         events.warn(step, format!("skipping {node}: it has the label {EXCLUDE_LABEL}")).await;
         let by = format!("label {EXCLUDE_LABEL}");
         events.emit(RunChange::Decided { step, command: RunCommand::Skip, by }).await;
-        self.skip_step(step, Outcome::skipped_by_user()).await;
+        self.driver.skip_step(step, Outcome::skipped_by_user()).await;
     }
 
-    /// Approves the node whose approval the roll is showing, if there is one.
-    pub(super) fn approve_waiting_node(&self, runs: &mut NodeRuns) {
-        if self.shared.events.with_roll(|roll| roll.brake) == Some(Brake::Approval) {
-            runs.brakes.approved = runs.brakes.requested;
+    /// Approves the node whose approval the roll is showing, if that is what `command` does.
+    pub(super) fn approve_waiting_node(&mut self, command: &RunCommand) {
+        if let Some(Effect::Approve(step)) = self.shared.events.with_view(|view| effect(view, command)) {
+            self.runs.brakes.approved = self.runs.brakes.requested.filter(|requested| *requested == step);
         }
     }
 
     /// Waits until the node of `step` is approved, if it needs to be. A confirmation approves it without this function.
-    pub(super) async fn wait_for_approval(&mut self, runs: &mut NodeRuns, step: usize) -> BrakeResult {
+    pub(super) async fn wait_for_approval(&mut self, step: usize) -> Scheduling {
         let node = self.shared.events.with_roll(|roll| {
-            let node_run = roll.node_run(step).filter(|node_run| !is_in_progress(node_run))?;
+            let node_run = roll.node_run(step).filter(|node_run| !node_run.is_in_progress())?;
             let is_needed = roll.options.approve_control_plane && node_run.group == RollGroup::ControlPlane;
             is_needed.then(|| node_run.node.clone())
         });
-        let Some(node) = node.filter(|_| runs.brakes.approved != Some(step)) else {
+        let Some(node) = node.filter(|_| self.runs.brakes.approved != Some(step)) else {
             return ControlFlow::Continue(());
         };
-        runs.confirmed = None;
-        let was_requested = runs.brakes.requested.replace(step) == Some(step);
-        let mut text = format!("control-plane node {node} awaits approval");
+        self.runs.confirmed = None;
+        let was_requested = self.runs.brakes.requested.replace(step) == Some(step);
+        let mut command = None;
         // A terminal that prompts does not follow the run meanwhile, and a stop for another reason needs its own decision.
-        let is_stopped =
-            self.is_paused || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or_default();
+        let is_stopped = self.driver.control.is_paused()
+            || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or_default();
         let reads_lease =
-            self.shared.is_confirmed_by_flag() && self.shared.renewer().is_some() && !is_stopped;
+            self.shared.attendance.is_unattended() && self.shared.renewer().is_some() && !is_stopped;
         if reads_lease {
             self.show_on_lock(&format!("{AWAITING_APPROVAL}{node}"));
             if self.take_approval(step, &node, was_requested).await {
-                runs.confirmed = (!self.is_automatic).then_some(step);
-                runs.brakes.approved = Some(step);
+                self.runs.confirmed = (!self.driver.control.is_automatic()).then_some(step);
+                self.runs.brakes.approved = Some(step);
                 self.show_on_lock(StepKind::NodeRun.name());
                 // Start over, so that the node is selected from a cluster that was read after the approval.
                 return ControlFlow::Break(Some(now()));
             }
             let namespace = &self.shared.backends.settings.lease_namespace;
-            text = format!("{text}; to approve it, run {}", approve_command(namespace, &node));
+            command = Some(approve_command(namespace, &node));
         }
-        self.publish_status(runs, (text, None, Some(step)), Some(Brake::Approval)).await;
+        self.publish_wait(Wait::Approval { node, command }, Some(step)).await;
         ControlFlow::Break(reads_lease.then(|| self.next_reading()))
     }
 

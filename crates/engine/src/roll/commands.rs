@@ -1,69 +1,70 @@
 //! Handles user commands sent to a roll: confirming, skipping, postponing or aborting nodes, and changing the pauses.
 
-use super::state::{Disposition, NodeRuns};
-use crate::Driver;
+use super::Roll;
+use super::state::Disposition;
+use pitstop_domain::run::policy::{RollPhase, Trigger};
 use pitstop_domain::{Outcome, RunCommand, RunState};
 
-impl Driver {
+impl Roll<'_> {
     /// Handles `command`. Commands that do not apply to a roll are ignored.
-    pub(super) async fn handle_roll_command(&mut self, runs: &mut NodeRuns, command: RunCommand) {
+    pub(super) async fn handle_roll_command(&mut self, command: RunCommand) {
         // Force the state to be published again, even if unchanged, so that the client prompts again.
-        self.state = None;
-        let stuck = runs.first_stuck().map(|(step, _)| step);
-        let focus = stuck.or_else(|| runs.active.keys().next().copied());
+        self.driver.state = None;
+        let stuck = self.runs.first_stuck().map(|(step, _)| step);
+        let focus = stuck.or_else(|| self.runs.first_active());
         let decides_node = match command {
             RunCommand::Confirm(_) | RunCommand::Skip => true,
             RunCommand::Retry | RunCommand::Postpone(_) | RunCommand::Unblock { .. } => stuck.is_some(),
             _ => false,
         };
         match command {
-            RunCommand::Confirm(step) => self.confirm_node(runs, step).await,
-            RunCommand::Automatic => self.enable_automatic_roll(runs).await,
+            RunCommand::Confirm(step) => self.confirm_node(step).await,
+            RunCommand::Automatic => self.enable_automatic_roll().await,
             RunCommand::Pause => {
-                self.pause(focus.unwrap_or(0)).await;
-                for child in runs.active.values() {
+                self.driver.pause(focus.unwrap_or(0)).await;
+                for child in self.runs.active.values() {
                     child.send_command(RunCommand::Pause).await;
                 }
             }
             RunCommand::PauseAfterNode => {
                 let index = focus.or(self.first_queued()).unwrap_or(0);
-                self.record_decision(index, RunCommand::PauseAfterNode, ()).await;
+                self.driver.record_decision(index, RunCommand::PauseAfterNode, ()).await;
             }
-            command @ RunCommand::Resume { .. } => Box::pin(self.resume_roll(runs, focus, command)).await,
-            RunCommand::Unblock { node, reason } => self.unblock_node(runs, node, reason).await,
+            command @ RunCommand::Resume { .. } => Box::pin(self.resume_roll(focus, command)).await,
+            RunCommand::Unblock { node, reason } => self.unblock_node(node, reason).await,
             RunCommand::Retry => {
                 if let Some(step) = stuck {
-                    self.forward_command(runs, step, RunCommand::Retry).await;
+                    self.forward_command(step, RunCommand::Retry).await;
                 }
             }
             RunCommand::Skip => {
-                if let Some(step) = stuck.or(runs.next_step()) {
-                    self.exclude_node(runs, step).await;
+                if let Some(step) = stuck.or(self.runs.next_step()) {
+                    self.exclude_node(step).await;
                 }
             }
             RunCommand::Abort => {
                 let index = focus.or(self.first_node_step()).unwrap_or(0);
-                self.record_decision(index, RunCommand::Abort, ()).await;
-                runs.is_aborting = true;
-                for child in runs.active.values_mut() {
+                self.driver.record_decision(index, RunCommand::Abort, ()).await;
+                self.runs.phase = RollPhase::Aborting;
+                for child in self.runs.active.values_mut() {
                     child.undo(Disposition::Abort).await;
                 }
             }
             RunCommand::Interval { role, quiet } => {
                 let index = self.first_node_step().unwrap_or(0);
-                self.record_decision(index, RunCommand::Interval { role, quiet }, ()).await;
+                self.driver.record_decision(index, RunCommand::Interval { role, quiet }, ()).await;
             }
-            RunCommand::Postpone(step) => self.postpone_node(runs, step).await,
+            RunCommand::Postpone(step) => self.postpone_node(step).await,
             RunCommand::HandOver => self.shared.hand_over.cancel(),
-            RunCommand::ForNode { step, command } => self.forward_command(runs, step, *command).await,
-            RunCommand::Accept { step, gate, reason } => self.accept_gate(step, gate, reason).await,
+            RunCommand::ForNode { step, command } => self.forward_command(step, *command).await,
+            RunCommand::Accept { step, gate, reason } => self.driver.accept_gate(step, gate, reason).await,
             RunCommand::Settle(_)
             | RunCommand::SkipPod(_)
             | RunCommand::Extend { .. }
             | RunCommand::Named { .. } => {}
         }
         if decides_node {
-            Box::pin(self.continue_unattended(runs)).await;
+            Box::pin(self.continue_unattended()).await;
         }
     }
 
@@ -72,35 +73,40 @@ impl Driver {
     }
 
     /// Confirms the current step of a waiting node run, or the start of the next node.
-    async fn confirm_node(&mut self, runs: &mut NodeRuns, step: usize) {
-        if let Some(child) = runs.active.get(&step) {
+    async fn confirm_node(&mut self, step: usize) {
+        if let Some(child) = self.runs.active.get(&step) {
             let index = child.view.as_ref().and_then(|view| view.current());
             if let (true, Some(index)) = (child.is_stuck(), index) {
-                self.forward_command(runs, step, RunCommand::Confirm(index)).await;
+                self.forward_command(step, RunCommand::Confirm(index)).await;
             }
             return;
         }
-        if runs.next_step() == Some(step) {
-            self.is_paused = false;
-            runs.confirmed = Some(step);
-            self.record_decision(step, RunCommand::Confirm(step), ()).await;
+        if self.runs.next_step() == Some(step) {
+            self.driver.control.apply(Trigger::NodeConfirmed);
+            self.runs.confirmed = Some(step);
+            self.driver.record_decision(step, RunCommand::Confirm(step), ()).await;
         }
     }
 
     /// Switches the roll and its active node runs to automatic mode, unless that is currently not allowed.
-    async fn enable_automatic_roll(&mut self, runs: &mut NodeRuns) {
-        let next_step = runs.next_step();
-        let index =
-            runs.first_stuck().map(|(step, _)| step).or(next_step).or(self.first_node_step()).unwrap_or(0);
-        if let Some(reason) = self.automatic_mode_blocker(index).await {
-            self.reject(index, reason).await;
+    async fn enable_automatic_roll(&mut self) {
+        let next_step = self.runs.next_step();
+        let index = self
+            .runs
+            .first_stuck()
+            .map(|(step, _)| step)
+            .or(next_step)
+            .or(self.first_node_step())
+            .unwrap_or(0);
+        if let Some(reason) = self.driver.automatic_mode_blocker(index).await {
+            self.driver.reject(index, reason).await;
             return;
         }
         // Switching to automatic mode counts as confirming the canary, or as approving the one node that waits.
-        self.approve_waiting_node(runs);
-        runs.is_past_canary |= next_step.is_some();
-        self.enable_automatic(index).await;
-        for child in runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {
+        self.approve_waiting_node(&RunCommand::Automatic);
+        self.runs.is_past_canary |= next_step.is_some();
+        self.driver.enable_automatic(index).await;
+        for child in self.runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {
             child.send_command(RunCommand::Automatic).await;
             // Assume that it is running until it reports otherwise, so that the user is not prompted twice.
             if let Some(view) = &mut child.view {
@@ -110,10 +116,11 @@ impl Driver {
     }
 
     /// Forwards a command to the node run for `step`.
-    async fn forward_command(&mut self, runs: &mut NodeRuns, step: usize, command: RunCommand) {
-        let Some(child) = runs.active.get_mut(&step) else { return };
+    async fn forward_command(&mut self, step: usize, command: RunCommand) {
+        let Some(child) = self.runs.active.get_mut(&step) else { return };
         // Journal the command first so that a resumed roll can see it.
-        self.record_decision(step, RunCommand::ForNode { step, command: Box::new(command.clone()) }, ())
+        self.driver
+            .record_decision(step, RunCommand::ForNode { step, command: Box::new(command.clone()) }, ())
             .await;
         match command {
             RunCommand::Abort => child.undo(Disposition::Exclude).await,
@@ -122,15 +129,15 @@ impl Driver {
     }
 
     /// Excludes a node from this roll and undoes whatever its run has done.
-    async fn exclude_node(&mut self, runs: &mut NodeRuns, step: usize) {
-        if !runs.active.contains_key(&step) && self.has_interrupted_run(step) {
+    async fn exclude_node(&mut self, step: usize) {
+        if !self.runs.active.contains_key(&step) && self.has_interrupted_run(step) {
             let text = "this node cannot be skipped until its interrupted run has been resumed".to_owned();
-            return self.reject(step, text).await;
+            return self.driver.reject(step, text).await;
         }
-        self.record_decision(step, RunCommand::Skip, ()).await;
-        match runs.active.get_mut(&step) {
+        self.driver.record_decision(step, RunCommand::Skip, ()).await;
+        match self.runs.active.get_mut(&step) {
             Some(child) => child.undo(Disposition::Exclude).await,
-            None => self.skip_step(step, Outcome::skipped_by_user()).await,
+            None => self.driver.skip_step(step, Outcome::skipped_by_user()).await,
         }
     }
 
@@ -141,24 +148,24 @@ impl Driver {
 
     /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested,
     /// and while the run of an earlier process waits to be resumed, because nothing would undo that run.
-    async fn postpone_node(&mut self, runs: &mut NodeRuns, step: usize) {
+    async fn postpone_node(&mut self, step: usize) {
         let queued = self.shared.events.with_roll(|roll| Some(roll.queue.contains(&step)));
         let name = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());
         let name = name.map_or_else(String::new, |node| node.0.into());
-        if let Some(child) = runs.active.get_mut(&step) {
+        if let Some(child) = self.runs.active.get_mut(&step) {
             if child.has_sent_request() {
                 let text = format!("{name} cannot be postponed: its patch or reboot has started");
-                self.reject(step, text).await;
+                self.driver.reject(step, text).await;
                 return;
             }
-            self.record_decision(step, RunCommand::Postpone(step), ()).await;
+            self.driver.record_decision(step, RunCommand::Postpone(step), ()).await;
             child.undo(Disposition::Postpone("requested by user".to_owned())).await;
         } else if queued == Some(true) {
             if self.has_interrupted_run(step) {
                 let text = format!("{name} cannot be postponed until its interrupted run has been resumed");
-                return self.reject(step, text).await;
+                return self.driver.reject(step, text).await;
             }
-            self.record_decision(step, RunCommand::Postpone(step), ()).await;
+            self.driver.record_decision(step, RunCommand::Postpone(step), ()).await;
             self.requeue_last(step, format!("{name} postponed by user to the end of the queue")).await;
         }
     }

@@ -1,35 +1,28 @@
 //! Forwards events from node runs and handles the cases that the roll can decide without the user.
 
-use super::state::{Disposition, NodeRunMessage, NodeRuns};
-use crate::Driver;
-use pitstop_domain::{Hold, RollGroup, RunChange, RunEvent, RunState, RunView};
+use super::Roll;
+use super::state::{Disposition, NodeRun, NodeRunMessage};
+use pitstop_domain::run::policy::{Abandoned, NodeAction, NodeStop, Trigger, when_node_abandoned};
+use pitstop_domain::{Hold, RollGroup, RunChange, RunCommand, RunEvent, RunState, RunView};
 
-impl Driver {
+impl Roll<'_> {
     /// Dispatches a message from the node run for `step`.
-    pub(super) async fn handle_node_message(
-        &mut self,
-        runs: &mut NodeRuns,
-        step: usize,
-        message: NodeRunMessage,
-    ) {
-        self.save_baseline(runs, step).await;
+    pub(super) async fn handle_node_message(&mut self, step: usize, message: NodeRunMessage) {
+        self.save_baseline(step).await;
         match message {
-            NodeRunMessage::Prepared(facts) => self.handle_plan_input(runs, step, *facts).await,
-            NodeRunMessage::Event(event) => self.handle_node_event(runs, step, event).await,
+            NodeRunMessage::Prepared(facts) => self.handle_plan_input(step, *facts).await,
+            NodeRunMessage::Event(event) => self.handle_node_event(step, event).await,
             NodeRunMessage::Exited => {
-                self.copy_findings(runs, step).await;
-                self.handle_node_run_exit(runs, step).await;
+                self.copy_findings(step).await;
+                self.handle_node_run_exit(step).await;
             }
         }
     }
 
     /// Applies `event` to the node run's view and forwards it to the roll's subscribers.
-    async fn handle_node_event(&mut self, runs: &mut NodeRuns, step: usize, event: Box<RunEvent>) {
-        let Some(child) = runs.active.get_mut(&step) else { return };
-        match &mut child.view {
-            Some(view) => view.apply(&event),
-            None => child.view = RunView::from_first_event(&event),
-        }
+    async fn handle_node_event(&mut self, step: usize, event: Box<RunEvent>) {
+        let Some(child) = self.runs.active.get_mut(&step) else { return };
+        RunView::observe(&mut child.view, &event);
         let state = match &event.change {
             RunChange::State { state, .. } => Some(*state),
             _ => None,
@@ -43,53 +36,71 @@ impl Driver {
             self.shared.events.emit(change).await;
         }
         let Some(state) = state else { return };
-        runs.needs_scheduling = true;
+        self.runs.needs_scheduling = true;
         if matches!(state, RunState::Failed | RunState::Waiting | RunState::Paused) {
-            self.handle_stuck_node_run(runs, step).await;
+            self.handle_stuck_node_run(step).await;
         }
     }
 
     /// Handles a node run that is waiting for a decision.
-    ///
-    /// With `--yes`, a worker is postponed once if nothing irreversible has started. With `--keep-going`, a failed run
-    /// is left as it is. In all other cases the roll stops for confirmation.
-    async fn handle_stuck_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
-        if self.is_winding_down(runs) {
-            return self.release_stuck_nodes(runs).await;
+    async fn handle_stuck_node_run(&mut self, step: usize) {
+        if self.status().is_winding_down() {
+            return self.release_stuck_nodes().await;
         }
-        let keep_going = self.continues_after_failure();
-        let is_new_worker = self.shared.events.with_roll(|roll| {
+        if !self.runs.active.get(&step).is_some_and(NodeRun::is_stuck) {
+            return;
+        }
+        let is_window_closed = self.driver.window_blocker(step).await.is_some();
+        let affects_all_nodes =
+            is_window_closed || self.driver.is_alarmed() || self.driver.control.is_paused();
+        let keeps_going = self.keeps_going();
+        let is_first_try_of_worker = self.shared.events.with_roll(|roll| {
             roll.node_run(step).map(|node| node.group != RollGroup::ControlPlane && node.postponed == 0)
         });
-        let Some(child) = runs.active.get_mut(&step) else { return };
-        if !child.is_stuck() {
-            return;
+        let Some(child) = self.runs.active.get_mut(&step) else { return };
+        let stop = NodeStop {
+            who: self.shared.attendance,
+            has_failed: child.state() == RunState::Failed,
+            is_first_try_of_worker: is_first_try_of_worker == Some(true),
+            can_be_postponed: child.view.as_ref().is_none_or(RunView::can_be_postponed),
+            affects_all_nodes,
+            keeps_going,
+            is_abandoned: self.runs.is_abandoned,
+        };
+        let cause = child.stop_reason();
+        match stop.action() {
+            NodeAction::Postpone => child.undo(Disposition::Postpone(cause)).await,
+            NodeAction::Leave => child.detach(),
+            NodeAction::Hold => {
+                let (node, reason) = (child.node.clone(), child.view.as_ref().and_then(RunView::hold_reason));
+                self.hold_roll(step, Hold::NodeStopped { node, cause, reason, has_failed: stop.has_failed })
+                    .await;
+            }
         }
-        let has_failed = child.state() == RunState::Failed;
-        let can_postpone = self.shared.is_confirmed_by_flag()
-            && is_new_worker == Some(true)
-            && !child.has_sent_request()
-            && !child.has_started_validation()
-            && !self.is_paused;
-        let reason = child.stop_reason();
-        let is_window_closed = self.window_blocker(step).await.is_some();
-        let Some(child) = runs.active.get_mut(&step) else { return };
-        // Failing probes affect all nodes, so reordering them would not help.
-        if can_postpone && !self.is_alarmed() && !is_window_closed {
-            return child.undo(Disposition::Postpone(reason)).await;
-        }
-        if has_failed && keep_going || !runs.accepts_commands {
-            child.disposition = Disposition::Detach;
-            child.commands = None;
-            return;
-        }
-        let (node, own_reason) = (child.node.clone(), child.view.as_ref().and_then(RunView::hold_reason));
-        self.hold_roll(step, Hold::NodeStopped { node, cause: reason, reason: own_reason, has_failed }).await;
     }
 
-    /// Leaves automatic mode, and emits the reason if the roll was automatic or confirmed with a flag.
+    /// Ends the node runs that wait for a decision that can no longer arrive.
+    pub(super) async fn release_stuck_nodes(&mut self) {
+        for child in self.runs.active.values_mut().filter(|child| child.is_stuck()) {
+            let Some(view) = &child.view else { continue };
+            match when_node_abandoned(view, self.shared.attendance) {
+                Abandoned::Undo => child.undo(Disposition::Postpone(child.stop_reason())).await,
+                Abandoned::Complete => {
+                    if let Some(index) = view.current() {
+                        child.send_command(RunCommand::Confirm(index)).await;
+                    }
+                    child.detach();
+                }
+                Abandoned::Leave => child.detach(),
+            }
+        }
+    }
+
+    /// Leaves automatic mode. The hold is reported unless a user is confirming each node anyway.
     pub(super) async fn hold_roll(&mut self, step: usize, hold: Hold) {
-        if std::mem::replace(&mut self.is_automatic, false) || self.shared.is_confirmed_by_flag() {
+        let is_reported = self.driver.control.is_unprompted();
+        self.driver.control.apply(Trigger::Stopped);
+        if is_reported {
             self.shared.events.emit(hold.at(step)).await;
         }
     }

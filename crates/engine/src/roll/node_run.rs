@@ -1,13 +1,14 @@
 //! Starts, resumes and finishes the per-node runs of a roll.
 
+use super::Roll;
 use super::resume::{NodeRunStart, final_check_warning, node_run_outcome};
-use super::state::{Disposition, NodeRun, NodeRuns};
+use super::state::{Disposition, NodeRun};
+use crate::PlanInput;
 use crate::context::RunContext;
 use crate::driver::{run_id, start_node_run};
 use crate::kinds::plan_node_run;
 use crate::roll_context::RollContext;
 use crate::text::{join, millis};
-use crate::{Driver, PlanInput};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
 use pitstop_domain::{
@@ -33,56 +34,51 @@ impl RunContext {
     }
 }
 
-impl Driver {
+impl Roll<'_> {
     /// Starts the node run for `step`, or resumes the one that an earlier process started.
-    pub(super) async fn start_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
+    pub(super) async fn start_node_run(&mut self, step: usize) {
         let attempt = self.shared.events.with_step(step, |view| view.attempts) + 1;
         let Some(node) = self.shared.plan.steps.get(step).and_then(|step| step.node.clone()) else { return };
         self.shared.events.emit(RunChange::StepStarted { step, attempt }).await;
-        runs.siblings.set_baseline(self.shared.checkpoint().baseline);
-        match self.determine_start(runs, step, &node) {
+        self.runs.siblings.set_baseline(self.shared.checkpoint().baseline);
+        match self.determine_start(step, &node) {
             Ok(NodeRunStart::Fresh) => {
-                runs.prepare(step, node, PlanInput::fetch_with_retry(self.shared.backends.clone()));
+                self.runs.prepare(step, node, PlanInput::fetch_with_retry(self.shared.backends.clone()));
             }
             Ok(NodeRunStart::Resume(run)) => {
                 self.shared.events.emit(RunChange::NodeRunStarted { step, run: run.id.clone() }).await;
-                runs.attach(step, &node, *run, Disposition::Complete);
+                self.runs.attach(step, &node, *run, Disposition::Complete);
             }
-            Ok(NodeRunStart::ResumeUndo(run, aim)) => runs.attach(step, &node, *run, aim),
+            Ok(NodeRunStart::ResumeUndo(run, aim)) => self.runs.attach(step, &node, *run, aim),
             Ok(NodeRunStart::Finished(outcome @ Outcome::Skipped(_))) => {
                 self.end_step(step, outcome, Duration::ZERO).await;
             }
             Ok(NodeRunStart::Finished(outcome)) => {
                 self.complete_node_run(step, &node, outcome, Duration::ZERO).await;
             }
-            Err(failure) => self.fail_node_run(runs, step, failure, Duration::ZERO).await,
+            Err(failure) => self.fail_node_run(step, failure, Duration::ZERO).await,
         }
-        self.publish_active_nodes(runs);
+        self.publish_active_nodes();
     }
 
     /// Returns the state that a node run shares with this roll.
-    pub(super) fn roll_context(&self, runs: &NodeRuns) -> RollContext {
-        self.shared.roll_context(runs.siblings.clone())
+    pub(super) fn roll_context(&self) -> RollContext {
+        self.shared.roll_context(self.runs.siblings.clone())
     }
 
     /// Launches a node run once its plan input has been fetched.
     ///
     /// The run is not launched if the fetch failed, the run was cancelled in the meantime, or the node is gone or
     /// already upgraded.
-    pub(super) async fn handle_plan_input(
-        &mut self,
-        runs: &mut NodeRuns,
-        step: usize,
-        input: Result<PlanInput, Failure>,
-    ) {
-        let Some(child) = runs.active.get(&step) else { return };
+    pub(super) async fn handle_plan_input(&mut self, step: usize, input: Result<PlanInput, Failure>) {
+        let Some(child) = self.runs.active.get(&step) else { return };
         let node = child.node.clone();
-        if child.disposition != Disposition::Complete || self.cancel.is_cancelled() {
-            return self.cancel_pending_node_run(runs, step).await;
+        if child.disposition != Disposition::Complete || self.shared.stop.is_cancelled() {
+            return self.cancel_pending_node_run(step).await;
         }
         if let Some(outcome) = input.as_ref().ok().and_then(|input| self.find_unrecorded_reboot(&node, input))
         {
-            runs.remove(step);
+            self.runs.remove(step);
             return self.end_step(step, outcome, Duration::ZERO).await;
         }
         let not_needed = match &input {
@@ -96,19 +92,19 @@ impl Driver {
             Err(_) => None,
         };
         if let Some(reason) = not_needed {
-            runs.remove(step);
+            self.runs.remove(step);
             return self.end_step(step, Outcome::not_needed(reason), Duration::ZERO).await;
         }
         let launched = match input {
-            Ok(input) => self.spawn_node_run(runs, step, &node, &input).await,
+            Ok(input) => self.spawn_node_run(step, &node, &input).await,
             Err(failure) => Err(failure),
         };
         if let Err(failure) = launched {
-            let child = runs.remove(step);
+            let child = self.runs.remove(step);
             let elapsed = child.map_or(Duration::ZERO, |child| child.started.elapsed());
-            self.fail_node_run(runs, step, failure, elapsed).await;
+            self.fail_node_run(step, failure, elapsed).await;
         }
-        self.publish_active_nodes(runs);
+        self.publish_active_nodes();
     }
 
     /// Returns whether someone else has done the reboot for which a roll with `--if-needed` selected `node`.
@@ -132,7 +128,7 @@ impl Driver {
     fn find_unrecorded_reboot(&self, node: &NodeName, input: &PlanInput) -> Option<Outcome> {
         let row = input.cluster.nodes.get(node)?;
         let is_reboot = self.shared.plan.roll_action() == Some(&RollAction::Reboot);
-        if !(self.is_resumed() && is_reboot && self.has_new_boot(row))
+        if !(self.driver.is_resumed() && is_reboot && self.has_new_boot(row))
             || self.has_rebooted_since_selection(node, input)
         {
             return None;
@@ -174,7 +170,6 @@ impl Driver {
     /// Plans and spawns the run of `node`.
     async fn spawn_node_run(
         &mut self,
-        runs: &mut NodeRuns,
         step: usize,
         node: &NodeName,
         input: &PlanInput,
@@ -185,22 +180,22 @@ impl Driver {
         // Journal the run ID first so that a process that resumes the roll can find it.
         self.shared.events.emit(RunChange::NodeRunStarted { step, run: id.clone() }).await;
         let (backends, op) = (self.shared.backends.clone(), self.shared.events.op());
-        let run = start_node_run(backends, plan, permit, op, id, self.roll_context(runs));
-        if self.is_paused {
+        let run = start_node_run(backends, plan, permit, op, id, self.roll_context());
+        if self.driver.control.is_paused() {
             // The run has just started, so its command channel has capacity.
             let _ = run.commands.send(RunCommand::Pause).await;
         }
-        if let Some(command) = runs.unblocked.remove(&step) {
+        if let Some(command) = self.runs.unblocked.remove(&step) {
             let _ = run.commands.send(command).await;
         }
-        runs.attach(step, node, run, Disposition::Complete);
+        self.runs.attach(step, node, run, Disposition::Complete);
         Ok(())
     }
 
     /// Postpones or ends the step of a node run that was stopped before it launched.
-    async fn cancel_pending_node_run(&mut self, runs: &mut NodeRuns, step: usize) {
-        let Some(child) = runs.remove(step) else { return };
-        self.publish_active_nodes(runs);
+    async fn cancel_pending_node_run(&mut self, step: usize) {
+        let Some(child) = self.runs.remove(step) else { return };
+        self.publish_active_nodes();
         match child.disposition {
             Disposition::Postpone(reason) => {
                 self.requeue_last(step, format!("{} postponed: {reason}", child.node)).await;
@@ -215,15 +210,15 @@ impl Driver {
     }
 
     /// Records the outcome of a node run whose event stream has closed.
-    pub(super) async fn handle_node_run_exit(&mut self, runs: &mut NodeRuns, step: usize) {
-        let Some(child) = runs.remove(step) else { return };
-        self.publish_active_nodes(runs);
+    pub(super) async fn handle_node_run_exit(&mut self, step: usize) {
+        let Some(child) = self.runs.remove(step) else { return };
+        self.publish_active_nodes();
         let elapsed = child.started.elapsed();
         let view = child.view.as_ref().filter(|view| view.ended.is_some());
         match (view.map(|view| view.state), child.disposition.clone()) {
             (Some(RunState::Done), _) => self.handle_node_run_success(step, &child, elapsed).await,
             (Some(RunState::Aborted), Disposition::Postpone(reason)) => {
-                runs.postponed.record(step, &child);
+                self.runs.postponed.record(step, &child);
                 let reason = format!("{} postponed: {reason}; its changes were reverted", child.node);
                 self.requeue_last(step, reason).await;
             }
@@ -234,22 +229,22 @@ impl Driver {
                 self.end_step(step, Outcome::Aborted, elapsed).await;
             }
             (Some(RunState::Interrupted), _)
-                if self.cancel.is_cancelled() || self.shared.hand_over.is_cancelled() =>
+                if self.shared.stop.is_cancelled() || self.shared.hand_over.is_cancelled() =>
             {
                 self.end_step(step, Outcome::Aborted, elapsed).await;
             }
             (Some(RunState::Failed | RunState::Interrupted | RunState::Aborted), _) => {
-                self.fail_node_run(runs, step, child.to_failure(), elapsed).await;
+                self.fail_node_run(step, child.to_failure(), elapsed).await;
             }
             _ => {
                 let message = format!("the node run for {} ended without a result", child.node);
-                self.fail_node_run(runs, step, Failure::new(FailureKind::Unexpected, message), elapsed).await;
+                self.fail_node_run(step, Failure::new(FailureKind::Unexpected, message), elapsed).await;
             }
         }
     }
 
-    async fn fail_node_run(&mut self, runs: &mut NodeRuns, step: usize, failure: Failure, elapsed: Duration) {
-        runs.failed.insert(step);
+    async fn fail_node_run(&mut self, step: usize, failure: Failure, elapsed: Duration) {
+        self.runs.has_failures = true;
         self.end_step(step, Outcome::Failed(failure), elapsed).await;
     }
 
@@ -268,9 +263,7 @@ impl Driver {
         };
         self.complete_node_run(step, &child.node, outcome, elapsed).await;
         let warning = child.view.as_ref().and_then(final_check_warning);
-        if let Some(reason) =
-            warning.filter(|_| !self.continues_after_failure() && self.first_queued().is_some())
-        {
+        if let Some(reason) = warning.filter(|_| !self.keeps_going() && self.first_queued().is_some()) {
             self.hold_roll(step, Hold::NodeWarned { node: child.node.clone(), message: reason }).await;
         }
     }
@@ -300,7 +293,7 @@ impl Driver {
             TemporaryChange::NodesMarked { nodes } => nodes.contains(node),
             _ => false,
         });
-        let ctx = is_tainted.then(|| self.step_context(step))??;
+        let ctx = is_tainted.then(|| self.shared.step_context(step))??;
         crate::step::untaint_node(&ctx, node).await.err()
     }
 
@@ -318,9 +311,9 @@ impl Driver {
     }
 
     /// Records the nodes in progress in the maintenance lease.
-    fn publish_active_nodes(&self, runs: &NodeRuns) {
+    fn publish_active_nodes(&self) {
         let Some(renewer) = self.shared.renewer() else { return };
-        let (name, nodes) = (StepKind::NodeRun.name(), join(runs.siblings.active_nodes(), ", "));
+        let (name, nodes) = (StepKind::NodeRun.name(), join(self.runs.siblings.active_nodes(), ", "));
         renewer.set_step(&if nodes.is_empty() { name.to_owned() } else { format!("{name} of {nodes}") });
     }
 }

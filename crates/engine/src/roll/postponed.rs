@@ -1,13 +1,13 @@
 //! Tracks postponed nodes. Each waits behind the others and is retried once its drain is unblocked or a delay has
 //! passed.
 
+use super::Roll;
 use super::remaining::describe_blocks;
-use super::schedule::NextNode;
-use super::state::{NodeRun, NodeRuns};
-use crate::Driver;
+use super::state::NodeRun;
 use crate::forecast::forecast;
+use pitstop_domain::roll::schedule::Deferral;
 use pitstop_domain::{BudgetRow, DrainVerdict, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How often to check whether a postponed node can be drained.
@@ -44,53 +44,50 @@ impl PostponedNodes {
     }
 }
 
-impl Driver {
-    /// Removes the postponed nodes that are not due yet from `waiting`. Returns what to wait for if any were removed.
-    pub(super) async fn filter_postponed(
-        &self,
-        runs: &mut NodeRuns,
-        waiting: &mut Vec<&NodeRunView>,
+impl Roll<'_> {
+    /// Returns the nodes among `queued` that are postponed, are not due yet and still cannot be drained.
+    pub(super) async fn find_deferrals(
+        &mut self,
+        queued: Vec<&NodeRunView>,
         now: Stamp,
-    ) -> Option<NextNode> {
+    ) -> BTreeMap<usize, Deferral> {
         let delay = self.shared.backends.settings.timing.ready_timeout;
-        let due_at =
-            |node_run: &NodeRunView| node_run.put_off.map(|due| due.plus(delay)).filter(|due| *due > now);
-        let confirmed = runs.confirmed;
-        let unblocked: Vec<usize> = runs.unblocked.keys().copied().chain(confirmed).collect();
-        let is_deferred =
-            |node_run: &&NodeRunView| due_at(node_run).is_some() && !unblocked.contains(&node_run.step);
-        let deferred: Vec<&NodeRunView> =
-            waiting.iter().copied().filter(|node_run| is_deferred(node_run)).collect();
+        let mut deferred = Vec::new();
+        for node_run in queued {
+            let Some(until) = node_run.put_off.map(|at| at.plus(delay)) else { continue };
+            let is_released = self.runs.confirmed == Some(node_run.step)
+                || self.runs.unblocked.contains_key(&node_run.step);
+            if until > now && !is_released {
+                deferred.push((node_run, until));
+            }
+        }
+        let mut deferrals = BTreeMap::new();
         if deferred.is_empty() {
-            return None;
+            return deferrals;
         }
-        let drainable = self.drainable_steps(runs, &deferred).await;
-        waiting.retain(|node_run| !is_deferred(node_run) || drainable.contains(&node_run.step));
-        let blocked = deferred.iter().filter(|node_run| !drainable.contains(&node_run.step));
-        let due_times = blocked.filter_map(|node_run| Some((due_at(node_run)?, *node_run)));
-        let (due, node_run) = due_times.min_by_key(|(due, _)| *due)?;
-        let node = &node_run.node;
-        if runs.postponed.delayed.contains(&node_run.step) {
-            return Some(NextNode::Wait(format!("waiting to retry {node}"), Some(due), false));
+        let drainable = self.drainable_steps(deferred.iter().map(|(node_run, _)| *node_run).collect()).await;
+        for (node_run, until) in
+            deferred.into_iter().filter(|(node_run, _)| !drainable.contains(&node_run.step))
+        {
+            let mut blocked_by = None;
+            if !self.runs.postponed.delayed.contains(&node_run.step) {
+                blocked_by = Some(self.runs.postponed.block_reason.clone());
+                self.runs.recheck_at = Some(now.plus(RECHECK_INTERVAL));
+            }
+            deferrals.insert(node_run.step, Deferral { until, blocked_by });
         }
-        runs.recheck_at = Some(now.plus(RECHECK_INTERVAL));
-        let text = format!(
-            "{node} is postponed until it can be drained or the timeout expires: {}",
-            runs.postponed.block_reason
-        );
-        Some(NextNode::Wait(text, Some(due), false))
+        deferrals
     }
 
     /// Returns the steps whose drain is no longer blocked. The forecast is cached until a PDB changes.
-    async fn drainable_steps(&self, runs: &mut NodeRuns, deferred: &[&NodeRunView]) -> BTreeSet<usize> {
-        let mut blocked = deferred.to_vec();
-        blocked.retain(|node_run| !runs.postponed.delayed.contains(&node_run.step));
+    async fn drainable_steps(&mut self, mut blocked: Vec<&NodeRunView>) -> BTreeSet<usize> {
+        blocked.retain(|node_run| !self.runs.postponed.delayed.contains(&node_run.step));
         let cluster = &self.shared.backends.cluster;
         // On a read error, try again later. The retry delay keeps running.
         let Ok(budgets) = cluster.list_budgets().await else { return BTreeSet::new() };
         let cache_key = (budgets, blocked.iter().map(|node_run| node_run.step).collect::<Vec<_>>());
-        if runs.postponed.cache_key.as_ref() == Some(&cache_key) {
-            return runs.postponed.drainable.clone();
+        if self.runs.postponed.cache_key.as_ref() == Some(&cache_key) {
+            return self.runs.postponed.drainable.clone();
         }
         let (mut drainable, mut block_reason, mut is_cacheable) = (BTreeSet::new(), None, true);
         for node_run in blocked {
@@ -112,9 +109,9 @@ impl Driver {
                 None => drop(drainable.insert(node_run.step)),
             }
         }
-        runs.postponed.block_reason = block_reason.unwrap_or_default();
-        runs.postponed.cache_key = is_cacheable.then_some(cache_key);
-        runs.postponed.drainable.clone_from(&drainable);
+        self.runs.postponed.block_reason = block_reason.unwrap_or_default();
+        self.runs.postponed.cache_key = is_cacheable.then_some(cache_key);
+        self.runs.postponed.drainable.clone_from(&drainable);
         drainable
     }
 }

@@ -3,17 +3,20 @@
 //! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps the baseline of
 //! the applications in its own checkpoint and repeats the node's final checks itself.
 
-use super::state::NodeRuns;
+use super::Roll;
+use super::schedule::Scheduling;
 use crate::checklist::recount;
 use crate::gate::{GatePhase, describe_gates, evaluate_checks, gate_names, node_regressions};
 use crate::step::workload_recovery;
-use crate::{CheckPurpose, Driver, GateInput, StepContext};
+use crate::{CheckPurpose, GateInput, StepContext};
 use pitstop_backend::clock::now;
 use pitstop_domain::checklist::regressions;
 use pitstop_domain::gate::GateGroup;
+use pitstop_domain::roll::Wait;
+use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::{
-    Gate, GateId, Hold, NodeRunView, Outcome, RollGroup, RunChange, RunView, Stamp, StepKind, StepState,
-    StepView, Verdict,
+    Gate, GateId, Hold, NodeRunView, Outcome, RollGroup, RunChange, RunView, StepKind, StepState, StepView,
+    Verdict,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -51,10 +54,10 @@ fn has_unfinished_drain(view: &RunView) -> bool {
         .any(|step| step.request_sent || (step.step.kind == StepKind::Drain && step.attempts > 0))
 }
 
-impl Driver {
+impl Roll<'_> {
     /// Writes the baseline of the applications to the roll's checkpoint if a node has added to it.
-    pub(super) async fn save_baseline(&self, runs: &NodeRuns, step: usize) {
-        let Some((apps, endpoints)) = runs.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
+    pub(super) async fn save_baseline(&self, step: usize) {
+        let Some((apps, endpoints)) = self.runs.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
         else {
             return;
         };
@@ -64,8 +67,8 @@ impl Driver {
     }
 
     /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them by name.
-    pub(super) async fn copy_findings(&self, runs: &NodeRuns, step: usize) {
-        let Some(view) = runs.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
+    pub(super) async fn copy_findings(&self, step: usize) {
+        let Some(view) = self.runs.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
         let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery);
         let checks = view.steps.iter().filter(|one| has_warned(one) && is_final_check(one.step.kind));
         let is_open_finding =
@@ -91,7 +94,7 @@ impl Driver {
     }
 
     /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no warning stops the roll.
-    pub(super) async fn schedule_recheck(&self, runs: &mut NodeRuns) {
+    pub(super) async fn schedule_recheck(&mut self) {
         let find = |view: &RunView| {
             let all = view.roll.iter().flat_map(|roll| &roll.node_runs);
             let mut warned: Vec<&NodeRunView> =
@@ -100,22 +103,24 @@ impl Driver {
             warned.iter().map(|node| node.step).collect::<Vec<usize>>()
         };
         let warned = self.shared.events.with_view(find).unwrap_or_default();
-        let Some(&step) = warned.last().filter(|_| !self.continues_after_failure()) else { return };
+        let Some(&step) = warned.last().filter(|_| !self.keeps_going()) else { return };
         // Older releases kept the baseline only in the journal of each node.
         for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
-            runs.siblings.raise_baseline(&mut record.checkpoint.apps);
+            self.runs.siblings.raise_baseline(&mut record.checkpoint.apps);
         }
-        self.save_baseline(runs, step).await;
+        self.save_baseline(step).await;
         self.keep_node_baseline(step).await;
-        runs.recheck = ResumeCheck::Pending { step, since: None };
+        self.runs.recheck = ResumeCheck::Pending { step, since: None };
     }
 
-    /// Runs the scheduled check. `Break` means that no node may start now, and holds the time of the next reading.
-    pub(super) async fn recheck_warnings(&mut self, runs: &mut NodeRuns) -> ControlFlow<Option<Stamp>> {
-        let (step, since) = match runs.recheck {
+    /// Runs the scheduled check.
+    pub(super) async fn recheck_warnings(&mut self) -> Scheduling {
+        let (step, since) = match self.runs.recheck {
             ResumeCheck::NotNeeded | ResumeCheck::Passed => return ControlFlow::Continue(()),
-            ResumeCheck::Failed { .. } if runs.confirmed.is_some() || self.is_automatic => {
-                runs.recheck = ResumeCheck::NotNeeded;
+            ResumeCheck::Failed { .. }
+                if self.runs.confirmed.is_some() || self.driver.control.is_automatic() =>
+            {
+                self.runs.recheck = ResumeCheck::NotNeeded;
                 return ControlFlow::Continue(());
             }
             ResumeCheck::Failed { step } => (step, None),
@@ -124,33 +129,33 @@ impl Driver {
         if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
             return ControlFlow::Continue(());
         }
-        let Some(ctx) = self.step_context(step).filter(|_| runs.active.is_empty()) else {
-            self.publish_wait_status(runs, String::new(), None, None).await;
-            return ControlFlow::Break(None);
+        let Some(ctx) = self.shared.step_context(step).filter(|_| self.runs.active.is_empty()) else {
+            return self.wait_for(Wait::Nodes, None).await;
         };
-        let Some(findings) = self.cancel.run_until_cancelled(Box::pin(open_findings(ctx))).await else {
+        let Some(findings) = self.shared.stop.run_until_cancelled(Box::pin(open_findings(ctx))).await else {
             return ControlFlow::Break(None);
         };
         if findings.is_empty() {
-            runs.recheck = ResumeCheck::Passed;
+            self.runs.recheck = ResumeCheck::Passed;
             return ControlFlow::Continue(());
         }
         let hold = Hold::NotRecovered(findings);
-        let why = hold.to_string();
+
         if since.is_some_and(|since| since.elapsed() < GRACE_PERIOD) {
-            runs.recheck = ResumeCheck::Pending { step, since };
-            self.publish_wait_status(runs, why, None, None).await;
+            self.runs.recheck = ResumeCheck::Pending { step, since };
+            self.publish_wait(Wait::Held(hold), None).await;
             return ControlFlow::Break(Some(now().plus(POLL_INTERVAL)));
         }
-        runs.recheck = ResumeCheck::Failed { step };
+        self.runs.recheck = ResumeCheck::Failed { step };
         let next = self.first_queued();
         // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
-        self.is_automatic &= next.is_none();
+        if next.is_some() {
+            self.driver.control.apply(Trigger::Stopped);
+        }
         if since.is_some() {
             self.shared.events.emit(hold.at(next.unwrap_or(step))).await;
         }
-        self.publish_wait_status(runs, why, None, next).await;
-        ControlFlow::Break(None)
+        self.wait_for(Wait::Held(hold), next).await
     }
 }
 

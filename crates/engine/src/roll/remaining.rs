@@ -1,6 +1,6 @@
 //! Reports which nodes a roll did not finish, and why.
 
-use crate::Driver;
+use crate::context::RunContext;
 use crate::forecast::forecast;
 use crate::text::join;
 use pitstop_domain::forecast::DrainBlock;
@@ -14,46 +14,43 @@ use std::time::Duration;
 /// Timeout for gathering the reasons from the cluster.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Driver {
-    /// Logs a warning for the nodes that were not serviced. Does nothing if the roll was aborted or cancelled.
-    pub(crate) async fn report_remaining_nodes(&self, final_state: RunState) {
-        let plan = &self.shared.plan;
-        let Some(roll) = plan.roll.as_deref().filter(|_| plan.kind == Kind::Roll) else { return };
-        if final_state == RunState::Aborted || self.cancel.is_cancelled() || plan.is_query() {
-            return;
-        }
-        let messages = tokio::time::timeout(READ_TIMEOUT, self.describe_remaining_nodes(roll));
-        for text in messages.await.unwrap_or_default() {
-            let step = plan.steps.iter().rposition(|step| step.kind == StepKind::NodeRun).unwrap_or(0);
-            self.shared.events.warn(step, text).await;
-        }
+/// Logs a warning for the nodes that were not serviced. Does nothing if the roll was aborted or cancelled.
+pub(crate) async fn report_remaining_nodes(shared: &RunContext, final_state: RunState) {
+    let plan = &shared.plan;
+    let Some(roll) = plan.roll.as_deref().filter(|_| plan.kind == Kind::Roll) else { return };
+    if final_state == RunState::Aborted || shared.stop.is_cancelled() || plan.is_query() {
+        return;
     }
+    let messages = tokio::time::timeout(READ_TIMEOUT, describe_remaining_nodes(shared, roll));
+    for text in messages.await.unwrap_or_default() {
+        let step = plan.steps.iter().rposition(|step| step.kind == StepKind::NodeRun).unwrap_or(0);
+        shared.events.warn(step, text).await;
+    }
+}
 
-    /// Returns one message for each node that was excluded from the roll or whose drain is still blocked.
-    async fn describe_remaining_nodes(&self, roll: &Roll) -> Vec<String> {
-        let cluster = &self.shared.backends.cluster;
-        let open = roll.left_alone.iter().filter(|excluded| !excluded.is_by_platform());
-        let mut reasons: BTreeMap<NodeName, String> =
-            open.map(|excluded| (excluded.node.clone(), excluded.why.clone())).collect();
-        for node in self.shared.events.with_view(unfinished_nodes).unwrap_or_default() {
-            let prediction = forecast(cluster, std::slice::from_ref(&node), &self.shared.plan.drain).await;
-            if let Ok(DrainVerdict::Blocked { by: blocks }) = prediction.map(|drain| drain.verdict()) {
-                reasons.insert(node, describe_blocks(&blocks));
-            }
+/// Returns one message for each node that was excluded from the roll or whose drain is still blocked.
+async fn describe_remaining_nodes(shared: &RunContext, roll: &Roll) -> Vec<String> {
+    let cluster = &shared.backends.cluster;
+    let open = roll.left_alone.iter().filter(|excluded| !excluded.is_by_platform());
+    let mut reasons: BTreeMap<NodeName, String> =
+        open.map(|excluded| (excluded.node.clone(), excluded.why.clone())).collect();
+    for node in shared.events.with_view(unfinished_nodes).unwrap_or_default() {
+        let prediction = forecast(cluster, std::slice::from_ref(&node), &shared.plan.drain).await;
+        if let Ok(DrainVerdict::Blocked { by: blocks }) = prediction.map(|drain| drain.verdict()) {
+            reasons.insert(node, describe_blocks(&blocks));
         }
-        let rows =
-            if reasons.is_empty() { Vec::new() } else { cluster.list_nodes().await.unwrap_or_default() };
-        let version = |node: &NodeName| {
-            let RollAction::Upgrade(upgrade) = &roll.options.action else { return None };
-            let row = rows.iter().find(|row| row.name == *node)?;
-            Version::parse_lenient(&row.version).filter(|current| *current < upgrade.to)
-        };
-        let describe = |(node, reason): (NodeName, String)| match version(&node) {
-            Some(current) => format!("{node} still runs {current}: {reason}"),
-            None => format!("{node} was not completed: {reason}"),
-        };
-        reasons.into_iter().map(describe).collect()
     }
+    let rows = if reasons.is_empty() { Vec::new() } else { cluster.list_nodes().await.unwrap_or_default() };
+    let version = |node: &NodeName| {
+        let RollAction::Upgrade(upgrade) = &roll.options.action else { return None };
+        let row = rows.iter().find(|row| row.name == *node)?;
+        Version::parse_lenient(&row.version).filter(|current| *current < upgrade.to)
+    };
+    let describe = |(node, reason): (NodeName, String)| match version(&node) {
+        Some(current) => format!("{node} still runs {current}: {reason}"),
+        None => format!("{node} was not completed: {reason}"),
+    };
+    reasons.into_iter().map(describe).collect()
 }
 
 /// Returns the nodes that were started or postponed but did not succeed.

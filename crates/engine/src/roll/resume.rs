@@ -1,11 +1,12 @@
 //! Resumes node runs that an earlier process started, and derives a step outcome from a finished run.
 
-use super::state::{Disposition, NodeRuns};
+use super::Roll;
+use super::state::Disposition;
 use crate::driver::take_over_node_run;
-use crate::{Driver, Record, Run, journal};
+use crate::{Record, Run, journal};
 use pitstop_domain::resume::is_upgrading;
 use pitstop_domain::{
-    Change, Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepState, StepView,
+    Change, Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepView,
 };
 
 /// How the step for a node starts, given the journal of any earlier run.
@@ -39,7 +40,7 @@ fn has_cordon(view: &RunView) -> bool {
     view.single_node().is_some_and(|node| view.changes().contains(&Change::Cordon(node.clone())))
 }
 
-impl Driver {
+impl Roll<'_> {
     /// Loads the journal of the node run recorded for `step`. Returns `None` if there was no run or it did nothing.
     pub(super) fn load_node_record(&self, step: usize) -> Result<Option<Record>, Failure> {
         let run = self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone());
@@ -64,7 +65,7 @@ impl Driver {
                 ResumePriority::Committed
             }
             // A Job may stop before the queue reaches this node, and must not leave it cordoned.
-            _ if self.is_in_job() && record.view.as_ref().is_some_and(has_cordon) => {
+            _ if self.shared.attendance.is_job() && record.view.as_ref().is_some_and(has_cordon) => {
                 ResumePriority::Committed
             }
             _ => ResumePriority::Queued,
@@ -74,12 +75,7 @@ impl Driver {
     /// Decides how to start the step for `node`, taking over an unfinished earlier run if there is one.
     ///
     /// Fails if the earlier run was aborted after it requested a reboot.
-    pub(super) fn determine_start(
-        &self,
-        runs: &NodeRuns,
-        step: usize,
-        node: &NodeName,
-    ) -> Result<NodeRunStart, Failure> {
+    pub(super) fn determine_start(&self, step: usize, node: &NodeName) -> Result<NodeRunStart, Failure> {
         let Some(record) = self.load_node_record(step)? else { return Ok(NodeRunStart::Fresh) };
         let Some(view) = &record.view else { return Ok(NodeRunStart::Fresh) };
         let is_excluded =
@@ -102,7 +98,7 @@ impl Driver {
         let backends = self.shared.backends.clone();
         let (permit, op) = (self.shared.node_run_permit(node)?, self.shared.events.op());
         if !has_undo_steps(view) {
-            let run = take_over_node_run(backends, &record, permit, op, self.roll_context(runs), false)?;
+            let run = take_over_node_run(backends, &record, permit, op, self.roll_context(), false)?;
             return Ok(NodeRunStart::Resume(Box::new(run)));
         }
         let disposition = match (is_excluded, record.may_have_sent_request()) {
@@ -110,23 +106,18 @@ impl Driver {
             (false, true) => Disposition::Complete,
             (false, false) => Disposition::Postpone("it was being reverted".to_owned()),
         };
-        let run = take_over_node_run(backends, &record, permit, op, self.roll_context(runs), true)?;
+        let run = take_over_node_run(backends, &record, permit, op, self.roll_context(), true)?;
         Ok(NodeRunStart::ResumeUndo(Box::new(run), disposition))
     }
 }
 
 fn step_warning(step: &StepView) -> Option<String> {
-    let StepState::Ended(Outcome::Warned(message), _) = &step.state else { return None };
-    Some(format!("{}: {message}", step.step.kind.label()))
-}
-
-fn is_final_check(step: &StepView) -> bool {
-    matches!(step.step.kind, StepKind::WorkloadRecovery | StepKind::Settle | StepKind::Components)
+    Some(format!("{}: {}", step.step.kind.label(), step.warning()?))
 }
 
 /// Returns the first warning from the final checks of a node run, if any.
 pub(super) fn final_check_warning(view: &RunView) -> Option<String> {
-    view.steps.iter().filter(|step| is_final_check(step)).find_map(step_warning)
+    view.steps.iter().filter(|step| step.step.kind.is_final_check()).find_map(step_warning)
 }
 
 /// Returns the step outcome for a completed node run. It is a warning if the reboot, command or upgrade step, any later

@@ -1,380 +1,205 @@
-//! Decides which node starts next, or why none can, from the current state of the cluster.
+//! Reads what the scheduler needs, starts the nodes that it picks, and publishes what the others are waiting for.
 
-use super::brakes::filter_excluded;
+use super::Roll;
 use super::estimate::{estimate_by_role, estimate_next_run};
 use super::recheck::ResumeCheck;
-use super::state::{Canary, NodeRuns, active_pauses, finished_canary};
-use crate::Driver;
-use futures::future::OptionFuture;
+use super::state::WaitStatus;
 use pitstop_backend::clock::now;
-use pitstop_domain::guard::check_node_run;
-use pitstop_domain::roll::{QuotaDecision, manual_cordon_reason, next_worker, unavailable_workers};
+use pitstop_domain::roll::Wait;
+use pitstop_domain::roll::schedule::{NextNode, Readings, Scheduler};
 use pitstop_domain::window::Windows;
-use pitstop_domain::{
-    ClusterState, GuardInput, Hold, NodeName, NodeRunView, RollAction, RollGroup, RollNode, RollView,
-    RunView, Stamp,
-};
-use std::collections::BTreeSet;
+use pitstop_domain::{ClusterState, Hold, RollGroup, Stamp};
 use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The scheduler's decision about the next node.
-pub(super) enum NextNode {
-    /// Start the node run for this step.
-    Start(usize),
-    /// No node can start yet. Holds the reason, when to check again, and whether the cause is external to the roll's
-    /// own runs and pauses.
-    Wait(String, Option<Stamp>, bool),
-    /// The user must check the canary before this step starts.
-    ConfirmCanary(Hold, usize),
-    /// Skip this step, because its node has the exclude label.
-    Exclude(usize, NodeName),
-    /// The queue is empty.
-    None,
-}
+/// The shortest time between two readings of a cause that has to be polled.
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Driver {
-    /// Starts every node run that may start and publishes what the rest are waiting for.
-    ///
-    /// Returns the latest time at which to call this again, if any.
-    pub(super) async fn schedule_node_runs(&mut self, runs: &mut NodeRuns) -> Option<Stamp> {
+/// When the scheduler has to run again at the latest. With `None`, only an event or a command wakes it.
+pub(super) type Wake = Option<Stamp>;
+
+/// `Break` means that no node starts now.
+pub(super) type Scheduling = ControlFlow<Wake>;
+
+impl Roll<'_> {
+    /// Starts every node run that may start.
+    pub(super) async fn schedule_node_runs(&mut self) -> Wake {
         loop {
-            if runs.is_aborting
-                || runs.is_handing_over
-                || self.is_winding_down(runs)
-                || (!runs.failed.is_empty() && !self.continues_after_failure())
-            {
-                self.publish_wait_status(runs, String::new(), None, None).await;
-                return None;
-            }
-            if runs.first_stuck().is_none() && self.hold_for_pause(runs).await {
-                return None;
-            }
-            if let Some((_, child)) = runs.first_stuck() {
-                let text = format!("{} failed. The remaining nodes await your decision", child.node);
-                self.publish_wait_status(runs, text, None, None).await;
-                return None;
-            }
-            if let ControlFlow::Break(wake) = Box::pin(self.wait_while_paused(runs, None)).await {
+            if let ControlFlow::Break(wake) = self.schedule_one().await {
                 return wake;
-            }
-            if let ControlFlow::Break(wake) = Box::pin(self.recheck_warnings(runs)).await {
-                return wake;
-            }
-            match self.select_next_node(runs).await {
-                NextNode::None => {
-                    runs.idle_since = None;
-                    self.publish_wait_status(runs, String::new(), None, None).await;
-                    return None;
-                }
-                NextNode::Wait(text, until, is_external) => {
-                    return self.wait_for_next_node(runs, text, until, is_external).await;
-                }
-                NextNode::ConfirmCanary(text, step) => {
-                    if let Some(wake) = self.await_canary_confirmation(runs, text, step).await {
-                        return wake;
-                    }
-                }
-                NextNode::Exclude(step, node) => self.skip_excluded(step, &node).await,
-                NextNode::Start(step) => {
-                    if let ControlFlow::Break(wake) = Box::pin(self.wait_before_start(runs, step)).await {
-                        return wake;
-                    }
-                    runs.brakes.end_request();
-                    self.start_node_run(runs, step).await;
-                }
             }
         }
     }
 
-    /// Decides whether the selected node starts now. `Break` means that it does not, and holds the time to check again.
-    async fn wait_before_start(&mut self, runs: &mut NodeRuns, step: usize) -> ControlFlow<Option<Stamp>> {
-        self.wait_while_paused(runs, Some(step)).await?;
-        runs.idle_since = None;
-        if runs.confirmed.take_if(|confirmed| *confirmed == step).is_some() {
-            return ControlFlow::Continue(());
+    /// Publishes `wait`, and ends the scheduling until something happens.
+    pub(super) async fn wait_for(&mut self, wait: Wait, next: Option<usize>) -> Scheduling {
+        self.publish_wait(wait, next).await;
+        ControlFlow::Break(None)
+    }
+
+    async fn schedule_one(&mut self) -> Scheduling {
+        if !self.status().may_start_nodes() {
+            return self.wait_for(Wait::Nodes, None).await;
         }
-        if let Some(reason) = self.slowdown_reason(step) {
-            let text = format!("{reason}. No other node starts until this clears");
-            self.publish_wait_status(runs, text, None, None).await;
-            return ControlFlow::Break(Some(now().plus(Duration::from_secs(1))));
+        if let Some((_, child)) = self.runs.first_stuck() {
+            return self.wait_for(Wait::NodeStopped(child.node.clone()), None).await;
         }
-        // As in any run, a closing maintenance window or failing probes end automatic mode.
-        let is_held = self.hold_outside_window(step).await
-            || self.hold_node_if_window_too_short(runs, step).await
-            || self.hold_for_probes(step).await;
-        if !is_held {
-            self.wait_for_approval(runs, step).await?;
-        }
-        if is_held || !self.is_automatic {
-            let text = self.next_node_prompt(step);
-            self.publish_wait_status(runs, text, None, Some(step)).await;
-            return ControlFlow::Break(None);
+        self.hold_for_pause().await?;
+        Box::pin(self.wait_while_paused(None)).await?;
+        Box::pin(self.recheck_warnings()).await?;
+        match Box::pin(self.select_next_node()).await {
+            NextNode::None => {
+                self.runs.idle_since = None;
+                return self.wait_for(Wait::Nodes, None).await;
+            }
+            NextNode::Wait(wait) => return self.wait_for_next_node(wait).await,
+            NextNode::ConfirmCanary(_, step) if self.runs.confirmed == Some(step) => {
+                self.runs.is_past_canary = true
+            }
+            NextNode::ConfirmCanary(hold, step) => {
+                self.hold_once(hold.clone(), Wait::Held(hold), Some(step)).await;
+                return ControlFlow::Break(None);
+            }
+            NextNode::Exclude(step, node) => self.skip_excluded(step, &node).await,
+            NextNode::Start(step) => {
+                Box::pin(self.wait_before_start(step)).await?;
+                self.runs.brakes.end_request();
+                self.start_node_run(step).await;
+            }
         }
         ControlFlow::Continue(())
     }
 
+    /// Asks the scheduler for the next node, and reads the cluster if its answer depends on that.
+    async fn select_next_node(&mut self) -> NextNode {
+        let Some(view) = self.shared.events.view() else { return NextNode::None };
+        let Some(roll) = view.roll.as_deref() else { return NextNode::None };
+        let active: Vec<usize> = self.runs.active.keys().copied().collect();
+        let scheduler = Scheduler {
+            view: &view,
+            roll,
+            who: self.shared.attendance,
+            now: now(),
+            active: &active,
+            is_past_canary: self.runs.is_past_canary,
+            has_recovered: self.runs.recheck == ResumeCheck::Passed,
+        };
+        let group = match scheduler.next_group() {
+            ControlFlow::Continue(group) => group,
+            ControlFlow::Break(decision) => return decision,
+        };
+        self.runs.is_past_canary |= group == RollGroup::Workers;
+
+        let shared = self.shared.clone();
+        let backends = &shared.backends;
+        let mut cluster = match backends.cluster.list_nodes().await {
+            Ok(rows) => ClusterState::from_nodes(rows),
+            Err(error) => return NextNode::Wait(Wait::External(format!("could not list nodes: {error}"))),
+        };
+        // If nodes have no role labels, the API server addresses identify the control plane.
+        cluster.set_api_servers(backends.cluster.discover_endpoints().await.unwrap_or_default());
+        let queued = scheduler.queued().filter(|node_run| node_run.group == group).collect();
+        let deferrals = self.find_deferrals(queued, scheduler.now).await;
+        let mut etcd_error = None;
+        if group == RollGroup::ControlPlane
+            && backends.datastore().other().is_none()
+            && let Some(etcd) = &backends.etcd
+        {
+            match etcd.fetch_status().await {
+                Ok(status) => cluster.etcd = Some(status),
+                Err(error) => etcd_error = Some(error.to_string()),
+            }
+        }
+        let readings = Readings {
+            cluster: &cluster,
+            etcd_error: etcd_error.as_deref(),
+            deferrals: &deferrals,
+            baseline: &shared.checkpoint().baseline,
+            own_node: backends.settings.own_node(),
+            accepts_outage: shared.plan.outage,
+        };
+        let decision = scheduler.select(group, readings);
+        debug_assert!(
+            !matches!(decision, NextNode::Start(_)) || group == RollGroup::Workers || active.is_empty(),
+            "only workers are serviced at the same time"
+        );
+        decision
+    }
+
+    /// Decides whether the selected node starts now.
+    async fn wait_before_start(&mut self, step: usize) -> Scheduling {
+        self.wait_while_paused(Some(step)).await?;
+        self.runs.idle_since = None;
+        if self.runs.confirmed == Some(step) {
+            self.runs.confirmed = None;
+            return ControlFlow::Continue(());
+        }
+        if let Some(cause) = self.driver.slowdown_reason(step) {
+            self.publish_wait(Wait::Slowdown(cause), None).await;
+            return ControlFlow::Break(Some(now().plus(MIN_POLL_INTERVAL)));
+        }
+        // As in any run, a closing maintenance window or failing probes end automatic mode.
+        let is_held = self.driver.hold_outside_window(step).await
+            || self.hold_if_window_too_short(step).await
+            || self.driver.hold_for_probes(step).await;
+        if !is_held {
+            self.wait_for_approval(step).await?;
+        }
+        if self.driver.control.is_automatic() {
+            return ControlFlow::Continue(());
+        }
+        let node = self.shared.plan.steps[step].node.clone().unwrap_or_default();
+        self.wait_for(Wait::Confirmation(node), Some(step)).await
+    }
+
     /// Holds the roll if the node run would not finish within the maintenance window. Returns whether it did so.
-    async fn hold_node_if_window_too_short(&mut self, runs: &mut NodeRuns, step: usize) -> bool {
+    async fn hold_if_window_too_short(&mut self, step: usize) -> bool {
         let Some(plan) = &self.shared.plan.roll else { return false };
         let settings = &self.shared.backends.settings;
         if settings.timing.windows == Windows::default() {
             return false;
         }
-        let historical = *runs.estimates.get_or_insert_with(|| estimate_by_role(settings, plan));
+        let historical = *self.runs.estimates.get_or_insert_with(|| estimate_by_role(settings, plan));
         let estimate = self.shared.events.with_view(|view| {
             let roll = view.roll.as_ref()?;
             let node_run = roll.node_run(step)?;
             Some((node_run.node.clone(), estimate_next_run(roll, view, node_run.group.role(), &historical)))
         });
         let Some((node, estimate)) = estimate.flatten() else { return false };
-        self.hold_if_window_too_short(step, node, estimate).await
+        self.driver.hold_if_window_too_short(step, node, estimate).await
     }
 
-    fn next_node_prompt(&self, step: usize) -> String {
-        let node = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());
-        node.map_or_else(String::new, |node| format!("{node} is next"))
-    }
-
-    /// Publishes why no node can start and returns when to check again.
-    ///
-    /// Requires confirmation once an external cause has outlasted the readiness timeout while no run is active.
-    pub(super) async fn wait_for_next_node(
-        &mut self,
-        runs: &mut NodeRuns,
-        text: String,
-        until: Option<Stamp>,
-        is_external: bool,
-    ) -> Option<Stamp> {
+    /// Publishes why no node can start. Holds the roll once a cause outside it has outlasted the readiness timeout while no
+    /// run is active.
+    pub(super) async fn wait_for_next_node(&mut self, wait: Wait) -> Scheduling {
         let timing = &self.shared.backends.settings.timing;
         let timeout = timing.ready_timeout;
-        // External causes must be polled. The roll's own runs and pauses wake the loop themselves.
-        let recheck_at =
-            until.or_else(|| is_external.then(|| now().plus(timing.poll.max(Duration::from_secs(1)))));
-        let recheck_at = [recheck_at, runs.recheck_at.take()].into_iter().flatten().min();
-        if !is_external || !runs.active.is_empty() {
-            runs.idle_since = None;
-        } else if runs.idle_since.get_or_insert_with(Instant::now).elapsed() >= timeout {
-            let next = self.first_queued();
-            let status = (text, until, next);
-            // Report this once, not on every poll.
-            if self.is_automatic || runs.wait_status.as_ref() != Some(&status) {
-                self.hold_roll(next.unwrap_or(0), Hold::Stalled { cause: status.0.clone(), lasted: timeout })
-                    .await;
-            }
-            let (text, until, next) = status;
-            self.publish_wait_status(runs, text, until, next).await;
-            return recheck_at;
+        let is_external = matches!(wait, Wait::External(_));
+        // The roll's own runs wake the loop themselves.
+        let due =
+            if is_external { Some(now().plus(timing.poll.max(MIN_POLL_INTERVAL))) } else { wait.until() };
+        let wake = due.into_iter().chain(self.runs.recheck_at.take()).min();
+        if is_external && self.runs.active.is_empty() {
+            self.runs.idle_since.get_or_insert_with(Instant::now);
+        } else {
+            self.runs.idle_since = None;
         }
-        self.publish_wait_status(runs, text, until, None).await;
-        recheck_at
+        if self.runs.idle_since.is_some_and(|since| since.elapsed() >= timeout) {
+            let hold = Hold::Stalled { cause: wait.to_string(), lasted: timeout };
+            self.hold_once(hold, wait, self.first_queued()).await;
+        } else {
+            self.publish_wait(wait, None).await;
+        }
+        ControlFlow::Break(wake)
     }
 
-    /// Holds the roll after the canary until the user confirms the next node.
-    ///
-    /// Returns `None` once confirmed, or `Some` with the wake-up time while the roll is held.
-    async fn await_canary_confirmation(
-        &mut self,
-        runs: &mut NodeRuns,
-        hold: Hold,
-        step: usize,
-    ) -> Option<Option<Stamp>> {
-        if runs.confirmed == Some(step) {
-            runs.is_past_canary = true;
-            return None;
+    /// Holds the roll until a user confirms step `next`. The hold is reported once, and not each time that it is found again.
+    async fn hold_once(&mut self, hold: Hold, wait: Wait, next: Option<usize>) {
+        let status = WaitStatus { wait, next };
+        if self.driver.control.is_automatic() || self.runs.wait_status.as_ref() != Some(&status) {
+            self.hold_roll(next.unwrap_or(0), hold).await;
         }
-        let status = (hold.to_string(), None, Some(step));
-        if self.is_automatic || runs.wait_status.as_ref() != Some(&status) {
-            self.hold_roll(step, hold).await;
-        }
-        self.publish_wait_status(runs, status.0, None, Some(step)).await;
-        Some(None)
+        self.publish_wait(status.wait, next).await;
     }
-
-    /// Returns the step at the head of the queue.
-    pub(super) fn first_queued(&self) -> Option<usize> {
-        self.shared.events.with_roll(|roll| roll.queue.first().copied())
-    }
-
-    /// Picks the next node to start, honoring group order, pauses and postponements.
-    async fn select_next_node(&self, runs: &mut NodeRuns) -> NextNode {
-        let Some(view) = self.shared.events.view() else { return NextNode::None };
-        let Some(roll) = view.roll.as_deref() else { return NextNode::None };
-        let waiting: Vec<&NodeRunView> = roll.queue.iter().filter_map(|step| roll.node_run(*step)).collect();
-        let Some(group) = waiting.iter().map(|node_run| node_run.group).min() else { return NextNode::None };
-        // A group starts only after the previous one has finished.
-        let is_earlier = |step: &usize| roll.node_run(*step).is_some_and(|node_run| node_run.group < group);
-        let is_serial_busy = group != RollGroup::Workers && !runs.active.is_empty();
-        if is_serial_busy || runs.active.keys().any(is_earlier) {
-            return NextNode::Wait(String::new(), None, false);
-        }
-        let now = now();
-        let pauses = active_pauses(roll, now);
-        if let Some(until) = pauses.control_plane {
-            return NextNode::Wait("pausing after the control-plane node".to_owned(), Some(until), false);
-        }
-        if group == RollGroup::Workers
-            && !runs.is_past_canary
-            && let Some(next) = self.check_canary(runs, roll, &view, waiting[0].step)
-        {
-            return next;
-        }
-        let cluster = &self.shared.backends.cluster;
-        let mut rows = match cluster.list_nodes().await {
-            Ok(rows) => ClusterState::from_nodes(rows),
-            Err(error) => return NextNode::Wait(format!("could not list nodes: {error}"), None, true),
-        };
-        // If nodes have no role labels, the API server addresses identify the control plane.
-        rows.set_api_servers(cluster.discover_endpoints().await.unwrap_or_default());
-        let mut candidates: Vec<&NodeRunView> =
-            waiting.into_iter().filter(|node_run| node_run.group == group).collect();
-        if let Some(next) = filter_excluded(roll, &mut candidates, &rows) {
-            return next;
-        }
-        let postponed_wait = self.filter_postponed(runs, &mut candidates, now).await;
-        if let (true, Some(wait)) = (candidates.is_empty(), postponed_wait) {
-            return wait;
-        }
-        // Nodes that an earlier process started come before untouched ones.
-        if candidates.iter().any(|node_run| node_run.run.is_some()) {
-            candidates.retain(|node_run| node_run.run.is_some());
-        }
-        if let Some(wait) = self.defer_own_node(&mut candidates, runs) {
-            return wait;
-        }
-        if group == RollGroup::ControlPlane {
-            return self.select_control_plane(&candidates, &rows).await;
-        }
-        let paused_nodes: BTreeSet<NodeName> = pauses.nodes.keys().cloned().collect();
-        match self.select_worker(runs, &view, roll, &candidates, (&rows, paused_nodes)) {
-            NextNode::Wait(text, None, false) => {
-                // A slot opens when the earliest pause ends.
-                let until = pauses.nodes.values().min().copied();
-                let text = match until {
-                    Some(_) if runs.active.is_empty() => "pausing between nodes".to_owned(),
-                    _ => text,
-                };
-                NextNode::Wait(text, until, false)
-            }
-            next => next,
-        }
-    }
-
-    /// Returns what to wait for after the canary: confirmation, or a timed pause with `--yes`. Returns `None` once the
-    /// other workers may start.
-    fn check_canary(
-        &self,
-        runs: &mut NodeRuns,
-        roll: &RollView,
-        view: &RunView,
-        step: usize,
-    ) -> Option<NextNode> {
-        let Some(Canary { node, until, is_clean }) = finished_canary(roll, view) else {
-            runs.is_past_canary = true;
-            return None;
-        };
-        let is_clean = is_clean || runs.recheck == ResumeCheck::Passed;
-        let needs_review = !is_clean && !self.continues_after_failure();
-        if needs_review || !self.shared.is_confirmed_by_flag() {
-            return Some(NextNode::ConfirmCanary(Hold::Canary { node, is_clean }, step));
-        }
-        if until > now() {
-            return Some(NextNode::Wait(format!("pausing after canary {node}"), Some(until), false));
-        }
-        runs.is_past_canary = true;
-        None
-    }
-
-    /// Picks the next control-plane node, taking followers before the current etcd leader.
-    ///
-    /// A node starts only if all other control-plane nodes are Ready and etcd keeps quorum.
-    async fn select_control_plane(&self, waiting: &[&NodeRunView], cluster: &ClusterState) -> NextNode {
-        let backends = &self.shared.backends;
-        let client = backends.etcd.as_ref().filter(|_| backends.datastore().other().is_none());
-        let status = OptionFuture::from(client.map(|etcd| etcd.fetch_status()));
-        let etcd = match status.await.transpose() {
-            Ok(view) => view,
-            Err(error) => return NextNode::Wait(format!("could not query etcd: {error}"), None, true),
-        };
-        let leader = etcd.as_ref().and_then(|etcd| etcd.leader()).and_then(|member| member.node.clone());
-        let first =
-            waiting.iter().find(|node_run| Some(&node_run.node) != leader.as_ref()).or(waiting.first());
-        let Some(node_run) = first else { return NextNode::None };
-        let mut cluster = cluster.clone();
-        cluster.etcd = etcd;
-        match check_node_run(&node_run.node, GuardInput::from_cluster(&cluster), self.shared.plan.outage) {
-            Ok(()) => NextNode::Start(node_run.step),
-            Err(failure) => NextNode::Wait(failure.to_line(), None, true),
-        }
-    }
-
-    /// Picks the next worker within the max-unavailable quota, skipping nodes that were cordoned by others during the
-    /// roll.
-    fn select_worker(
-        &self,
-        runs: &NodeRuns,
-        view: &RunView,
-        roll: &RollView,
-        waiting: &[&NodeRunView],
-        (cluster, paused_nodes): (&ClusterState, BTreeSet<NodeName>),
-    ) -> NextNode {
-        let to_roll_node = |node_run: &NodeRunView| RollNode {
-            node: node_run.node.clone(),
-            group: node_run.group,
-            zone: node_run.zone.clone(),
-        };
-        let (control_planes, all): (Vec<RollNode>, Vec<RollNode>) =
-            roll.node_runs.iter().map(to_roll_node).partition(|node| node.group == RollGroup::ControlPlane);
-        let all: Vec<&RollNode> = all.iter().collect();
-        let has_active = !runs.active.is_empty() || !paused_nodes.is_empty();
-        let mut own_nodes = paused_nodes;
-        own_nodes.extend(runs.active.values().map(|child| child.node.clone()));
-        let baseline = self.shared.checkpoint().baseline;
-        let foreign_cordon = |node_run: &NodeRunView| {
-            let is_untouched = node_run.run.is_none() && !baseline.cordoned.contains(&node_run.node);
-            let reason = manual_cordon_reason(cluster.nodes.get(&node_run.node)?)?;
-            let applies = is_untouched && !self.shared.leaves_nodes_cordoned();
-            applies.then(|| format!("not starting {}: {reason} during this run", node_run.node))
-        };
-        let first_reason = waiting.iter().find_map(|node_run| foreign_cordon(node_run));
-        let mut waiting = waiting.to_vec();
-        waiting.retain(|node_run| foreign_cordon(node_run).is_none());
-        if let Some(reason) = first_reason.filter(|_| waiting.is_empty()) {
-            return NextNode::Wait(reason, None, !has_active);
-        }
-        let mut excluded = intentionally_cordoned(roll, view);
-        // Nodes that were out of service before the roll do not count against the quota.
-        excluded.extend(
-            baseline.nodes.union(&baseline.cordoned).filter(|node| !own_nodes.contains(*node)).cloned(),
-        );
-        let is_control_plane = |node: &NodeName| {
-            control_planes.iter().any(|other| other.node == *node)
-                || cluster.hosts_control_plane_or_etcd(node)
-        };
-        let unavailable_nodes = unavailable_workers(&cluster.nodes, is_control_plane, &own_nodes, &excluded);
-        let queue: Vec<RollNode> = waiting.iter().map(|node_run| to_roll_node(node_run)).collect();
-        let queue: Vec<&RollNode> = queue.iter().collect();
-        match next_worker(&queue, (&unavailable_nodes, &own_nodes), roll.options.max_unavailable, &all) {
-            QuotaDecision::Full(reason) => NextNode::Wait(reason, None, !has_active),
-            QuotaDecision::Next(index) => {
-                let node_run = waiting[index];
-                // A worker without an etcd member cannot break quorum, so only node state matters here.
-                match check_node_run(&node_run.node, GuardInput::from_cluster(cluster), false) {
-                    Ok(()) => NextNode::Start(node_run.step),
-                    Err(failure) => NextNode::Wait(failure.to_line(), None, true),
-                }
-            }
-        }
-    }
-}
-
-/// Returns the nodes that a drain-only roll has left cordoned on purpose.
-fn intentionally_cordoned(roll: &RollView, view: &RunView) -> BTreeSet<NodeName> {
-    if roll.options.action != RollAction::DrainOnly {
-        return BTreeSet::new();
-    }
-    let is_done =
-        |node_run: &&NodeRunView| view.steps.get(node_run.step).is_some_and(|step| step.state.is_done());
-    roll.node_runs.iter().filter(is_done).map(|node_run| node_run.node.clone()).collect()
 }

@@ -1,4 +1,4 @@
-//! The in-memory state of a roll: its active node runs, the pauses between them and the canary.
+//! The in-memory state of a roll: its active node runs, and what it remembers between two rounds of scheduling.
 
 use super::brakes::BrakeState;
 use super::estimate::RoleEstimates;
@@ -6,12 +6,13 @@ use super::postponed::PostponedNodes;
 use super::recheck::ResumeCheck;
 use crate::roll_context::RollState;
 use crate::{PlanInput, Run};
-use pitstop_domain::roll::PauseRole;
+use pitstop_domain::roll::Wait;
+use pitstop_domain::run::policy::RollPhase;
 use pitstop_domain::{
-    Failure, FailureKind, NodeName, Outcome, RollGroup, RollView, RunCommand, RunEvent, RunState, RunView,
-    Stamp, StepKind, StepState, StepView,
+    Failure, FailureKind, NodeName, Outcome, RunCommand, RunEvent, RunState, RunView, Stamp, StepState,
+    StepView,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
@@ -74,12 +75,6 @@ impl NodeRun {
         self.view.as_ref().is_some_and(|view| view.steps.iter().any(|step| step.request_sent))
     }
 
-    /// Returns whether the post-drain cluster validation has started. From then on, a failure concerns all nodes.
-    pub fn has_started_validation(&self) -> bool {
-        let is_validation = |step: &StepView| step.step.kind == StepKind::Components && step.attempts > 0;
-        self.view.as_ref().is_some_and(|view| view.steps.iter().any(is_validation))
-    }
-
     /// Sends a command to the run. Does nothing if the run has ended.
     pub async fn send_command(&self, command: RunCommand) {
         if let Some(commands) = &self.commands {
@@ -96,6 +91,12 @@ impl NodeRun {
         } else {
             self.cancel.cancel();
         }
+    }
+
+    /// Lets the run end in its current state once it needs a decision.
+    pub fn detach(&mut self) {
+        self.disposition = Disposition::Detach;
+        self.commands = None;
     }
 
     /// Builds the failure for a run that did not succeed.
@@ -154,19 +155,17 @@ pub(super) struct NodeRuns {
     pub receiver: Receiver<StepMessage>,
     sender: Sender<StepMessage>,
     pub siblings: Arc<RollState>,
-    /// The steps whose node run failed.
-    pub failed: BTreeSet<usize>,
+    /// Whether a node run has failed.
+    pub has_failures: bool,
     /// The step that the user has confirmed to start next.
     pub confirmed: Option<usize>,
     /// Whether the workers after the canary may start.
     pub is_past_canary: bool,
-    /// Whether the roll is being aborted. No new run starts.
-    pub is_aborting: bool,
-    /// Whether the roll is being handed over to another process. No new run starts, and each active run stops after its
-    /// current step.
-    pub is_handing_over: bool,
-    /// Whether commands can still arrive. If not, a run that waits for a decision is left as it is.
-    pub accepts_commands: bool,
+    pub phase: RollPhase,
+    /// Whether the request for a handover has been handled. It can also arrive during an abort.
+    pub has_seen_handover: bool,
+    /// Whether no more commands will arrive.
+    pub is_abandoned: bool,
     /// Whether the scheduler must run on the next loop iteration.
     pub needs_scheduling: bool,
     /// When the roll began waiting on an external cause with no active run.
@@ -180,8 +179,16 @@ pub(super) struct NodeRuns {
     pub recheck_at: Option<Stamp>,
     /// Historical duration estimates, loaded on first use.
     pub estimates: Option<RoleEstimates>,
-    /// The last published wait status: its message, its end time and the step awaiting confirmation.
-    pub wait_status: Option<(String, Option<Stamp>, Option<usize>)>,
+    /// The status that was published last.
+    pub wait_status: Option<WaitStatus>,
+}
+
+/// What a roll is waiting for.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct WaitStatus {
+    pub wait: Wait,
+    /// The step that a confirmation starts.
+    pub next: Option<usize>,
 }
 
 impl NodeRuns {
@@ -192,12 +199,12 @@ impl NodeRuns {
             receiver,
             sender,
             siblings: Arc::default(),
-            failed: BTreeSet::new(),
+            has_failures: false,
             confirmed: None,
             is_past_canary: false,
-            is_aborting: false,
-            is_handing_over: false,
-            accepts_commands: true,
+            phase: RollPhase::Servicing,
+            has_seen_handover: false,
+            is_abandoned: false,
             needs_scheduling: true,
             idle_since: None,
             postponed: PostponedNodes::default(),
@@ -232,7 +239,10 @@ impl NodeRuns {
     /// Starts the handover and cancels the runs that have not been spawned. Spawned runs observe the shared handover
     /// token themselves.
     pub fn hand_over(&mut self) {
-        self.is_handing_over = true;
+        self.has_seen_handover = true;
+        if self.phase == RollPhase::Servicing {
+            self.phase = RollPhase::HandingOver;
+        }
         for child in self.active.values_mut().filter(|child| !child.is_spawned) {
             child.disposition = Disposition::Detach;
             child.cancel.cancel();
@@ -264,9 +274,13 @@ impl NodeRuns {
         Some(child)
     }
 
+    pub fn first_active(&self) -> Option<usize> {
+        self.active.keys().next().copied()
+    }
+
     /// Returns the step that is waiting for confirmation to start.
     pub fn next_step(&self) -> Option<usize> {
-        self.wait_status.as_ref()?.2
+        self.wait_status.as_ref()?.next
     }
 
     /// Returns the first run that is waiting for a decision, preferring failed runs.
@@ -274,53 +288,4 @@ impl NodeRuns {
         let stuck = self.active.iter().filter(|(_, child)| child.is_stuck());
         stuck.map(|(step, child)| (*step, child)).min_by_key(|(_, child)| child.state() != RunState::Failed)
     }
-}
-
-/// The pauses after finished nodes that have not elapsed yet.
-pub(super) struct Pauses {
-    /// The end of the pause for each worker.
-    pub nodes: BTreeMap<NodeName, Stamp>,
-    /// The end of the latest control-plane pause. No other node starts before then.
-    pub control_plane: Option<Stamp>,
-}
-
-/// Returns the pauses that are still in effect at `now`.
-pub(super) fn active_pauses(roll: &RollView, now: Stamp) -> Pauses {
-    let mut pauses = Pauses { nodes: BTreeMap::new(), control_plane: None };
-    // No pause follows a node that was not serviced.
-    for node_run in roll.node_runs.iter().filter(|node| node.began.is_some() && node.run.is_some()) {
-        let Some(ended) = node_run.ended else { continue };
-        let role = node_run.group.role();
-        let until = ended.plus(roll.options.interval(role));
-        if until <= now {
-            continue;
-        }
-        if role == PauseRole::ControlPlane {
-            pauses.control_plane = pauses.control_plane.max(Some(until));
-        } else {
-            pauses.nodes.insert(node_run.node.clone(), until);
-        }
-    }
-    pauses
-}
-
-/// A canary node that has finished.
-pub(super) struct Canary {
-    pub node: NodeName,
-    /// The end of the pause that follows the canary.
-    pub until: Stamp,
-    /// Whether the canary finished without warnings.
-    pub is_clean: bool,
-}
-
-/// Returns the canary, or `None` if there is none or it has not succeeded.
-pub(super) fn finished_canary(roll: &RollView, view: &RunView) -> Option<Canary> {
-    let node_run = roll.node_runs.iter().find(|node_run| node_run.group == RollGroup::Canary)?;
-    let is_clean = match &view.steps.get(node_run.step)?.state {
-        StepState::Ended(Outcome::Done(_), _) => true,
-        StepState::Ended(Outcome::Warned(_), _) => false,
-        _ => return None,
-    };
-    let pause = roll.options.canary_pause.max(roll.options.node_interval);
-    Some(Canary { node: node_run.node.clone(), until: node_run.ended?.plus(pause), is_clean })
 }

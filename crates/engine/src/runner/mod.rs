@@ -8,7 +8,7 @@ pub(crate) use journal_copy::store_intent;
 pub use own_node::has_vacated;
 pub(crate) use own_node::{depart, order_own_node_last, plan_departure};
 
-use pitstop_domain::{NodeName, RunView, StepKind};
+use pitstop_domain::{Attendance, NodeName};
 use std::path::PathBuf;
 
 /// Identifies the pod in which this process runs, and its Job.
@@ -31,16 +31,12 @@ pub struct RunnerIdentity {
 }
 
 impl RunnerIdentity {
+    pub fn attendance(&self) -> Attendance {
+        Attendance::Job { is_scheduled: self.is_scheduled }
+    }
+
     /// Returns the name under which every pod of the Job holds the lock and cordons nodes.
     pub fn holder(&self) -> String {
         format!("job/{}/{}", self.namespace, self.job)
     }
-}
-
-/// Returns whether the run of a node has started a patch, an upgrade or a reboot, so that only completing it returns the node
-/// to service.
-pub(crate) fn is_committed(view: &RunView) -> bool {
-    view.steps
-        .iter()
-        .any(|step| step.request_sent || step.step.kind == StepKind::Kubeadm && step.attempts > 0)
 }

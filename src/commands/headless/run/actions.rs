@@ -9,12 +9,12 @@ use crate::commands::headless::summary::remedy_command;
 use crate::commands::headless::text::{capitalize, check_label, split_clauses};
 use crate::domain::run::phase::{RunPhase, describe_activity};
 use crate::domain::run::text::{LogEntry, log_entries};
-use crate::domain::run::{BudgetWait, SkipReason, summarize_recorded_result};
+use crate::domain::run::{BudgetWait, RunResult, SkipReason};
 use crate::domain::time::format_timer;
 use crate::domain::undo::describe_deleted_pods;
 use crate::domain::{
     BudgetKey, Kind, Level, Outcome, PodKey, ProbeReading, ReportTrigger, RunChange, RunEvent, RunId,
-    RunState, RunView, Stamp, StepKind, StepState, StepView, Verdict, Waiting,
+    RunState, RunView, Stamp, StepKind, StepView, Verdict, Waiting,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -316,15 +316,14 @@ fn final_line(run: &RunView, state: RunState, event: &RunEvent) -> Line {
         RunState::Done => {
             let took = format_timer(event.at.since(run.started));
             let completed = format!("{} completed in {took}", capitalize(&run.operation_name()));
-            let is_warned = |view: &StepView| matches!(view.state, StepState::Ended(Outcome::Warned(_), _));
-            let mark = if run.left.is_empty() && !run.steps.iter().any(is_warned) {
-                Mark::Done
+            let result = RunResult::of(run);
+            let mark = if result.is_clean() { Mark::Done } else { Mark::Warning };
+            // The summary describes the nodes.
+            if run.nodes.is_empty() && result.warnings.is_empty() {
+                (mark, completed)
             } else {
-                Mark::Warning
-            };
-            // The result describes the nodes.
-            let result = (!run.nodes.is_empty()).then(|| format!(": {}", summarize_recorded_result(run)));
-            (mark, completed + &result.unwrap_or_default())
+                (mark, format!("{completed}: {}", result.headline()))
+            }
         }
         RunState::Failed => (Mark::Failed, format!("Run {} {}", run.id, state.verb_phrase())),
         _ => (Mark::Warning, format!("Run {} {}", run.id, state.verb_phrase())),

@@ -6,14 +6,16 @@ use crate::commands::headless::signals::Signals;
 use crate::commands::headless::summary::name_nodes;
 use crate::commands::headless::takeover::print_recovery_hint;
 use crate::commands::headless::{Exit, Format, is_stdout_closed, print_line, print_notice, status};
-use crate::commands::runner::Ending;
-use crate::domain::run::Contact;
 use crate::domain::run::phase::describe_activity;
+use crate::domain::run::policy::effect;
 use crate::domain::run::text::step_name;
+use crate::domain::run::{Contact, Departure};
 use crate::domain::{
-    Failure, FailureKind, OpId, Outcome, RunChange, RunEvent, RunId, RunState, RunView, StepState,
+    Attendance, Failure, FailureKind, OpId, Outcome, RunChange, RunCommand, RunEvent, RunId, RunResult,
+    RunState, RunView, StepState,
 };
 use crate::engine::{Backends, attach};
+use std::collections::BTreeMap;
 use tokio::time::MissedTickBehavior;
 
 /// Prints the run until it ends, and returns its last view. A signal only detaches, and returns `None`.
@@ -45,21 +47,9 @@ pub async fn follow(
     Ok(None)
 }
 
-/// Returns the exit status for a run that has ended, as the command that started it would have.
+/// Returns the exit status for a run that has ended, as `--yes` would have.
 pub fn exit_status(view: &RunView) -> Exit {
-    let failure = |is_undo: bool| {
-        view.steps.iter().filter(|step| step.is_undo == is_undo).find_map(|step| match &step.state {
-            StepState::Ended(Outcome::Failed(failure), _) => Some(failure.kind),
-            _ => None,
-        })
-    };
-    match view.state {
-        RunState::Done => Ending::of_finished_run(view).exit,
-        RunState::Aborted if failure(true).is_some() => Exit::Error,
-        RunState::Failed => failure(false).map_or(Exit::Error, Exit::from_failure),
-        RunState::Interrupted if view.held.is_some() => Exit::Findings,
-        _ => Exit::Stopped,
-    }
+    RunResult::of(view).exit(Attendance::Flag, Departure::Ended)
 }
 
 /// Describes what the run is doing, or what it waits for.
@@ -86,23 +76,24 @@ pub fn describe_state(view: &RunView) -> String {
     }
 }
 
-/// Lists the commands that continue a run that has stopped.
+/// Lists the commands that continue a run that has stopped, each with what it would do.
 fn decisions(view: &RunView) -> Vec<String> {
-    let id = &view.id;
-    let resume = crate::cmd!("pitstop runs resume {}", id);
-    let mut lines = match view.state {
-        RunState::Failed => vec![format!("retry:     {}", crate::cmd!("pitstop runs retry {}", id))],
-        RunState::Paused => vec![format!("resume:    {resume}")],
-        _ => vec![
-            format!("recheck:   {resume}"),
-            format!("confirm:   {}", crate::cmd!("pitstop runs confirm {}", id)),
-        ],
+    let (resume, current) = (RunCommand::Resume { accept: BTreeMap::new() }, view.current().unwrap_or(0));
+    let mut commands = match view.state {
+        RunState::Failed => vec![("retry", RunCommand::Retry)],
+        RunState::Paused => vec![("resume", resume)],
+        _ => vec![("resume", resume), ("confirm", RunCommand::Confirm(current))],
     };
-    let may_skip =
-        view.current().and_then(|index| view.steps.get(index)).is_some_and(|step| step.step.may_skip);
-    lines.extend(may_skip.then(|| format!("skip:      {}", crate::cmd!("pitstop runs skip {}", id))));
-    lines.push(format!("undo:      {}", crate::cmd!("pitstop runs abort {}", id)));
-    lines
+    if view.steps.get(current).is_some_and(|step| step.step.may_skip) {
+        commands.push(("skip", RunCommand::Skip));
+    }
+    commands.push(("abort", RunCommand::Abort));
+    commands.dedup_by_key(|(_, command)| effect(view, command));
+    let line = |(name, command): (&str, RunCommand)| {
+        let label = format!("{}:", effect(view, &command).verb());
+        format!("{label:<11}{}", crate::cmd!("pitstop runs {} {}", name, view.id))
+    };
+    commands.into_iter().map(line).collect()
 }
 
 struct Printer {
@@ -116,11 +107,7 @@ struct Printer {
 impl Printer {
     fn print(&mut self, event: &RunEvent) -> Result<(), Failure> {
         let is_first = self.view.is_none();
-        match &mut self.view {
-            Some(view) => view.apply(event),
-            None => self.view = RunView::from_first_event(event),
-        }
-        let Some(view) = self.view.as_ref() else { return Ok(()) };
+        let Some(view) = RunView::observe(&mut self.view, event) else { return Ok(()) };
         if is_first && self.format == Format::Text {
             print_header(view)?;
         }

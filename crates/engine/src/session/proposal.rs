@@ -1,0 +1,108 @@
+//! What has to be confirmed before a run begins, resumes or is aborted.
+
+use crate::driver::check_takeover;
+use crate::prepare::lock_holder;
+use crate::{Backends, PlanInput, Prepared, Record, spec};
+use pitstop_domain::guard::{grant_for, required_level_for};
+use pitstop_domain::{
+    ClusterState, ConfirmLevel, Confirmation, Failure, GuardInput, Kind, NodeName, Permit, PermitPurpose,
+    Policy, Request,
+};
+
+/// A request that has passed the checks which precede its confirmation.
+#[derive(Debug)]
+pub struct Proposal {
+    pub purpose: PermitPurpose,
+    pub request: Request,
+    /// Describes another holder of the maintenance lock, if there is one.
+    pub lock: Option<String>,
+    cluster: Option<ClusterState>,
+}
+
+impl Proposal {
+    /// Proposes a new run. Fails with its first refusal, if it has one.
+    pub fn begin(prepared: &Prepared) -> Result<Self, Failure> {
+        if let Some(refusal) = prepared.refusals.first() {
+            return Err(refusal.clone());
+        }
+        Ok(Self {
+            purpose: PermitPurpose::Begin,
+            request: prepared.request.clone(),
+            lock: prepared.lock.clone(),
+            cluster: Some(prepared.facts.cluster.clone()),
+        })
+    }
+
+    /// Proposes to resume the run in `record`, accepting the findings in `accept` as well. `notify` is told if that has to
+    /// wait for the API server.
+    pub async fn resume(
+        backends: &Backends,
+        record: &Record,
+        accept: Vec<(String, String)>,
+        notify: impl FnOnce(&str),
+    ) -> Result<Self, Failure> {
+        ensure_inactive(record)?;
+        check_takeover(record, &backends.settings, false)?;
+        let mut request = record.request();
+        request.accept.extend(accept);
+        let input = match PlanInput::fetch(backends).await {
+            Err(failure) if failure.kind.is_transient() => {
+                notify(&format!(
+                    "{}; retrying because a node in this run may be rebooting",
+                    failure.to_line()
+                ));
+                PlanInput::fetch_with_retry(backends.clone()).await?
+            }
+            input => input?,
+        };
+        spec::check_against_cluster(record, backends, &input.cluster)?;
+        Ok(Self {
+            purpose: PermitPurpose::Resume { request_sent: record.may_have_sent_request() },
+            lock: lock_holder(backends, &request, Some(&record.header.run)).await,
+            request,
+            cluster: Some(input.cluster),
+        })
+    }
+
+    /// Proposes to undo the run in `record`. That must be possible in any state of the cluster, so nothing is read.
+    pub fn abort(backends: &Backends, record: &Record) -> Result<Self, Failure> {
+        ensure_inactive(record)?;
+        check_takeover(record, &backends.settings, true)?;
+        Ok(Self { purpose: PermitPurpose::Undo, request: record.request(), lock: None, cluster: None })
+    }
+
+    /// Proposes to approve a control-plane node for the roll of another process, which repeats the checks itself.
+    pub fn approve(node: &NodeName) -> Self {
+        let request = Request::new(Kind::Roll, vec![node.clone()]);
+        Self { purpose: PermitPurpose::Resume { request_sent: true }, request, lock: None, cluster: None }
+    }
+
+    /// Returns how the request must be confirmed. Fails if `policy` denies it, or if it is unsafe.
+    pub fn level(&self, policy: &Policy) -> Result<ConfirmLevel, Failure> {
+        required_level_for(self.purpose, policy, &self.request, self.guard_input())
+    }
+
+    /// Returns the permit if `confirmation` is sufficient. The cluster state is dropped, because it can be large.
+    pub fn grant(self, policy: &Policy, confirmation: Confirmation) -> Result<Permit, Failure> {
+        grant_for(self.purpose, policy, &self.request, self.guard_input(), confirmation)
+    }
+
+    fn guard_input(&self) -> GuardInput<'_> {
+        GuardInput { cluster: self.cluster.as_ref(), lock: self.lock.as_deref() }
+    }
+}
+
+fn ensure_inactive(record: &Record) -> Result<(), Failure> {
+    if !record.is_alive {
+        return Ok(());
+    }
+    let header = record.last_header();
+    Err(failure!(
+        Denied,
+        "run {} is active in another process ({}, PID {})",
+        header.run,
+        header.holder,
+        header.pid
+    )
+    .with_hint("use that process, or stop it first if it is stuck"))
+}
