@@ -6,7 +6,7 @@ use super::leftovers::Leftovers;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::{
-    Change, FailureKind, Leftover, NodeName, NodeRow, RunChange, RunState, RunView, StepKind,
+    Change, FailureKind, Leftover, NodeName, NodeRow, RollView, RunChange, RunState, RunView, StepKind,
     TemporaryChange, cmd,
 };
 use std::collections::BTreeSet;
@@ -163,8 +163,11 @@ impl Leftovers<'_> {
         let (run, change) = (note.run.as_ref()?, Some(Change::Cordon(node.clone())));
         // The Node does not name the roll of a node run, so any cordon of pitstop's that is new since the start may be one.
         let initial = self.shared.checkpoint().found.and_then(|mut found| found.nodes.remove(node));
-        let may_be_node_run =
-            view.roll.is_some() && self.is_resumed && initial.is_none_or(|initial| !initial.cordoned);
+        // The view forgets the earlier runs of a node that was postponed.
+        let was_postponed =
+            |roll: &RollView| roll.node_runs.iter().any(|it| it.node == *node && it.postponed > 0);
+        let may_be_unknown = view.roll.as_deref().is_some_and(|roll| self.is_resumed || was_postponed(roll));
+        let may_be_node_run = may_be_unknown && initial.is_none_or(|initial| !initial.cordoned);
         if !(view.run_ids().contains(run) || may_be_node_run) || known.iter().any(|it| it.change == change) {
             return None;
         }

@@ -3,7 +3,7 @@
 use super::Roll;
 use super::state::Disposition;
 use pitstop_domain::run::policy::{RollPhase, Trigger};
-use pitstop_domain::{Outcome, RunCommand, RunState};
+use pitstop_domain::{Outcome, RunCommand, RunState, RunView};
 
 impl Roll<'_> {
     /// Handles `command`. Commands that do not apply to a roll are ignored.
@@ -146,15 +146,15 @@ impl Roll<'_> {
         self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone()).is_some()
     }
 
-    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested,
+    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once an undo would leave it cordoned,
     /// and while the run of an earlier process waits to be resumed, because nothing would undo that run.
     async fn postpone_node(&mut self, step: usize) {
         let queued = self.shared.events.with_roll(|roll| Some(roll.queue.contains(&step)));
         let name = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());
         let name = name.map_or_else(String::new, |node| node.0.into());
         if let Some(child) = self.runs.active.get_mut(&step) {
-            if child.has_sent_request() {
-                let text = format!("{name} cannot be postponed: its patch or reboot has started");
+            if child.view.as_ref().is_some_and(RunView::is_committed) {
+                let text = format!("{name} cannot be postponed: its patch, upgrade or reboot has started");
                 self.driver.reject(step, text).await;
                 return;
             }

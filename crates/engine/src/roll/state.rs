@@ -70,11 +70,6 @@ impl NodeRun {
             && matches!(self.state(), RunState::Failed | RunState::Waiting | RunState::Paused)
     }
 
-    /// Returns whether the run has sent an irreversible request, such as a reboot.
-    pub fn has_sent_request(&self) -> bool {
-        self.view.as_ref().is_some_and(|view| view.steps.iter().any(|step| step.request_sent))
-    }
-
     /// Sends a command to the run. Does nothing if the run has ended.
     pub async fn send_command(&self, command: RunCommand) {
         if let Some(commands) = &self.commands {

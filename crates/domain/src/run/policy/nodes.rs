@@ -55,13 +55,11 @@ impl NodeStop {
 }
 
 impl RunView {
-    /// Returns whether a node run has sent no irreversible request, and has not started to check the cluster. A failure of
-    /// that check concerns all nodes.
+    /// Returns whether an undo would return the node of this run to service, and the run has not started to check the
+    /// cluster. A failure of that check concerns all nodes.
     pub fn can_be_postponed(&self) -> bool {
-        !self
-            .steps
-            .iter()
-            .any(|step| step.request_sent || step.step.kind == StepKind::Components && step.attempts > 0)
+        !self.is_committed()
+            && !self.steps.iter().any(|step| step.step.kind == StepKind::Components && step.attempts > 0)
     }
 }
 
