@@ -10,8 +10,13 @@ use serde_json::{Value, json};
 impl Cluster {
     /// Fetches the annotation's value, if the node has it.
     pub async fn fetch_persistent_need(&self, node: &NodeName) -> Result<Option<String>> {
+        self.fetch_node_annotation(node, REBOOT_INEFFECTIVE).await
+    }
+
+    /// Fetches the value of any annotation of a node.
+    pub async fn fetch_node_annotation(&self, node: &NodeName, key: &str) -> Result<Option<String>> {
         let object: Value = self.get("read the annotations of", node, node_path(node)).await?;
-        Ok(object["metadata"]["annotations"][REBOOT_INEFFECTIVE].as_str().map(str::to_owned))
+        Ok(object["metadata"]["annotations"][key].as_str().map(str::to_owned))
     }
 
     /// Sets the annotation, or removes it if `value` is `None`.

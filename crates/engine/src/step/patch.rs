@@ -80,9 +80,16 @@ pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
         let (elapsed, line_count) = (format_duration(started.elapsed()), pluralize(end.lines, "line"));
         format!("succeeded after {when} for {elapsed}, {line_count} of output")
     };
-    // A reboot that happened before the command finished must not count as this run's reboot.
     let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await?;
-    ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
+    // A reboot that happened before the command finished must not count as this run's reboot. But pitstop requests one only
+    // afterward, so if the Node records a request, an earlier process made it and this journal is outdated.
+    let is_own_reboot = match ctx.checkpoint().boot_at_start {
+        Some(start) if start != boot => super::reboot_record::was_requested_in(ctx, &row, &start).await?,
+        _ => false,
+    };
+    if !is_own_reboot {
+        ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
+    }
     Ok(Outcome::Done(summary))
 }
 

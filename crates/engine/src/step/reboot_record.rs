@@ -17,6 +17,12 @@ pub(super) async fn set(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure>
     })
 }
 
+/// Returns whether the record shows that a reboot was requested in boot `boot`. It stays until the node is uncordoned.
+pub(super) async fn was_requested_in(ctx: &StepContext, row: &NodeRow, boot: &str) -> Result<bool, Failure> {
+    let fetch = || ctx.cluster().fetch_node_annotation(&row.name, REBOOT_REQUESTED);
+    Ok(ctx.retry("reading the node", fetch).await?.as_deref() == Some(boot))
+}
+
 /// Removes the record of a request that was not sent or was rejected.
 pub(super) async fn withdraw(ctx: &StepContext, row: &NodeRow) {
     if let Err(reason) = clear(ctx, row).await {
