@@ -68,7 +68,7 @@ pub struct Checkpoint {
     pub(super) has_cordoned: bool,
     #[serde(default)]
     pub(super) cordoned: BTreeSet<NodeName>,
-    /// The runner pod that handed the run over in order to leave the node.
+    /// The runner pod that handed the run over in order to leave the node, or because another pod had begun the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vacated_by: Option<String>,
     pub rechecked: Option<Stamp>,

@@ -26,7 +26,7 @@ use pitstop_domain::{
     Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -63,6 +63,8 @@ pub struct RunContext {
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
+    /// Set once this process has left the run to another pod of its Job.
+    has_yielded: AtomicBool,
 }
 
 impl RunContext {
@@ -98,6 +100,7 @@ impl RunContext {
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),
+            has_yielded: AtomicBool::default(),
         }
     }
 
@@ -129,8 +132,20 @@ impl RunContext {
         self.copier.get()
     }
 
+    /// Interrupts the run and leaves its lock, its copy and its changes to the other pod of this Job that has begun it.
+    pub(crate) fn yield_to_other_pod(&self) {
+        self.has_yielded.store(true, Ordering::Relaxed);
+        self.stop.cancel();
+    }
+
     /// If someone else has resumed or ended this run since its lock expired, returns a message naming them.
     pub async fn find_new_owner(&self) -> Option<String> {
+        if self.has_yielded.load(Ordering::Relaxed) {
+            return Some(format!(
+                "another pod of {} has begun run {}",
+                self.backends.settings.holder, self.run
+            ));
+        }
         let (renewer, copier) = (self.renewer()?, self.copier.get()?);
         renewer.find_new_owner(copier).boxed().await
     }
@@ -138,7 +153,9 @@ impl RunContext {
     /// Updates the cluster's copy of the journal, warning once if that fails. Set `is_required` before an irreversible
     /// change.
     pub async fn sync_journal_copy(&self, step: usize, is_required: bool) {
-        let Some(copier) = self.copier.get() else { return };
+        let Some(copier) = self.copier.get().filter(|_| !self.has_yielded.load(Ordering::Relaxed)) else {
+            return;
+        };
         if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
             self.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
         }

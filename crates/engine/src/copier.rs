@@ -182,6 +182,16 @@ impl Copier {
             .then(|| format!("{} resumed run {} (now {state})", header.holder, header.run))
     }
 
+    /// Returns whether the cluster's copy is that of another process, which has begun a run with the same ID.
+    pub(crate) async fn is_begun_elsewhere(&self) -> Result<bool, Error> {
+        let copies = self.cluster.fetch_journal_copies().await?;
+        let remote = copies.entries.get(&self.name).and_then(|bytes| decode_copy(&self.name, bytes, "").ok());
+        let (Some(remote), Ok(local)) = (remote, journal::read(&self.path)) else { return Ok(false) };
+        // The roll of the selected nodes replaces its query, and has a header of its own.
+        let is_own_query = remote.awaits_selection() && !local.awaits_selection();
+        Ok(!is_own_query && remote.header.at != local.header.at)
+    }
+
     /// Deletes the copy and stops writing it. If that fails, the copy is kept up to date instead.
     pub(crate) async fn discard(&self) {
         let mut state = self.state.lock().await;

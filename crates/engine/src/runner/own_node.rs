@@ -81,7 +81,7 @@ pub(crate) async fn depart(ctx: &StepContext, departure: Departure) -> Result<()
     Ok(())
 }
 
-/// Returns whether this pod stopped the run of `view` in order to leave its node.
+/// Returns whether this pod stopped the run of `view` so that another pod of its Job continues it.
 pub fn has_vacated(settings: &Settings, view: &RunView) -> bool {
     let Some(runner) = &settings.runner else { return false };
     let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);

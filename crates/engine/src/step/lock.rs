@@ -1,5 +1,6 @@
 //! Acquires, releases and clears the maintenance lease.
 
+use crate::copier::Copier;
 use crate::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_duration, watch_idle};
 use crate::{Settings, StepContext, StepResult};
 use pitstop_backend::Error;
@@ -121,7 +122,14 @@ async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure>
 /// Makes one attempt to acquire the lease, adopting an existing one if that is allowed.
 async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLease, Error> {
     let cluster = ctx.cluster();
-    if let Some(lease) = cluster.fetch_lease(&claim.namespace).await? {
+    let lease = cluster.fetch_lease(&claim.namespace).await?;
+    // Two pods of a Job can both begin its run. The second would repeat what the first has done.
+    let may_be_second_pod = ctx.shared.attendance.is_job() && ctx.checkpoint().locked.is_none();
+    let copier = Copier::new(ctx.backends(), &claim.run, ctx.permit());
+    if may_be_second_pod && Box::pin(copier.is_begun_elsewhere()).await? {
+        return Err(yield_to_other_pod(ctx).await.into());
+    }
+    if let Some(lease) = lease {
         let is_of_run = lease.run.as_ref() == Some(&claim.run);
         if !is_of_run && lease.conflict(&claim.holder, ctx.shared.plan.lock, now()).is_some() {
             return Err(refusal_to_error(LeaseError::Held(Box::new(lease))));
@@ -130,11 +138,17 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         // one process can hold. Until a run has recorded its lock, no other process can own the run.
         let locked = ctx.checkpoint().locked;
         // Neither holds in a Job, whose pods share one journal.
-        let is_own_journal = is_of_run && ctx.settings().runner.is_none();
+        let is_own_journal = is_of_run && !ctx.shared.attendance.is_job();
         let is_idle = is_own_journal && (locked.is_none() || lease.since == locked)
             || ctx.shared.idle_lock.as_ref().is_some_and(|observed| lease.is_unchanged_since(observed));
         claim.observed = match lease.failure_note {
-            None if !is_idle => confirm_abandoned(ctx, &lease).await?.map(Box::new),
+            None if !is_idle => match confirm_abandoned(ctx, &lease).await {
+                // That pod's copy may have been overwritten, but it is renewing the lock.
+                Err(error) if may_be_second_pod && is_of_run && error.kind == FailureKind::Denied => {
+                    return Err(yield_to_other_pod(ctx).await.into());
+                }
+                observed => observed?.map(Box::new),
+            },
             _ => Some(Box::new(lease)),
         };
         claim.adopt = true;
@@ -146,6 +160,18 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         Ok(held)
     };
     ctx.apply_change(&Change::TakeLock, request).await
+}
+
+/// Stops this process, so that the Job's next pod finds the run in the cluster and waits for it or resumes it.
+async fn yield_to_other_pod(ctx: &StepContext) -> Failure {
+    let pod = ctx.settings().runner.as_ref().map(|runner| runner.pod.clone());
+    if let Err(failure) = ctx.save(|checkpoint| checkpoint.vacated_by = pod) {
+        return failure;
+    }
+    ctx.shared.yield_to_other_pod();
+    // A step that ended before the driver has cancelled it would count as aborted.
+    ctx.cancel.cancelled().await;
+    failure!(Cancelled, "another pod has begun the run")
 }
 
 /// Observes an apparently abandoned lease to confirm that it is not being renewed.
