@@ -1,26 +1,22 @@
 //! Implements `pitstop runner`, which starts or resumes a run inside a Kubernetes Job.
-//!
-//! Every pod of a Job has the same arguments and an empty disk, so the in-cluster journal decides what a pod does.
 
-mod begin;
-mod ending;
-mod follow;
 mod job;
 pub mod observe;
-mod scheduled;
 
-pub use ending::Ending;
+pub use crate::engine::session::job::Ending;
 pub use job::Job;
 
-use super::headless::Exit;
 use super::headless::signals::Signals;
-use super::{RunFlags, connect};
+use super::headless::{Exit, print_notice};
+use super::{RunFlags, connect, detach};
 use crate::backend::notifier::Notifier;
 use crate::cli::{DryRun, GlobalFlags, RunArgs, RunnerCommand};
 use crate::config::Config;
-use crate::domain::{Failure, FailureKind, Policy, RunEvent};
-use crate::engine::{Backends, attach};
+use crate::domain::{Failure, FailureKind, LockChoice, NodeName, Policy, Request, RunEvent};
+use crate::engine::session::job::{Arguments, Pod};
+use crate::engine::{Backends, Prepared};
 use crate::setup::Environment;
+use futures::future::BoxFuture;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -89,19 +85,43 @@ impl Runner {
 
     /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each event to `observe`.
     pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
-        // Concurrent node runs would each hold all pods, and a Job has a memory limit.
-        self.backends.cluster.share_pod_lists();
-        let run = match self.terminate.run_until_cancelled(Box::pin(self.begin())).await {
-            Some(Ok(run)) => run,
-            Some(Err(ending)) => return ending,
-            None => {
-                return Ending::new(
-                    Exit::HandedOver,
-                    "terminated before starting; the Job's next pod takes over",
-                );
-            }
+        let pod = Pod {
+            identity: &self.job.identity,
+            run: self.job.run.clone(),
+            backends: &self.backends,
+            policy: &self.policy,
+            arguments: self,
+            wait: self.wait,
+            terminate: &self.terminate,
         };
-        Box::pin(self.follow(attach::publish(&self.backends, run), observe)).await
+        Box::pin(pod.execute(observe)).await
+    }
+}
+
+impl Arguments for Runner {
+    fn request<'a>(
+        &'a self,
+        lock: LockChoice,
+        only: Option<&'a NodeName>,
+    ) -> BoxFuture<'a, Result<Request, Failure>> {
+        let mut flags = self.flags.clone();
+        if let Some(node) = only {
+            flags.target.nodes = vec![node.to_string()];
+            flags.target.selector = None;
+            flags.roll.all = false;
+        }
+        Box::pin(async move { flags.to_request(&self.backends, lock).await })
+    }
+
+    fn verify<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<(), Failure>> {
+        match &self.job.confirmed {
+            Some(confirmed) => Box::pin(detach::verify(confirmed, prepared, &self.backends)),
+            None => Box::pin(std::future::ready(Ok(()))),
+        }
+    }
+
+    fn notify(&self, text: &str) {
+        print_notice(text);
     }
 }
 

@@ -5,6 +5,7 @@
 //! 3. An [`Attendant`] follows the run, makes the decisions of `--yes` or of a Job, and determines the exit status.
 
 mod attendant;
+pub mod job;
 mod proposal;
 
 pub use attendant::Attendant;

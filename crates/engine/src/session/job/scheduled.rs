@@ -2,20 +2,20 @@
 
 use super::begin::Beginning;
 use super::ending::has_abort;
-use super::{Ending, Runner};
-use crate::backend::clock::now;
-use crate::commands::headless::{Exit, print_notice};
-use crate::domain::resume::resume_blocker;
-use crate::domain::{
-    Change, Failure, FailureKind, LeaseRow, LockChoice, RunResult, RunState, RunView, StepKind, StepView,
+use super::{Ending, Pod};
+use crate::runner::scheduled::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
+use crate::{Record, brakes, spec};
+use pitstop_backend::clock::now;
+use pitstop_domain::resume::resume_blocker;
+use pitstop_domain::{
+    Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, RunResult, RunState, RunView, StepKind,
+    StepView,
 };
-use crate::engine::runner::scheduled::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
-use crate::engine::{Record, brakes, spec};
 
-impl Runner {
+impl Pod<'_> {
     /// Begins a scheduled Job that has no run yet. `records` are the runs in the cluster.
     pub(super) async fn begin_scheduled(&self, records: &[Record]) -> Result<Beginning, Failure> {
-        let backends = &self.backends;
+        let backends = self.backends;
         let window = backends.settings.timing.windows.state_at(now());
         if !window.is_open() {
             return Ok(Beginning::skip(format!("nothing started: the maintenance {}", window.describe())));
@@ -65,11 +65,11 @@ impl Runner {
             if !can_continue(record) {
                 break;
             }
-            if spec::review(&self.backends, record, false).is_ok_and(|review| review.unapproved.is_empty()) {
+            if spec::review(self.backends, record, false).is_ok_and(|review| review.unapproved.is_empty()) {
                 return Ok(Some(record));
             }
             let id = &record.header.run;
-            print_notice(&format!(
+            self.arguments.notify(&format!(
                 "not continuing run {id}, because its journal does not match the configuration"
             ));
             break;

@@ -1,21 +1,21 @@
 //! Follows a run inside a Job, and hands it over on SIGTERM.
 
-use super::{Ending, Runner};
-use crate::domain::run::Departure;
-use crate::domain::{Exit, RunChange, RunEvent, RunState};
-use crate::engine::Run;
-use crate::engine::runner::has_vacated;
-use crate::engine::session::Attendant;
+use super::{Ending, Pod};
+use crate::Run;
+use crate::runner::has_vacated;
+use crate::session::Attendant;
+use pitstop_domain::run::Departure;
+use pitstop_domain::{Exit, RunChange, RunEvent, RunState};
 use std::time::Duration;
 
 /// How long the current step may continue after SIGTERM. The rest of the pod's grace period is for marking the lock and storing
 /// the journal.
 const HANDOVER_GRACE: Duration = Duration::from_mins(1);
 
-impl Runner {
+impl Pod<'_> {
     /// Follows `run` to its end.
     pub(super) async fn follow(&self, run: Run, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
-        let (settings, who) = (&self.backends.settings, self.job.identity.attendance());
+        let (settings, who) = (&self.backends.settings, self.identity.attendance());
         let mut attendant =
             Attendant::new(run, who).with_patience(self.wait, settings.timing.windows.clone());
         let mut first_warning = None;

@@ -1,14 +1,13 @@
 //! Decides whether a pod starts a run, resumes one or has nothing to do.
 
 use super::ending::has_abort;
-use super::{Ending, Runner};
-use crate::cli::RunTarget;
-use crate::commands::headless::{Exit, print_notice};
-use crate::commands::{RunFlags, detach};
-use crate::domain::run::Departure;
-use crate::domain::{Confirmation, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunState};
-use crate::engine::session::{self, Launch, Proposal};
-use crate::engine::{Caller, Record, Run, journal, prepare, remote_runs};
+use super::{Ending, Pod};
+use crate::session::{self, Launch, Proposal};
+use crate::{Caller, Record, Run, journal, prepare, remote_runs};
+use pitstop_domain::run::Departure;
+use pitstop_domain::{
+    Confirmation, Exit, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunState,
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -29,7 +28,7 @@ impl Beginning {
     }
 }
 
-impl Runner {
+impl Pod<'_> {
     /// Returns the run to follow, or how the pod ends without one. Waits out an API outage, which the run may have caused.
     pub(super) async fn begin(&self) -> Result<Run, Ending> {
         let patience = self.backends.settings.timing.boot_timeout;
@@ -40,7 +39,7 @@ impl Runner {
                 Ok(Beginning::End(ending)) => return Err(ending),
                 Ok(Beginning::Wait) => deadline = Instant::now() + patience,
                 Err(failure) if failure.kind.is_transient() && Instant::now() < deadline => {
-                    print_notice(&format!("{failure}; retrying"));
+                    self.arguments.notify(&format!("{failure}; retrying"));
                 }
                 Err(failure) => return Err(failure.into()),
             }
@@ -55,10 +54,10 @@ impl Runner {
         let lock = cluster.fetch_lease(&settings.lease_namespace).await?;
         let lock = lock.filter(|lock| lock.holder == settings.holder);
         let mut records = Vec::new();
-        for record in remote_runs::list_runs(&self.backends).await? {
+        for record in remote_runs::list_runs(self.backends).await? {
             match record {
                 Ok(record) => records.push(record),
-                Err(failure) => print_notice(&format!("ignored: {}", failure.message)),
+                Err(failure) => self.arguments.notify(&format!("ignored: {}", failure.message)),
             }
         }
         if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
@@ -73,7 +72,7 @@ impl Runner {
             return Err(Failure::new(FailureKind::Denied, message)
                 .with_hint(format!("find its remaining changes with {check}, then run {unlock}")));
         }
-        if self.job.is_scheduled() {
+        if self.identity.is_scheduled {
             return Box::pin(self.begin_scheduled(&records)).await;
         }
         Box::pin(self.start_run(LockChoice::Take)).await
@@ -82,8 +81,8 @@ impl Runner {
     /// Returns whether a pod of this Job has driven the run.
     fn is_own_run(&self, record: &Record) -> bool {
         let mut headers = std::iter::once(&record.header).chain(&record.later_headers);
-        self.job.run.as_ref() == Some(&record.header.run)
-            || headers.any(|header| header.job.as_ref() == Some(&self.job.identity.job_uid))
+        self.run.as_ref() == Some(&record.header.run)
+            || headers.any(|header| header.job.as_ref() == Some(&self.identity.job_uid))
             || self.holds_lock(record)
     }
 
@@ -95,7 +94,7 @@ impl Runner {
     /// Returns how the pod ends if its Job's run has ended or belongs to someone else now.
     fn find_ending(&self, record: &Record) -> Option<Ending> {
         let last = record.last_header();
-        if last.job.as_ref() != Some(&self.job.identity.job_uid) && !self.holds_lock(record) {
+        if last.job.as_ref() != Some(&self.identity.job_uid) && !self.holds_lock(record) {
             let (run, state) = (&last.run, record.state().label());
             return Some(Ending::new(
                 Exit::Done,
@@ -104,7 +103,7 @@ impl Runner {
         }
         let view = record.view.as_ref().filter(|view| view.ended.is_some())?;
         let is_over = matches!(view.state, RunState::Done | RunState::Aborted);
-        is_over.then(|| Ending::of_run(view, self.job.identity.attendance(), Departure::Ended, ""))
+        is_over.then(|| Ending::of_run(view, self.identity.attendance(), Departure::Ended, ""))
     }
 
     /// Continues the run of an earlier pod of this Job, once that pod can no longer change anything.
@@ -138,7 +137,9 @@ impl Runner {
     pub(super) async fn claim(&self, record: &Record) -> Result<Option<Record>, Failure> {
         let id = record.header.run.as_str();
         let local = journal::find(&self.backends.settings.state_dir, Some(id));
-        match remote_runs::prepare_takeover(&self.backends, id, local, |text| print_notice(&text)).await {
+        match remote_runs::prepare_takeover(self.backends, id, local, |text| self.arguments.notify(&text))
+            .await
+        {
             Err(failure) if failure.kind == FailureKind::Denied => Ok(None),
             record => record.map(Some),
         }
@@ -147,13 +148,9 @@ impl Runner {
     /// Describes how the run differs from what this Job's arguments request. Anyone who can edit the ConfigMap can forge a
     /// journal, so it must not add nodes or options. Commands and destinations are compared when the run is resumed.
     pub(super) async fn find_mismatch(&self, record: &Record) -> Result<Option<String>, Failure> {
-        let (stored, backends) = (record.request(), &self.backends);
+        let (stored, backends) = (record.request(), self.backends);
         let Some(first) = stored.nodes.first() else { return Ok(Some("it has no nodes".to_owned())) };
-        let target =
-            RunTarget { nodes: vec![first.to_string()], selector: None, ..self.flags.target.clone() };
-        let mut flags = RunFlags { target, ..self.flags.clone() };
-        flags.roll.all = false;
-        let mut wanted = flags.to_request(backends, LockChoice::Take).await?;
+        let mut wanted = self.arguments.request(LockChoice::Take, Some(first)).await?;
         if let (Some(wanted), Some(stored)) = (&mut wanted.roll, &stored.roll) {
             wanted.is_selected = wanted.if_needed && stored.is_selected;
         }
@@ -167,7 +164,7 @@ impl Runner {
         {
             return Ok(Some("its options differ".to_owned()));
         }
-        let selected = match self.flags.to_request(backends, LockChoice::Take).await {
+        let selected = match self.arguments.request(LockChoice::Take, None).await {
             Err(failure) if failure.kind == FailureKind::NotFound => Vec::new(),
             request => request?.nodes,
         };
@@ -193,14 +190,16 @@ impl Runner {
 
     /// Resumes a claimed run, or completes its undo if someone has aborted it.
     pub(super) async fn resume_run(&self, record: &Record) -> Result<Beginning, Failure> {
-        let Self { backends, policy, .. } = self;
+        let Self { backends, policy, .. } = *self;
         if has_abort(record) {
             let permit = Proposal::abort(backends, record)?.grant(policy, self.confirmation())?;
             return session::abort(backends.clone(), record, permit, Launch::default())
                 .map(Beginning::Follow);
         }
-        let proposal = Box::pin(Proposal::resume(backends, record, Vec::new(), print_notice)).await?;
-        if let Some(holder) = proposal.lock.as_ref().filter(|_| self.job.is_scheduled()) {
+        let proposal =
+            Box::pin(Proposal::resume(backends, record, Vec::new(), |text| self.arguments.notify(text)))
+                .await?;
+        if let Some(holder) = proposal.lock.as_ref().filter(|_| self.identity.is_scheduled) {
             return Ok(Beginning::skip(format!("the maintenance lock is held by {holder}")));
         }
         // The cluster may still be recovering from whatever ended the previous pod, so a denial is retried.
@@ -212,20 +211,18 @@ impl Runner {
 
     /// Starts a new run.
     pub(super) async fn start_run(&self, lock: LockChoice) -> Result<Beginning, Failure> {
-        let Self { backends, policy, .. } = self;
-        let request = self.flags.to_request(backends, lock).await?;
+        let Self { backends, policy, .. } = *self;
+        let request = self.arguments.request(lock, None).await?;
         let prepared = Box::pin(prepare(backends, policy, &request, &Caller::Unattended)).await?;
-        if let Some(confirmed) = &self.job.confirmed {
-            Box::pin(detach::verify(confirmed, &prepared, backends)).await?;
-        }
+        self.arguments.verify(&prepared).await?;
         if let Some(refusal) = prepared.refusals.first()
-            && self.job.is_scheduled()
+            && self.identity.is_scheduled
             && prepared.plan.roll.as_ref().is_some_and(|roll| roll.is_all_excluded())
         {
             return Ok(Beginning::skip(format!("nothing started: {}", refusal.message)));
         }
         let permit = Proposal::begin(&prepared)?.grant(policy, self.confirmation())?;
-        let launch = Launch::default().with_id(self.job.run.clone());
+        let launch = Launch::default().with_id(self.run.clone());
         Ok(Beginning::Follow(session::begin(backends.clone(), prepared.plan, permit, launch)))
     }
 

@@ -1,10 +1,10 @@
 //! The exit code and the summary with which a runner ends.
 
-use crate::domain::roll::ExcludedNode;
-use crate::domain::run::policy::StopCause;
-use crate::domain::run::{Conclusion, Departure};
-use crate::domain::{Attendance, Exit, Failure, RunChange, RunCommand, RunResult, RunState, RunView};
-use crate::engine::Record;
+use crate::Record;
+use pitstop_domain::roll::ExcludedNode;
+use pitstop_domain::run::policy::StopCause;
+use pitstop_domain::run::{Conclusion, Departure};
+use pitstop_domain::{Attendance, Exit, Failure, RunChange, RunCommand, RunResult, RunState, RunView};
 use std::fmt::Write as _;
 
 /// How a runner ends.
@@ -16,7 +16,7 @@ pub struct Ending {
 }
 
 impl Ending {
-    pub(super) fn new(exit: Exit, summary: impl Into<String>) -> Self {
+    pub fn new(exit: Exit, summary: impl Into<String>) -> Self {
         Self { exit, summary: summary.into() }
     }
 

@@ -1,0 +1,65 @@
+//! The life cycle of one pod of a Job: it starts the Job's run, resumes it, or finds that there is nothing to do.
+//!
+//! Every pod of a Job has the same arguments and an empty disk, so the in-cluster journal decides what a pod does.
+
+mod begin;
+mod ending;
+mod follow;
+mod scheduled;
+
+pub use ending::Ending;
+
+use crate::{Backends, Prepared, RunnerIdentity, attach};
+use futures::future::BoxFuture;
+use pitstop_domain::{Exit, Failure, LockChoice, NodeName, Policy, Request, RunEvent, RunId};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The command line of a Job.
+pub trait Arguments: Sync {
+    /// Builds the request. With `only`, it has that node in place of those that the arguments select.
+    fn request<'a>(
+        &'a self,
+        lock: LockChoice,
+        only: Option<&'a NodeName>,
+    ) -> BoxFuture<'a, Result<Request, Failure>>;
+
+    /// Fails if a new run is not the one that a user confirmed with `--detach`.
+    fn verify<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<(), Failure>>;
+
+    /// Shows a message that belongs to no run.
+    fn notify(&self, text: &str);
+}
+
+/// Everything that one pod of a Job works with.
+pub struct Pod<'a> {
+    pub identity: &'a RunnerIdentity,
+    /// The ID that `--detach` chose for the run. `None` in a scheduled Job.
+    pub run: Option<RunId>,
+    pub backends: &'a Backends,
+    pub policy: &'a Policy,
+    pub arguments: &'a dyn Arguments,
+    /// How long a run that has stopped waits for a command.
+    pub wait: Duration,
+    /// Cancelled on SIGTERM.
+    pub terminate: &'a CancellationToken,
+}
+
+impl Pod<'_> {
+    /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each event to `observe`.
+    pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
+        // Concurrent node runs would each hold all pods, and a Job has a memory limit.
+        self.backends.cluster.share_pod_lists();
+        let run = match self.terminate.run_until_cancelled(Box::pin(self.begin())).await {
+            Some(Ok(run)) => run,
+            Some(Err(ending)) => return ending,
+            None => {
+                return Ending::new(
+                    Exit::HandedOver,
+                    "terminated before starting; the Job's next pod takes over",
+                );
+            }
+        };
+        Box::pin(self.follow(attach::publish(self.backends, run), observe)).await
+    }
+}
