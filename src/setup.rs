@@ -10,10 +10,10 @@ use crate::config::{ClusterConfig, Config, holder_identity};
 use crate::domain::probe::deduplicate_names;
 use crate::domain::window::Windows;
 use crate::domain::{Failure, Policy, ProbeSpec, ProbeTarget};
-use crate::engine::health::HealthOptions;
 use crate::engine::probe::{ContextConnector, ProbeRunner};
 use crate::engine::service::ServiceOptions;
 use crate::engine::settings::BackupOptions;
+use crate::engine::setup::health_options::HealthOptions;
 use crate::engine::{Backends, CommandSpec, RebootMethod, Reservations, Settings, Timing};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -240,8 +240,8 @@ fn assemble_backends(
     };
     let probes =
         ProbeRunner::new(probes, &cluster, &Dialer::tcp())?.with_connector(connector(&environment.kube));
-    let (reserved, remote) = (Reservations::default(), crate::engine::attach::RemoteControl::default());
-    let mut backends = Backends { cluster, etcd, hosts, reserved, probes, remote, settings };
+    let reserved = Reservations::default();
+    let mut backends = Backends { cluster, etcd, hosts, reserved, probes, settings };
     backends.apply_host_access();
     Ok(backends)
 }

@@ -5,7 +5,7 @@ use super::{Config, Span};
 use crate::backend::monitoring::{Address, Endpoint, Matchers, Monitoring, SilenceRule};
 use crate::domain::text::sanitize;
 use crate::domain::{Failure, FailureKind};
-use crate::engine::health::{Bounds, HealthCheck};
+use crate::engine::setup::health_options::{Bounds, HealthCheck};
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};

@@ -2,7 +2,7 @@
 
 use crate::backend::host::Via;
 use crate::backend::kube::HostPodOptions;
-use crate::engine::host_access::HostAccess;
+use crate::engine::setup::hosts::HostAccess;
 use serde::{Deserialize, Deserializer, de};
 
 /// How hosts are reached (`[cluster.X.hosts]`).

@@ -5,8 +5,8 @@
 use super::file::{ClusterConfig, Span};
 use crate::backend::Bmc;
 use crate::backend::power::{PasswordSource, Protocol};
-use crate::engine::health::HealthOptions;
 use crate::engine::service::{ReplaceOptions, ServiceOptions};
+use crate::engine::setup::health_options::HealthOptions;
 use crate::engine::{CommandSpec, RebootMethod};
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use crate::backend::Hosts;
 use crate::backend::host::Via;
 use crate::domain::text::sanitize;
 use crate::domain::{Failure, FailureKind, NodeName, NodeRow, Policy, Rehearsal};
-use crate::engine::host_access::HostAccess;
+use crate::engine::setup::hosts::HostAccess;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};

@@ -15,9 +15,9 @@ use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
     Permit, Request, RunChange, RunCommand, RunId, Source,
 };
-use crate::engine::host_access::HostAccess;
 use crate::engine::report::{RunReport, render_markdown};
 use crate::engine::session::{self, Launch};
+use crate::engine::setup::hosts::HostAccess;
 use crate::engine::{self, journal};
 use crate::engine::{Backends, PlanInput, Run};
 use futures::FutureExt as _;
@@ -364,7 +364,7 @@ impl Executor {
         let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {
             let work = async {
-                let pods = engine::attach::pods_awaiting_drain(&backends, &budget).await;
+                let pods = engine::step::resolve::remote::pods_awaiting_drain(&backends, &budget).await;
                 engine::resolve::diagnose_budget(&backends.cluster, &budget, &pods).await
             };
             let diagnosis = catch_panic(backends.cluster.command_target().scope(work)).await;

@@ -9,9 +9,9 @@ use crate::domain::run::TypicalDurations;
 use crate::domain::undo::{plan_undo, summarize_changes};
 use crate::domain::{Failure, FailureKind, Generation, RunId, RunView};
 use crate::engine::journal;
+use crate::engine::remote_runs;
 use crate::engine::simulations::past_upgrades;
 use crate::engine::{Backends, Record};
-use crate::engine::{remote_runs, spec};
 use std::path::Path;
 use tokio::sync::mpsc;
 
@@ -71,11 +71,11 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
 /// Describes a run that comes from the in-cluster copy, including what the user must review or why it cannot be resumed.
 fn reviewed_run(backends: &Backends, record: &Record) -> UnfinishedRun {
     let mut run = unfinished_run(record);
-    let resume = spec::review(backends, record, false).unwrap_or_else(|failure| {
+    let resume = crate::engine::plan::restore::review(backends, record, false).unwrap_or_else(|failure| {
         run.obstacle.get_or_insert(failure.to_line());
         TakeoverReview::default()
     });
-    let abort = spec::review(backends, record, true).unwrap_or_default();
+    let abort = crate::engine::plan::restore::review(backends, record, true).unwrap_or_default();
     UnfinishedRun { reviews: Some(Box::new(TakeoverReviews { resume, abort })), ..run }
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn check_reviewed(
     aborts: bool,
     tx: &mpsc::Sender<Msg>,
 ) -> Result<Vec<String>, Failure> {
-    let review = spec::review(backends, record, aborts)?;
+    let review = crate::engine::plan::restore::review(backends, record, aborts)?;
     let needs_review = record.is_imported() || !review.unapproved.is_empty();
     if !needs_review {
         return Ok(review.details);

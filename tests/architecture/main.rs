@@ -1,7 +1,8 @@
 //! Checks the manifests and source text for layering violations, forbidden dependencies and size limits.
 //!
 //! Cargo enforces the boundaries between crates, so only their manifests are checked here. Within a crate, the console's
-//! state must not import its view or read a clock, and headless commands must not use the terminal UI.
+//! state must not import its view or read a clock, headless commands must not use the terminal UI, and the engine's layers
+//! import only downward.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -51,6 +52,36 @@ const LAYERS: [Layer; 5] = [
     layer("headless", &["root"], &["ratatui::", "crossterm::"]),
     layer("root", &["core", "tui", "headless"], &[]),
 ];
+
+/// The engine's top-level modules, lowest first.
+const ENGINE_LAYERS: [&str; 8] = ["setup", "store", "context", "check", "step", "plan", "run", "session"];
+
+/// Returns one message for each import of a higher layer, or of a name that does not show its layer.
+fn check_engine_layering(file: &Path, code: &str) -> Vec<String> {
+    let rank =
+        |path: &[String]| ENGINE_LAYERS.iter().position(|layer| path.first().is_some_and(|it| it == layer));
+    let (name, module) = (file.display(), module_path(file));
+    let Some(own) = rank(&module) else {
+        let is_root = module.first().is_none_or(|it| it == "macros" || it == "testing");
+        return if is_root { Vec::new() } else { vec![format!("{name}: belongs to no layer")] };
+    };
+    // Unit tests may use any layer to set up their fixtures.
+    if module.iter().any(|part| part.ends_with("tests")) {
+        return Vec::new();
+    }
+    let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let mut violations = Vec::new();
+    for (line, path) in find_imports(file, code) {
+        if path != ["cmd"] && rank(&path).is_none_or(|other| other > own) {
+            violations.push(format!(
+                "{name}:{line}: {} must not import {}",
+                ENGINE_LAYERS[own],
+                path.join("::")
+            ));
+        }
+    }
+    violations
+}
 
 /// Returns the layer of a module path in the crate that contains `file`.
 fn layer_of(file: &Path, path: &[String]) -> &'static str {
@@ -258,12 +289,15 @@ fn check_file(file: &Path, source: &str) -> Vec<String> {
     if file.starts_with("src") || file.starts_with("crates/console") {
         violations.extend(check_layering(file, &code));
     }
+    if file.starts_with("crates/engine/src") {
+        violations.extend(check_engine_layering(file, &code));
+    }
     let is_gate = file == Path::new("crates/engine/src/step/clearance.rs");
     if !is_gate && PRODUCT_DIRS.iter().any(|dir| file.starts_with(dir)) && code.contains("Clearance::issue") {
         violations.push(format!("{name}: only step/clearance.rs may issue a Clearance"));
     }
     let is_kinds_module =
-        file.starts_with("crates/domain/src/kinds") || file.starts_with("crates/engine/src/kinds");
+        file.starts_with("crates/domain/src/kinds") || file.starts_with("crates/engine/src/plan/kinds");
     if !is_kinds_module && PRODUCT_DIRS.iter().any(|dir| file.starts_with(dir)) {
         let message = "chooses by the kind of a run: ask its rules (crates/domain/src/kinds)";
         violations
@@ -457,4 +491,19 @@ fn detects_missing_docs_suppressions_and_size_violations() {
             .contains("crates/engine/src/x.rs:2: fn f has 76 lines")
     );
     assert_eq!(violations_in("crates/engine/src/x.rs", &long.replacen("    a();\n", "", 1)), "");
+}
+
+#[test]
+fn engine_layers_import_only_downward() {
+    let count = |file: &str, code: &str| {
+        check_engine_layering(&Path::new("crates/engine/src").join(file), code).len()
+    };
+    assert_eq!(
+        count("step/drain.rs", "use crate::{context::StepContext, step::lock};\nuse super::gates;"),
+        0
+    );
+    assert_eq!(count("step/drain.rs", "use crate::{plan::kinds, setup::text};"), 1);
+    assert_eq!(count("store/lock.rs", "fn f() { super::super::run::driver::start(); }"), 1);
+    assert_eq!(count("setup/text.rs", "use crate::Run;"), 1);
+    assert_eq!(count("stray.rs", ""), 1);
 }

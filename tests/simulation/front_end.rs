@@ -13,13 +13,12 @@ use pitstop::commands::headless::run::{self, RunOptions};
 use pitstop::commands::headless::status::Painter;
 use pitstop::commands::headless::{Exit, Format, takeover};
 use pitstop::commands::runner::{Job, Runner};
-use pitstop::domain::guard::grant_for;
 use pitstop::domain::{
-    ConfirmLevel, Confirmation, Failure, Kind, LockChoice, OpId, PermitPurpose, Policy, Request, RunCommand,
-    RunId, RunState, RunView,
+    ConfirmLevel, Confirmation, Failure, Kind, LockChoice, OpId, Policy, Request, RunCommand, RunId,
+    RunState, RunView,
 };
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, Caller, Run, RunnerIdentity, journal, prepare, remote_runs, spec};
+use pitstop::engine::session::{self, Launch, Proposal};
+use pitstop::engine::{Backends, Caller, Run, RunnerIdentity, journal, prepare, remote_runs};
 use pitstop::sim::store::resources::{JOBS, NODES, PODS};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -105,7 +104,8 @@ async fn take_over(backends: Backends, id: Option<RunId>, aborts: bool) -> Resul
     let Some(id) = id else { return Ok(Exit::Error) };
     let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
     let mut record = remote_runs::prepare_takeover(&backends, id.as_str(), local, drop).await?;
-    record.approval = spec::review(&backends, &record, aborts).ok().map(|review| review.digest);
+    record.approval =
+        pitstop::engine::plan::restore::review(&backends, &record, aborts).ok().map(|review| review.digest);
     if aborts {
         Box::pin(takeover::abort(backends, &policy(), &mut record, &options())).await
     } else {
@@ -200,8 +200,7 @@ async fn press_keys(
         Some(ConfirmLevel::Key) => "y".to_owned(),
         None => return Ok(Exit::Findings),
     };
-    let (request, input) = (&prepared.request, prepared.guard_input());
-    let permit = grant_for(PermitPurpose::Begin, &policy, request, input, Confirmation::Typed(typed))?;
+    let permit = Proposal::begin(&prepared)?.grant(&policy, Confirmation::Typed(typed))?;
     let Run { commands, mut events, cancel, .. } =
         session::begin(backends, prepared.plan.clone(), permit, Launch::new(OpId(1)).automatic(false));
     let (mut next_key, leaves_at) = (Instant::now(), Instant::now() + Duration::from_mins(15));

@@ -1,6 +1,6 @@
 //! Loads the health checks that the manual documents, so that tests run their exact text.
 
-use pitstop::engine::health::HealthCheck;
+use pitstop::engine::setup::health_options::HealthCheck;
 use std::path::Path;
 
 /// Returns the documented check with this name.

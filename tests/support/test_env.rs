@@ -172,7 +172,6 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),
-        remote: pitstop::engine::attach::RemoteControl::default(),
         probes: pitstop::engine::probe::ProbeRunner::default(),
         settings,
     }

@@ -1,82 +1,53 @@
 //! Plans and executes runs: steps, checks, drains, the maintenance lock and the journal. Has no user interface.
 //!
-//! [`prepare()`] builds the plan and checks whether it can start, and [`session::begin`] runs it as one task. The [`driver`] handles
-//! ordering, confirmations, timeouts and undo. Each [`step`] makes its changes through [`context::StepContext`], which
-//! writes them to the [`journal`] first.
+//! The modules are layers, and each imports only those that are listed before it. `tests/architecture` enforces that.
+//!
+//! 1. [`setup`]: settings and clients.
+//! 2. [`store`]: the journal, its in-cluster copy and the lock.
+//! 3. [`context`]: what a step runs in. Every change goes through it.
+//! 4. [`check`]: checks and the drain forecast.
+//! 5. [`step`]: the steps.
+//! 6. [`mod@plan`]: the steps of each kind of run, and whether a run can start.
+//! 7. [`run`]: the driver and the roll.
+//! 8. [`session`]: how front ends begin, resume, abort and follow a run.
 
 #[macro_use]
 mod macros;
 
-pub mod attach;
-pub mod brakes;
-mod cancel;
-pub mod change_status;
-pub mod checklist;
-pub mod checkpoint;
+pub mod check;
 pub mod context;
-pub mod copier;
-pub mod datastore;
-pub mod drain;
-pub mod driver;
-pub mod event_log;
-pub mod forecast;
-pub mod gate;
-pub mod handover;
-pub mod health;
-pub mod host_access;
-pub mod journal;
-pub mod kinds;
-pub mod leftovers;
-pub mod locate;
-pub mod lock;
-pub mod needed;
-pub mod node_cache;
-pub mod observed_state;
-pub mod outage;
-mod output;
-pub mod overrides;
-pub mod plan_input;
-pub mod platform;
-pub mod prepare;
-pub mod probe;
-pub mod remote_runs;
-pub mod report;
-pub mod reservations;
-pub mod resolve;
-pub mod roll;
-mod roll_context;
-pub mod rolling_updates;
-pub mod runner;
-pub mod safeguards;
-pub mod service;
+pub mod plan;
+pub mod run;
 pub mod session;
-pub mod settings;
-pub mod simulations;
-pub mod spec;
+pub mod setup;
 pub mod step;
-mod system_pods;
+pub mod store;
 
 #[cfg(test)]
 mod testing;
-mod text;
-mod untrusted;
 
-pub use checkpoint::Checkpoint;
-pub use context::{StepContext, StepResult};
-pub(crate) use driver::Driver;
-pub use driver::{Run, run_id, verified_plan};
-pub use forecast::DrainForecast;
-pub use gate::{CheckPurpose, DetailCache, GateInput};
-pub use journal::Record;
-pub use kinds::plan;
-pub use locate::locate_etcd;
-pub use plan_input::PlanInput;
-pub use prepare::{Caller, Prepared, prepare};
-pub use reservations::Reservations;
-pub use runner::RunnerIdentity;
-pub use service::{CommandSpec, RebootMethod};
-pub use settings::{Backends, Settings, Timing};
-pub use spec::RunSpec;
+// Shorter names for other crates. The engine itself always names the layer.
+pub use check::checklist;
+pub use check::forecast::{self, DrainForecast};
+pub use check::gate::{self, CheckPurpose, DetailCache, GateInput};
+pub use context::{StepContext, StepResult, host_access};
+pub use plan::id::run_id;
+pub use plan::kinds::plan;
+pub use plan::prepare::{self, Caller, Prepared, prepare};
+pub use plan::{brakes, safeguards};
+pub use run::driver::{Run, verified_plan};
+pub use setup::locate::locate_etcd;
+pub use setup::plan_input::PlanInput;
+pub use setup::reservations::{self, Reservations};
+pub use setup::runner_identity::RunnerIdentity;
+pub use setup::service::{self, CommandSpec, RebootMethod};
+pub use setup::settings::{self, Backends, Settings, Timing};
+pub use setup::{node_cache, platform, probe, rolling_updates};
 pub use step::upgrade::{UpgradePlan, check_version_skew, fetch_available_upgrades, plan_upgrade};
+pub use step::{health, needed, resolve};
+pub use store::checkpoint::Checkpoint;
+pub use store::journal::{self, Record};
+pub use store::spec::{self, RunSpec};
+pub use store::{attach, change_status, handover, leftovers, lock, outage, remote_runs, report, simulations};
 
 use pitstop_domain::cmd;

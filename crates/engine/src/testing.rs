@@ -1,7 +1,7 @@
 //! Fixtures shared by the engine's unit tests.
 
-use crate::settings::BackupOptions;
-use crate::{Settings, Timing};
+use crate::setup::settings::BackupOptions;
+use crate::setup::settings::{Settings, Timing};
 use pitstop_domain::{NodeName, NodeRow, Step, StepKind};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) fn settings() -> Settings {
         backup: BackupOptions::default(),
         state_dir: PathBuf::from("/state"),
         timing: Timing::default(),
-        service: crate::service::ServiceOptions::default(),
+        service: crate::setup::service::ServiceOptions::default(),
         components: Vec::new(),
         confirm: pitstop_domain::config::ConfirmMode::default(),
         runner: None,

@@ -11,9 +11,9 @@ use crate::domain::{
     ConfirmLevel, ExpectedComponent, Failure, Gate, GateId, Kind, NodeName, Plan, Policy, Request, Verdict,
 };
 use crate::engine::checklist;
-use crate::engine::needed::prepare_selected;
+use crate::engine::plan::estimate::RollEstimate;
+use crate::engine::plan::select::prepare_selected;
 use crate::engine::prepare::Readiness;
-use crate::engine::roll::RollEstimate;
 use crate::engine::simulations::annotate_plan;
 use crate::engine::{Backends, Caller, DrainForecast, Prepared, UpgradePlan};
 use serde::Serialize;

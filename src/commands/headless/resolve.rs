@@ -49,7 +49,7 @@ impl ResolveArgs {
     async fn targets(&self, backends: &Backends, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
         let named = self.pod_names(budget)?;
         Ok(if named.is_empty() {
-            crate::engine::attach::pods_awaiting_drain(backends, budget).await
+            crate::engine::step::resolve::remote::pods_awaiting_drain(backends, budget).await
         } else {
             named
         })

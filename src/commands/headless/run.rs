@@ -17,8 +17,8 @@ use crate::domain::gate::explain_hint;
 use crate::domain::{
     ConfirmLevel, Confirmation, Failure, FailureKind, Kind, NodeRow, Permit, PermitPurpose, Policy, Request,
 };
-use crate::engine::needed::prepare_selected;
 use crate::engine::node_cache;
+use crate::engine::plan::select::prepare_selected;
 use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::{Backends, Caller, Prepared, Run};
 use driver::RunFollower;

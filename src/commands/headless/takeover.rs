@@ -11,7 +11,7 @@ use crate::domain::time::format_age;
 use crate::domain::undo::{UndoPlan, plan_undo};
 use crate::domain::{CommandTarget, Failure, FailureKind, Policy, RunState, RunView};
 use crate::engine::session::{self, Launch, Proposal};
-use crate::engine::{Backends, Record, spec, verified_plan};
+use crate::engine::{Backends, Record, verified_plan};
 
 /// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
 /// not approve them.
@@ -22,7 +22,7 @@ async fn approve(
     options: &RunOptions,
     prompt: &mut LinePrompt,
 ) -> Result<(), Failure> {
-    let review = spec::review(backends, record, aborts)?;
+    let review = crate::engine::plan::restore::review(backends, record, aborts)?;
     review.details.iter().for_each(|detail| print_notice(detail));
     if review.unapproved.is_empty() {
         return Ok(());
@@ -35,7 +35,7 @@ async fn approve(
         let command =
             crate::cmd!("pitstop runs {} {} --approve {} --yes", verb, record.header.run, review.digest);
         let hint = format!("review the values, then approve them (keep your other flags): {command}");
-        return Err(spec::approval_required(record, &review).with_hint(hint));
+        return Err(crate::engine::plan::restore::approval_required(record, &review).with_hint(hint));
     }
     print_notice("values from the in-cluster journal that are not in the local configuration:");
     review.unapproved.iter().for_each(|item| print_notice(&format!("  {item}")));

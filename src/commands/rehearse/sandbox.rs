@@ -127,7 +127,6 @@ fn connect_backends(
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),
-        remote: crate::engine::attach::RemoteControl::default(),
         probes: ProbeRunner::default(),
         settings,
     })

@@ -16,6 +16,7 @@ use crate::domain::{Failure, FailureKind, LockChoice, NodeName, Policy, Request,
 use crate::engine::session::job::{Arguments, Pod};
 use crate::engine::{Backends, Prepared};
 use crate::setup::Environment;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +95,7 @@ impl Runner {
             wait: self.wait,
             terminate: &self.terminate,
         };
-        Box::pin(pod.execute(observe)).await
+        pod.execute(observe).boxed().await
     }
 }
 

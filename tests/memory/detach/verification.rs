@@ -5,7 +5,7 @@ use super::fixture::{Chart, variable};
 use pitstop::commands::detach::{Launched, verify};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::window::{Window, Windows};
-use pitstop::engine::health::HealthCheck;
+use pitstop::engine::setup::health_options::HealthCheck;
 use pitstop::engine::{Backends, CommandSpec, RebootMethod};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{JOBS, NODES};

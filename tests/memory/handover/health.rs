@@ -4,9 +4,9 @@ use super::spec::{approved, command, follow, interrupted, request, roll, unconfi
 use super::{bobs_backends, find_record, start_run, take_over};
 use crate::test_env::TestEnv;
 use pitstop::domain::{Kind, Policy, Request, RollAction, RunChange, RunCommand, RunState, StepKind};
-use pitstop::engine::health::HealthCheck;
+use pitstop::engine::plan::restore::review;
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::spec::review;
+use pitstop::engine::setup::health_options::HealthCheck;
 use pitstop::engine::{Backends, Caller, PlanInput, plan, prepare};
 use std::time::Duration;
 

@@ -11,9 +11,9 @@ use pitstop::domain::{
     FailureKind, GateId, Kind, NodeName, Outcome, Policy, Request, RollAction, RunState, RunView, StepKind,
     StepState, TemporaryChange, Verdict,
 };
-use pitstop::engine::host_access::HostAccess;
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare, spec};
+use pitstop::engine::setup::hosts::HostAccess;
+use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS};
 use serde_json::json;
@@ -273,8 +273,9 @@ async fn an_image_from_the_copy_needs_approval() {
     let id = kill(&env, run).await;
     let mut backends = other_machine(&env);
     let record = find_record(&backends, &id).await.expect("the copy");
-    let unapproved =
-        |backends: &Backends, aborts| spec::review(backends, &record, aborts).expect("a review").unapproved;
+    let unapproved = |backends: &Backends, aborts| {
+        pitstop::engine::plan::restore::review(backends, &record, aborts).expect("a review").unapproved
+    };
     assert!(unapproved(&backends, false).concat().contains("registry.example.org/other:1"));
     assert!(unapproved(&backends, true).is_empty(), "an abort uses the local image");
     backends.settings.service.hosts = HostAccess { via: Via::Ssh, is_forced: true, ..HostAccess::default() };

@@ -11,7 +11,8 @@ use pitstop::domain::{
     FailureKind, Kind, LockChoice, NodeName, Outcome, Policy, Request, RollOptions, RunState, RunView,
     StepKind, StepState,
 };
-use pitstop::engine::needed::{UNDETERMINED, prepare_selected};
+use pitstop::engine::needed::UNDETERMINED;
+use pitstop::engine::plan::select::prepare_selected;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::remote_runs::list_runs;
 use pitstop::engine::{Backends, Caller, CommandSpec, Prepared};

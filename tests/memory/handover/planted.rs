@@ -5,7 +5,7 @@ use super::tampering::{read_copy, write_copy};
 use super::{bobs_backends, find_record, take_over};
 use crate::test_env::TestEnv;
 use pitstop::domain::{Kind, RunState, StepKind};
-use pitstop::engine::spec::review;
+use pitstop::engine::plan::restore::review;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 

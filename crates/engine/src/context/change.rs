@@ -3,8 +3,11 @@
 //!
 //! [`StepContext::begin_changes`] is the only function that journals an intent.
 
-use crate::journal::JournalLine;
-use crate::{Checkpoint, StepContext, lock, runner};
+use crate::context::StepContext;
+use crate::context::journal_copy;
+use crate::store::checkpoint::Checkpoint;
+use crate::store::journal::JournalLine;
+use crate::store::lock;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Error;
@@ -117,7 +120,7 @@ impl StepContext {
         let is_in_job = self.shared.attendance.is_job();
         if direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible)) {
             let stored = if is_in_job {
-                runner::store_intent(self, changes).await
+                journal_copy::store_intent(self, changes).await
             } else {
                 self.shared.sync_journal_copy(self.index, true).await;
                 Ok(())

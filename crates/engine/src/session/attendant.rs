@@ -1,6 +1,6 @@
 //! Follows a run for a front end, and carries out the policy's decisions where no user makes them.
 
-use crate::Run;
+use crate::run::driver::Run;
 use pitstop_backend::clock::now;
 use pitstop_domain::run::Departure;
 use pitstop_domain::run::policy::{Next, Stop, next};

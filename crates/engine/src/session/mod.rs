@@ -7,12 +7,16 @@
 mod attendant;
 pub mod job;
 mod proposal;
+pub mod publisher;
 
 pub use attendant::Attendant;
 pub use proposal::Proposal;
 
-use crate::driver::{Takeover, run_id, start_run, take_over_run};
-use crate::{Backends, Record, Run};
+use crate::plan::id::run_id;
+use crate::run::driver::Run;
+use crate::run::driver::{Takeover, start_run, take_over_run};
+use crate::setup::settings::Backends;
+use crate::store::journal::Record;
 use pitstop_domain::{Failure, Mode, OpId, Permit, Plan, RunId};
 
 /// How a run is spawned.

@@ -1,8 +1,12 @@
 //! What has to be confirmed before a run begins, resumes or is aborted.
 
-use crate::driver::check_takeover;
-use crate::prepare::lock_holder;
-use crate::{Backends, PlanInput, Prepared, Record, spec};
+use crate::plan::history;
+use crate::plan::prepare::Prepared;
+use crate::plan::prepare::lock_holder;
+use crate::run::driver::check_takeover;
+use crate::setup::plan_input::PlanInput;
+use crate::setup::settings::Backends;
+use crate::store::journal::Record;
 use pitstop_domain::guard::{grant_for, required_level_for};
 use pitstop_domain::{
     ClusterState, ConfirmLevel, Confirmation, Failure, GuardInput, Kind, NodeName, Permit, PermitPurpose,
@@ -55,7 +59,7 @@ impl Proposal {
             }
             input => input?,
         };
-        spec::check_against_cluster(record, backends, &input.cluster)?;
+        history::check_against_cluster(record, backends, &input.cluster)?;
         Ok(Self {
             purpose: PermitPurpose::Resume { request_sent: record.may_have_sent_request() },
             lock: lock_holder(backends, &request, Some(&record.header.run)).await,

@@ -1,7 +1,7 @@
 //! Reads a node's boot ID from its host over SSH, or else from its kubelet. A host pod would add nothing, because it
 //! needs that kubelet, and its failure does not show that the host is down.
 
-use crate::StepContext;
+use crate::context::StepContext;
 use futures::FutureExt;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;

@@ -4,7 +4,8 @@
 //! `confirm` repeats whatever has become stale since.
 
 use super::{defragment, gates, node_check, power, recheck, residual};
-use crate::{DetailCache, StepContext};
+use crate::check::gate::DetailCache;
+use crate::context::StepContext;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Clearance;

@@ -7,16 +7,16 @@
 //! intentional cordons, its own lock, PDBs and the age of backups.
 
 use super::gates::summarize_passed;
-use crate::gate::{GatePhase, StabilitySnapshot, describe_gates, evaluate_checks, failed_gates, gate_names};
-use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
+use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
+use crate::check::gate::{GatePhase, describe_gates, evaluate_checks, failed_gates, gate_names};
+use crate::context::run_state::StabilitySnapshot;
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Timing;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Baseline, Failure, FailureKind, Gate, GateId, NodeName, Outcome, Step, StepKind, cmd};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tokio::time::{Instant, sleep_until, timeout_at};
-
-/// When all checks first passed, and the state that the second pass must match.
-pub(crate) type FirstPass = (Instant, Box<StabilitySnapshot>);
 
 /// Plans the final check of a roll.
 pub(crate) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
@@ -57,7 +57,7 @@ fn roll_baseline(ctx: &StepContext) -> Baseline {
 ///
 /// In a node run, a timeout fails the step so that no other node starts. In the final check it is only a warning,
 /// because the roll is already complete.
-pub(super) async fn check_cluster(ctx: &StepContext) -> StepResult {
+pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
     let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.verify_timeout;
     let mut first_pass = ctx.shared.first_pass.lock().take();
@@ -131,7 +131,7 @@ async fn check_cluster_once(
     let (is_node_run, baseline) = (drained_node(ctx).is_some(), Box::new(roll_baseline(ctx)));
     let concurrent = if is_node_run { ctx.shared.siblings() } else { BTreeSet::new() };
     let purpose = CheckPurpose::Between { is_node_run, baseline, steady, concurrent };
-    if let Err(failure) = Box::pin(crate::host_access::reach_etcd(ctx)).await {
+    if let Err(failure) = Box::pin(crate::context::host_access::reach_etcd(ctx)).await {
         ctx.warn(failure.to_line()).await;
     }
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;

@@ -2,9 +2,13 @@
 
 use super::clearance::{self, Checked, Disruption};
 use super::patch::{log_output, run_logged};
-use crate::output::excerpt;
-use crate::text::join;
-use crate::{Backends, Checkpoint, CommandSpec, PlanInput, StepContext, StepResult};
+use crate::context::output::excerpt;
+use crate::context::{StepContext, StepResult};
+use crate::setup::plan_input::PlanInput;
+use crate::setup::service::CommandSpec;
+use crate::setup::settings::Backends;
+use crate::setup::text::join;
+use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
 use pitstop_backend::local;
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -41,7 +45,7 @@ pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>,
 const NO_CHANGE_MESSAGE: &str = "no change detected in Node object, boot ID, kubelet, kernel or OS image";
 
 /// Runs the command, waits for the node to be Ready and then runs the command's check, if it has one.
-pub(super) async fn run(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let Some((name, command)) = configured_command(ctx) else {
         return Err(failure!(Local, "this roll's command is no longer configured")

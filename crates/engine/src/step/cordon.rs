@@ -1,6 +1,7 @@
 //! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
-use crate::{StepContext, StepResult, runner};
+use crate::context::{StepContext, StepResult};
+use crate::step::own_node;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::node::CordonNote;
@@ -74,12 +75,12 @@ pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
 }
 
 /// Cordons the node and, if the run stops its pods, excludes it from load balancers.
-pub(super) async fn cordon(ctx: &StepContext) -> StepResult {
-    let departure = Box::pin(runner::plan_departure(ctx)).await?;
+pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
+    let departure = Box::pin(own_node::plan_departure(ctx)).await?;
     let cordoned = ensure_cordoned(ctx).await?;
     super::load_balancer::after_cordon(ctx).await?;
     if let Some(departure) = departure {
-        runner::depart(ctx, departure).await?;
+        own_node::depart(ctx, departure).await?;
     }
     let node = ctx.node()?;
     let state = match cordoned {

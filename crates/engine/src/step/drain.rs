@@ -1,7 +1,7 @@
 //! The drain step, which evicts or deletes a node's pods.
 
-use crate::text::join;
-use crate::{StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::text::join;
 use pitstop_domain::{DrainOptions, GateId, Kind, NodeName, Outcome, Step, StepKind, cmd};
 
 /// Plans the drain of `node`.
@@ -37,14 +37,14 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step
 }
 
 /// Runs the drain and reports any pods or volumes left on the node as findings.
-pub(super) async fn drain(ctx: &StepContext) -> StepResult {
-    if let Some(outcome) = Box::pin(crate::resolve::check_before_deletions(ctx)).await? {
+pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
+    if let Some(outcome) = Box::pin(crate::step::resolve::check_before_deletions(ctx)).await? {
         return Ok(outcome);
     }
     super::load_balancer::before_drain(ctx).await?;
     // Evictions are not copied one by one, so a user on another machine must at least see that they have started.
     ctx.shared.sync_journal_copy(ctx.index, false).await;
-    let outcome = match crate::drain::run(ctx).await? {
+    let outcome = match crate::step::eviction::run(ctx).await? {
         Outcome::Warned(message) => ctx.finding_outcome(&GateId::PodsLeft, message).await,
         outcome => outcome,
     };

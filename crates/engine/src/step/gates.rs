@@ -1,9 +1,11 @@
 //! Helpers shared by the steps that run safety checks.
 
-use crate::gate::{failed_gates, is_misconfigured, needs_intervention};
-use crate::prepare::checks::{StepChecks, before_change};
-use crate::text::join;
-use crate::{CheckPurpose, DetailCache, GateInput, StepContext, checklist};
+use crate::check::checklist;
+use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
+use crate::check::gate::{failed_gates, is_misconfigured, needs_intervention};
+use crate::check::step_checks::{StepChecks, before_change};
+use crate::context::StepContext;
+use crate::setup::text::join;
 use pitstop_backend::clock::now;
 use pitstop_domain::checklist::{regressions, summary};
 use pitstop_domain::etcd::space::nospace_alarm;

@@ -1,8 +1,10 @@
 //! Runs user-defined local commands before and after a run, for example to silence alerts and re-enable them.
 
 use super::patch::log_output;
-use crate::service::ServiceOptions;
-use crate::{CommandSpec, PlanInput, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::plan_input::PlanInput;
+use crate::setup::service::CommandSpec;
+use crate::setup::service::ServiceOptions;
 use futures::FutureExt;
 use pitstop_backend::local;
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -52,7 +54,7 @@ fn expand_args(command: &CommandSpec, nodes: &[NodeName]) -> Result<Vec<String>,
 }
 
 /// Runs the step's hook. The after hook runs even if the run was cancelled.
-pub(super) async fn run(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let Some(command) = configured_hook(&ctx.settings().service, ctx.step.kind).cloned() else {
         return Err(failure!(Local, "this hook is not configured on this machine")
             .with_hint("run it manually, or set it in [cluster.CONTEXT.around]"));

@@ -1,6 +1,7 @@
 //! Transfers etcd leadership off a node so that its reboot does not cause an election.
 
-use crate::{PlanInput, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::plan_input::PlanInput;
 use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 
 /// Plans the leadership transfer for `node`.
@@ -17,7 +18,7 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
 }
 
 /// Transfers leadership if the node's member is the leader, and records that it must not lead when the node goes down.
-pub(super) async fn move_leader(ctx: &StepContext) -> StepResult {
+pub(crate) async fn move_leader(ctx: &StepContext) -> StepResult {
     let outcome = transfer_if_leader(ctx).await?;
     if !ctx.checkpoint().leads_elsewhere {
         ctx.save(|checkpoint| checkpoint.leads_elsewhere = true)?;

@@ -2,7 +2,8 @@
 //!
 //! This is part of the cordon and drain steps. The uncordon removes the label in the same patch as the cordon.
 
-use crate::{Backends, StepContext};
+use crate::context::StepContext;
+use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
 use pitstop_domain::node::load_balancer::{BalancedService, EXCLUDE_LABEL, Exclusion, exclusion};
 use pitstop_domain::text::{abbreviate, pluralize};

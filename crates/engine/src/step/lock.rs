@@ -1,8 +1,9 @@
 //! Acquires, releases and clears the maintenance lease.
 
-use crate::copier::Copier;
-use crate::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_duration, watch_idle};
-use crate::{Settings, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Settings;
+use crate::store::copier::Copier;
+use crate::store::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_duration, watch_idle};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{HeldLease, LeaseClaim, LeaseError};
@@ -42,15 +43,9 @@ pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
     Step { node: node.cloned(), timeout: SHORT_TIMEOUT, ..Step::new(StepKind::Clear, what, command) }
 }
 
-/// Acquires the lock of a run that is being taken over, before anything is changed.
-///
-/// The previous process may only be suspended, and losing the lock is how it detects the takeover.
-pub(crate) async fn reacquire_for_takeover(ctx: &StepContext) -> Result<(), Failure> {
-    if fetch_lease(ctx).await?.is_some_and(|lease| lease.run.as_ref() == Some(&ctx.shared.run)) {
-        // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
-        super::execute(ctx).await?;
-    }
-    Ok(())
+/// Returns whether an earlier process of this run has left the lock assigned to it.
+pub(crate) async fn is_assigned_to_run(ctx: &StepContext) -> Result<bool, Failure> {
+    Ok(fetch_lease(ctx).await?.is_some_and(|lease| lease.run.as_ref() == Some(&ctx.shared.run)))
 }
 
 async fn fetch_lease(ctx: &StepContext) -> Result<Option<LeaseRow>, Failure> {
@@ -59,7 +54,7 @@ async fn fetch_lease(ctx: &StepContext) -> Result<Option<LeaseRow>, Failure> {
 }
 
 /// Acquires the maintenance lock and starts renewing it.
-pub(super) async fn acquire(ctx: &StepContext) -> StepResult {
+pub(crate) async fn acquire(ctx: &StepContext) -> StepResult {
     if ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none()) {
         return Ok(Outcome::Done(format!("acquired as {}", ctx.settings().holder)));
     }
@@ -199,7 +194,7 @@ cmd!("pitstop runs unlock"))),
 }
 
 /// Releases the maintenance lock. Fails if another process has taken over the run.
-pub(super) async fn release(ctx: &StepContext) -> StepResult {
+pub(crate) async fn release(ctx: &StepContext) -> StepResult {
     match ctx.shared.renewer() {
         Some(renewer) => release_held(ctx, &renewer).await,
         None => release_from_earlier_process(ctx).await,
@@ -225,7 +220,7 @@ async fn release_held(ctx: &StepContext, renewer: &LeaseRenewer) -> StepResult {
 }
 
 /// Clears a lease that another run left behind, without changing anything else.
-pub(super) async fn clear(ctx: &StepContext) -> StepResult {
+pub(crate) async fn clear(ctx: &StepContext) -> StepResult {
     let namespace = ctx.settings().lease_namespace.as_str();
     let cluster = ctx.cluster();
     let Some(lease) = fetch_lease(ctx).await? else {

@@ -6,10 +6,11 @@
 mod probes;
 
 pub(crate) use probes::follow_traffic;
-pub(super) use probes::measure_probes;
+pub(crate) use probes::measure_probes;
 
 use super::patch::run_logged;
-use crate::{Settings, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Settings;
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell::{self, split};
 use pitstop_domain::text::prefixed;
@@ -79,7 +80,7 @@ pub(crate) fn plan(settings: &Settings, request: &Request) -> Vec<Step> {
 }
 
 /// Records that the user has confirmed a manual step. The last one must also pass the configured check.
-pub(super) async fn record_manual_step(ctx: &StepContext) -> StepResult {
+pub(crate) async fn record_manual_step(ctx: &StepContext) -> StepResult {
     if let Err(failure) = follow_traffic(&ctx.shared, ctx.index + 1).await {
         ctx.warn(failure.to_line()).await;
     }
@@ -102,7 +103,7 @@ pub(super) async fn record_manual_step(ctx: &StepContext) -> StepResult {
 const INSPECT_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Runs the step's read-only pitstop command. Exit code 2 is reported as a warning.
-pub(super) async fn inspect(ctx: &StepContext) -> StepResult {
+pub(crate) async fn inspect(ctx: &StepContext) -> StepResult {
     let what = &ctx.step.what;
     Ok(match run_pitstop(ctx, &ctx.step.command).await? {
         (true, last_line) => Outcome::Done(format!("{what}: {last_line}")),

@@ -2,7 +2,7 @@
 //! cordon.
 
 use super::cordon::{describe_cordon_owner, has_cordoned, owns_cordon};
-use crate::StepContext;
+use crate::context::StepContext;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow};
 
 /// Returns the failure for a Node object that was deleted during the run.

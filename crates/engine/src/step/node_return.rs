@@ -3,7 +3,9 @@
 use super::boot_id::{fetch_boot_id_after_request, has_ssh};
 use super::power;
 use super::reboot::last_known_node;
-use crate::{Checkpoint, StepContext, StepResult, Timing};
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Timing;
+use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
 use pitstop_domain::node::platform::Platform;
 use pitstop_domain::text::short_boot_id;
@@ -33,7 +35,7 @@ pub(crate) fn plan(node: &NodeName, timing: &Timing) -> Step {
 }
 
 /// Waits until the node has a new boot ID and is Ready.
-pub(super) async fn wait_for_return(ctx: &StepContext) -> StepResult {
+pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
     let Some(before) = checkpoint.boot_before.clone() else {
         bail!(Unexpected, "the previous boot ID is unknown")

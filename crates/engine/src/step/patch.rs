@@ -4,8 +4,9 @@ mod execution;
 
 use super::boot_id::fetch_boot_id;
 use super::reboot::fetch_node;
-use crate::output::excerpt;
-use crate::{Settings, StepContext, StepResult};
+use crate::context::output::excerpt;
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Settings;
 use execution::PatchExecution;
 use pitstop_backend::{Error, local};
 use pitstop_domain::change::PatchState;
@@ -58,7 +59,7 @@ pub(crate) async fn run_logged<'a>(
 }
 
 /// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs it again.
-pub(super) async fn run_patch(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run_patch(ctx: &StepContext) -> StepResult {
     if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {
         return wait_before_abort(ctx).await;
     }

@@ -2,9 +2,9 @@
 
 use super::node_check::{explain_not_found, uncordoned_failure};
 use super::predict::{ensure_pods_movable, findings_outcome};
-use crate::forecast::forecast;
-use crate::text::join;
-use crate::{StepContext, StepResult};
+use crate::check::forecast::forecast;
+use crate::context::{StepContext, StepResult};
+use crate::setup::text::join;
 use pitstop_backend::clock::now;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::pod_wait::PodWait;
@@ -37,7 +37,7 @@ pub(crate) fn plan(nodes: &[NodeName], options: &DrainOptions) -> Option<Step> {
 }
 
 /// Polls until no selected pod is running on the step's nodes.
-pub(super) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
+pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
     let plan = &ctx.shared.plan;
     let Some(wait) = &plan.drain.wait else { return Ok(Outcome::not_needed("no pods are selected")) };
     wait.validate().map_err(|message| Failure::new(FailureKind::Local, message))?;

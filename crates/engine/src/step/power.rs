@@ -1,9 +1,10 @@
 //! Powers a machine off or power-cycles it through its BMC.
 
 use super::clearance::{self, Checked, Disruption};
-use crate::context::{BeforeSend, backoff_delay};
-use crate::service::{ServiceOptions, missing_program_error};
-use crate::{StepContext, StepResult};
+use crate::context::BeforeSend;
+use crate::context::{StepContext, StepResult};
+use crate::setup::backoff::backoff_delay;
+use crate::setup::service::{ServiceOptions, missing_program_error};
 use pitstop_backend::clock::now;
 use pitstop_backend::power::{PasswordSource, Protocol};
 use pitstop_backend::{Bmc, Clearance, Error};
@@ -83,7 +84,7 @@ pub(crate) fn check_setup(service: &ServiceOptions, node: &NodeName) -> Result<(
 }
 
 /// Powers the machine off or cycles it, depending on the kind of run.
-pub(super) async fn run_power_action(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run_power_action(ctx: &StepContext) -> StepResult {
     if ctx.shared.plan.kind == Kind::PowerOff { power_off(ctx).await } else { power_cycle(ctx).await }
 }
 
@@ -105,7 +106,7 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
     };
     let mut cluster = ClusterState::default();
     if let Ok(Some(rows)) = tokio::time::timeout(READ_TIMEOUT, list_nodes).await {
-        crate::locate_etcd(backends, &rows).await;
+        crate::setup::locate::locate_etcd(backends, &rows).await;
         cluster = ClusterState::from_nodes(rows);
     } else {
         ctx.warn("could not read the nodes, so the other control-plane nodes were not checked again").await;

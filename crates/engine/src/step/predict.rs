@@ -1,7 +1,8 @@
 //! The step that forecasts a drain before anything is changed.
 
-use crate::forecast::{describe_pod, forecast_inspecting, format_pod_line, summarize_pods};
-use crate::{DrainForecast, StepContext, StepResult};
+use crate::check::forecast::DrainForecast;
+use crate::check::forecast::{describe_pod, forecast_inspecting, format_pod_line, summarize_pods};
+use crate::context::{StepContext, StepResult};
 use pitstop_domain::forecast::{Hazard, findings};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::PodForecast;
@@ -44,7 +45,7 @@ const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
 /// Forecasts whether each pod moves, stays or is blocked, and whether the drain will finish.
 ///
 /// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its finding.
-pub(super) async fn predict(ctx: &StepContext) -> StepResult {
+pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     ctx.set_status("reading nodes, pods and PDBs");
     let cluster = ctx.cluster();

@@ -1,9 +1,12 @@
 //! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
 
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
-use crate::checkpoint::{LostNode, MemberBefore};
-use crate::gate::{GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems};
-use crate::{DetailCache, GateInput, StepContext, StepResult, Timing, checklist};
+use crate::check::checklist;
+use crate::check::gate::{DetailCache, GateInput};
+use crate::check::gate::{GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems};
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Timing;
+use crate::store::checkpoint::{LostNode, MemberBefore};
 use pitstop_domain::checklist::summary;
 use pitstop_domain::finding::collect_findings;
 use pitstop_domain::node::baseline::NodeBaseline;
@@ -24,7 +27,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 }
 
 /// Runs the checks and the command guard, and saves the baseline.
-pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     ctx.set_status("running checks");
     let (_, input, mut gates) = wait_until_passing(ctx).await?;
     // a resumed roll may have a node that is down for its reboot
@@ -38,7 +41,7 @@ pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
     let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
     let guard_output = super::command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
     if ctx.checkpoint().node_uid.is_none() && ctx.shared.plan.parent.is_none() {
-        Box::pin(crate::runner::plan_departure(ctx)).await?;
+        Box::pin(crate::step::own_node::plan_departure(ctx)).await?;
         report_existing_problems(ctx, &input).await;
     }
     save_baseline(ctx, &input)?;

@@ -4,7 +4,10 @@ use super::boot_id::{fetch_boot_id, fetch_boot_id_after_request, has_ssh};
 use super::clearance::{self, Disruption};
 use super::patch::run_logged;
 use super::{reboot_check, reboot_record};
-use crate::{PlanInput, RebootMethod, Settings, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::plan_input::PlanInput;
+use crate::setup::service::RebootMethod;
+use crate::setup::settings::Settings;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::RebootResponse;
 use pitstop_backend::{Clearance, Error, Hosts, local};
@@ -75,7 +78,7 @@ pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
 /// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and the boot
 /// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
 /// host that was rebooted externally since the run started.
-pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
+pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
     let method = ctx.settings().service.reboot_method.clone();
     if method == RebootMethod::Ssh {
         require_hosts(ctx)?;
@@ -96,10 +99,10 @@ pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
         );
     }
     if method == RebootMethod::Ssh {
-        crate::host_access::hold(ctx, &row.name).await?;
+        crate::context::host_access::hold(ctx, &row.name).await?;
     }
     let checked = clearance::check(ctx, Disruption::Service).await?;
-    let save = |checkpoint: &mut crate::Checkpoint| {
+    let save = |checkpoint: &mut crate::store::checkpoint::Checkpoint| {
         checkpoint.node = Some(row.clone());
         checkpoint.boot_before = Some(boot.clone());
         checkpoint.heartbeat_before = row.heartbeat;
@@ -205,7 +208,7 @@ pub(super) async fn fetch_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
 }
 
 /// Polls until the host stops responding or reports a new boot ID.
-pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
+pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
     let before = checkpoint.boot_before.unwrap_or_default();
     let row = last_known_node(ctx).await?;

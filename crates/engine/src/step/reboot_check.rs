@@ -3,7 +3,8 @@
 
 use super::boot_id::{BootEvidence, has_ssh};
 use super::reboot::last_known_node;
-use crate::{RebootMethod, StepContext};
+use crate::context::StepContext;
+use crate::setup::service::RebootMethod;
 use pitstop_backend::clock::now;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::format_duration;

@@ -1,7 +1,7 @@
 //! Records a requested reboot on the Node. A host can stay Ready for minutes after the request, and until its boot ID
 //! changes, this record is all that tells another run that the node is about to go down.
 
-use crate::StepContext;
+use crate::context::StepContext;
 use pitstop_domain::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{Change, Failure, FailureKind, NodeRow, cmd};
 use std::time::Duration;

@@ -1,7 +1,9 @@
 //! Reruns all checks just before a host is rebooted or anything is removed.
 
 use super::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
-use crate::{GateInput, StepContext, StepResult, Timing};
+use crate::check::gate::GateInput;
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
 use pitstop_domain::boot::ContainerStarts;
 use pitstop_domain::time::format_duration;
@@ -23,7 +25,7 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when the checks
 /// ran.
-pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     Box::pin(super::backup::refresh_snapshot(ctx)).await?;
     ctx.set_status("rerunning checks");
     let deadline = Instant::now() + POST_CHANGE_GRACE;

@@ -1,7 +1,8 @@
 //! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
 
-use super::volumes::{AttachedVolumes, describe};
-use crate::{StepContext, StepResult};
+use super::volumes::AttachedVolumes;
+use crate::check::attachments::describe;
+use crate::context::{StepContext, StepResult};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, SkipReason, Step, StepKind,
@@ -26,7 +27,7 @@ pub(crate) fn plan(node: &NodeName) -> Step {
 }
 
 /// Waits until only the pods that are meant to stay remain, and only their volumes are attached.
-pub(super) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
+pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let cluster = ctx.cluster();
     super::node_check::recheck_node(ctx).await?;

@@ -1,10 +1,11 @@
 //! Reverts a run's temporary changes. A value is restored only if it is still the one that the run set.
 
-use crate::{StepContext, StepResult, resolve};
+use crate::context::{StepContext, StepResult};
+use crate::step::resolve;
 use pitstop_domain::{Failure, Outcome, TemporaryChange};
 
 /// Reverts the step's own change or, if it has none, all of the run's temporary changes in reverse order.
-pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {
+pub(crate) async fn revert_changes(ctx: &StepContext) -> StepResult {
     let changes = match &ctx.step.reverts {
         Some(change) => vec![TemporaryChange::clone(change)],
         None => ctx.checkpoint().pending_reverts,
@@ -21,7 +22,7 @@ pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {
 
 async fn revert_change(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
     if change.is_host_pod() {
-        crate::host_access::release(ctx, change).await?;
+        crate::context::host_access::release(ctx, change).await?;
         return Ok(format!("{} is deleted", change.title()));
     }
     let TemporaryChange::NodesMarked { nodes } = change else { return resolve::revert(ctx, change).await };

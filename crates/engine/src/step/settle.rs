@@ -1,8 +1,10 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
 use super::gates::{concurrent_nodes, evaluate_checks, recount_components, report_failing, summarize_passed};
-use crate::gate::{describe_gates, failed_gates, fails_elsewhere};
-use crate::{CheckPurpose, DetailCache, StepContext, StepResult, Timing};
+use crate::check::gate::{CheckPurpose, DetailCache};
+use crate::check::gate::{describe_gates, failed_gates, fails_elsewhere};
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{GateId, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd};
@@ -31,7 +33,7 @@ const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
 
 /// Waits for the settle period, then runs the final checks and recounts the components. Problems are reported as a
 /// finding.
-pub(super) async fn settle(ctx: &StepContext) -> StepResult {
+pub(crate) async fn settle(ctx: &StepContext) -> StepResult {
     debug_assert_eq!(ctx.step.kind, StepKind::Settle);
     let mut grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
     let mut patience = Some(ctx.settings().timing.verify_timeout);

@@ -2,11 +2,11 @@
 //!
 //! `kubectl uncordon` clears only the cordon. The marks block nothing, so a failure to remove them is only a warning.
 
-use crate::StepContext;
+use crate::context::StepContext;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, StepKind, cmd};
 
 /// Removes the marks that the plan lists, if this is the first step that concerns the state of nodes.
-pub(super) async fn remove_if_due(ctx: &StepContext) {
+pub(crate) async fn remove_if_due(ctx: &StepContext) {
     let plan = &ctx.shared.plan;
     let concerns_nodes =
         |kind| matches!(kind, StepKind::Cordon | StepKind::Uncordon | StepKind::Taint | StepKind::Query);

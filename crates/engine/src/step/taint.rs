@@ -1,7 +1,7 @@
 //! Taints the pending nodes of a roll and removes the taints again. They count as a temporary change until the last one
 //! is removed.
 
-use crate::{StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -36,8 +36,8 @@ pub(crate) fn plan_untaint(nodes: &[NodeName]) -> Step {
 }
 
 /// Taints every node of the roll whose step has not ended.
-pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
-    let pending = || super::upgrade::pending_nodes(ctx.backends(), &ctx.shared.plan);
+pub(crate) async fn taint_pending(ctx: &StepContext) -> StepResult {
+    let pending = || crate::setup::pending::pending_nodes(ctx.backends(), &ctx.shared.plan);
     let pending: BTreeSet<NodeName> = ctx.retry("listing nodes", pending).await?.into_iter().collect();
     let open_nodes = |view: &RunView| -> Vec<NodeName> {
         let is_open = |step: &StepView| !matches!(step.state, StepState::Ended(..));
@@ -68,7 +68,7 @@ pub(super) async fn taint_pending(ctx: &StepContext) -> StepResult {
 }
 
 /// Removes the taint from every node that still has it.
-pub(super) async fn untaint_remaining(ctx: &StepContext) -> StepResult {
+pub(crate) async fn untaint_remaining(ctx: &StepContext) -> StepResult {
     let nodes_of =
         |change| if let TemporaryChange::NodesMarked { nodes } = change { nodes } else { Vec::new() };
     let tainted: Vec<NodeName> = ctx.checkpoint().pending_reverts.into_iter().flat_map(nodes_of).collect();

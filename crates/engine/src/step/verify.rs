@@ -5,8 +5,11 @@ use super::gates::{
     concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_failing,
     summarize_passed,
 };
-use crate::gate::{GatePhase, StabilitySnapshot, detect_data_loss, failed_gates, gate_names};
-use crate::{CheckPurpose, DetailCache, GateInput, StepContext, StepResult, Timing};
+use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
+use crate::check::gate::{GatePhase, detect_data_loss, failed_gates, gate_names};
+use crate::context::run_state::StabilitySnapshot;
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Timing;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
 use std::sync::atomic::Ordering;
@@ -27,7 +30,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 }
 
 /// Runs the checks until they pass twice in a row and the node has been Ready for long enough.
-pub(super) async fn verify(ctx: &StepContext) -> StepResult {
+pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let Timing { verify_interval: interval, poll, .. } = ctx.settings().timing;
     let mut passed_since: Option<Instant> = None;
     let mut steady: Option<Box<StabilitySnapshot>> = None;

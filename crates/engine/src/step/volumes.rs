@@ -1,11 +1,11 @@
 //! Tracks the volumes that are still attached to a drained node.
 
-use crate::{StepContext, StepResult};
-use pitstop_backend::Error;
+use crate::check::attachments::describe;
+use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::Attachment;
 use pitstop_domain::text::{abbreviate, pluralize};
-use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodRow, Progress, cmd};
+use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodRow, Progress};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,35 +14,6 @@ const DETACH_TIMEOUT: Duration = Duration::from_mins(6);
 /// The part of a drain's timeout that is kept for reporting the volumes.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(3);
 const MAX_NAMED_VOLUMES: usize = 3;
-
-/// Describes an attachment and, if it fails to detach, the cause and the fix.
-pub(super) fn describe(attachment: &Attachment) -> String {
-    let Attachment { name, node, volume, detach_error } = attachment;
-    let Some(error) = detach_error else { return format!("{volume} is still attached to {node}") };
-    let inspect = cmd!("kubectl describe volumeattachment {}", name);
-    format!(
-        "{volume} fails to detach from {node} ({error}); repair its CSI driver or, if the disk no longer exists, remove the \
-         attachment's finalizer: {inspect}"
-    )
-}
-
-/// Adds a note for each attachment that is already failing to detach, and returns their names.
-///
-/// If the attachments could not be listed, that is noted only if it `matters` because pods on the nodes have claims.
-pub(crate) fn note_stuck(
-    listed: Result<Vec<Attachment>, Error>,
-    matters: bool,
-    notes: &mut Vec<String>,
-) -> BTreeSet<String> {
-    let error = listed.as_ref().err().filter(|_| matters);
-    notes.extend(error.map(|error| format!("could not check whether volumes detach: {error}")));
-    let stuck: Vec<Attachment> =
-        listed.into_iter().flatten().filter(|one| one.detach_error.is_some()).collect();
-    notes.extend(
-        stuck.iter().map(|one| format!("ignoring a volume that is already stuck; {}", describe(one))),
-    );
-    stuck.into_iter().map(|one| one.name).collect()
-}
 
 /// The volumes that are attached to drained nodes.
 pub(super) struct AttachedVolumes {

@@ -3,8 +3,10 @@
 //! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls that predate
 //! the run are logged up front and ignored.
 
-use crate::text::join;
-use crate::{Checkpoint, DetailCache, StepContext, StepResult};
+use crate::check::gate::DetailCache;
+use crate::context::{StepContext, StepResult};
+use crate::setup::text::join;
+use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
 use pitstop_domain::apps::{
     AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
@@ -95,7 +97,7 @@ async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut Deta
 }
 
 /// Polls until the applications have recovered or the timeout expires.
-pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
+pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     let before = ctx.checkpoint().apps;
     if before.is_empty() {
         return Ok(Outcome::not_needed("no applications were affected"));

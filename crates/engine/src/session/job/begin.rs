@@ -2,8 +2,11 @@
 
 use super::ending::has_abort;
 use super::{Ending, Pod};
+use crate::plan::prepare::{Caller, prepare};
+use crate::run::driver::Run;
 use crate::session::{self, Launch, Proposal};
-use crate::{Caller, Record, Run, journal, prepare, remote_runs};
+use crate::store::journal::{self, Record};
+use crate::store::remote_runs;
 use pitstop_domain::run::Departure;
 use pitstop_domain::{
     Confirmation, Exit, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunState,

@@ -1,6 +1,6 @@
 //! The exit code and the summary with which a runner ends.
 
-use crate::Record;
+use crate::store::journal::Record;
 use pitstop_domain::roll::ExcludedNode;
 use pitstop_domain::run::policy::StopCause;
 use pitstop_domain::run::{Conclusion, Departure};

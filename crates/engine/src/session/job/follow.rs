@@ -1,9 +1,9 @@
 //! Follows a run inside a Job, and hands it over on SIGTERM.
 
 use super::{Ending, Pod};
-use crate::Run;
-use crate::runner::has_vacated;
+use crate::run::driver::Run;
 use crate::session::Attendant;
+use crate::step::own_node::has_vacated;
 use pitstop_domain::run::Departure;
 use pitstop_domain::{Exit, RunChange, RunEvent, RunState};
 use std::time::Duration;

@@ -2,6 +2,7 @@
 //!
 //! Every pod of a Job has the same arguments and an empty disk, so the in-cluster journal decides what a pod does.
 
+pub(crate) mod admission;
 mod begin;
 mod ending;
 mod follow;
@@ -9,7 +10,10 @@ mod scheduled;
 
 pub use ending::Ending;
 
-use crate::{Backends, Prepared, RunnerIdentity, attach};
+use crate::plan::prepare::Prepared;
+use crate::session::publisher;
+use crate::setup::runner_identity::RunnerIdentity;
+use crate::setup::settings::Backends;
 use futures::future::BoxFuture;
 use pitstop_domain::{Exit, Failure, LockChoice, NodeName, Policy, Request, RunEvent, RunId};
 use std::time::Duration;
@@ -60,6 +64,6 @@ impl Pod<'_> {
                 );
             }
         };
-        Box::pin(self.follow(attach::publish(self.backends, run), observe)).await
+        Box::pin(self.follow(publisher::publish(self.backends, run), observe)).await
     }
 }

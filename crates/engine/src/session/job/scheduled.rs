@@ -3,8 +3,10 @@
 use super::begin::Beginning;
 use super::ending::has_abort;
 use super::{Ending, Pod};
-use crate::runner::scheduled::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
-use crate::{Record, brakes, spec};
+use crate::plan::brakes;
+use crate::plan::restore;
+use crate::session::job::admission::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
+use crate::store::journal::Record;
 use pitstop_backend::clock::now;
 use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::{
@@ -65,7 +67,8 @@ impl Pod<'_> {
             if !can_continue(record) {
                 break;
             }
-            if spec::review(self.backends, record, false).is_ok_and(|review| review.unapproved.is_empty()) {
+            if restore::review(self.backends, record, false).is_ok_and(|review| review.unapproved.is_empty())
+            {
                 return Ok(Some(record));
             }
             let id = &record.header.run;

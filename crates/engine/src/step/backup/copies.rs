@@ -1,7 +1,7 @@
 //! Uploads backups and prunes old ones.
 
 use super::progress::StreamProgress;
-use crate::StepContext;
+use crate::context::StepContext;
 use futures::FutureExt;
 use pitstop_backend::Error;
 use pitstop_backend::store::{Upload, retention};

@@ -2,7 +2,7 @@
 
 use super::progress::StreamProgress;
 use super::{BackupReport, REUSE_WINDOW, list_paths};
-use crate::StepContext;
+use crate::context::StepContext;
 use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::host::ArchiveContents;

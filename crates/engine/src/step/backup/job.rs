@@ -2,9 +2,10 @@
 
 use super::progress::StreamProgress;
 use super::{BackupReport, MAX_SNAPSHOT_AGE, run_backup};
-use crate::checkpoint::RemoteBackup;
-use crate::host_access::{reach_etcd, with_host};
-use crate::{Backends, Settings, StepContext};
+use crate::context::StepContext;
+use crate::context::host_access::{reach_etcd, with_host};
+use crate::setup::settings::{Backends, Settings};
+use crate::store::checkpoint::RemoteBackup;
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::BACKUP_DIRECTORY;

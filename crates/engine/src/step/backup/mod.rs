@@ -9,10 +9,12 @@ mod progress;
 pub(crate) use job::nodes_without_destination;
 pub(super) use job::refresh_snapshot;
 
-use crate::datastore::Datastore;
-use crate::node_cache::{self, NodeListing};
-use crate::text::join;
-use crate::{Backends, PlanInput, Settings, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::datastore::Datastore;
+use crate::setup::node_cache::{self, NodeListing};
+use crate::setup::plan_input::PlanInput;
+use crate::setup::settings::{Backends, Settings};
+use crate::setup::text::join;
 use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
@@ -102,7 +104,7 @@ impl BackupReport {
 }
 
 /// Runs the backup step. Fails if a snapshot cannot be taken, but only warns about missing files.
-pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
+pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
     let mut summary = BackupReport::default();
     let NodeListing { nodes, warning: doubt } = fetch_nodes(ctx).await?;
     if let Some(doubt) = &doubt {
@@ -272,7 +274,7 @@ async fn snapshot_main_cluster(
             .with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
     if !rows.is_empty() {
-        crate::locate_etcd(ctx.backends(), rows).await;
+        crate::setup::locate::locate_etcd(ctx.backends(), rows).await;
     }
     let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
     // In a pod, the snapshot counts only once it has been copied elsewhere.

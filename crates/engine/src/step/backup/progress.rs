@@ -1,7 +1,7 @@
 //! Reports the progress, rate and remaining time of a transfer.
 
-use crate::StepContext;
-use crate::text::millis;
+use crate::context::StepContext;
+use crate::setup::text::millis;
 use parking_lot::Mutex;
 use pitstop_domain::Progress;
 use pitstop_domain::text::format_bytes;

@@ -3,7 +3,7 @@
 use super::checks::{DefragTarget, checks, does_not_fit_hint, member_name, not_selected_hint};
 use super::member::defragment_node;
 use super::{refresh, require};
-use crate::{StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
@@ -16,7 +16,7 @@ use pitstop_domain::{
 };
 
 /// Compacts the history of each etcd cluster that is full.
-pub(in crate::step) async fn compact(ctx: &StepContext) -> StepResult {
+pub(crate) async fn compact(ctx: &StepContext) -> StepResult {
     let change = Change::Defragment("compact the history of etcd".to_owned());
     let mut outcome = Outcome::not_needed("etcd is not full; the API servers compact it every few minutes");
     for cluster in refresh(ctx).await?.iter().filter(|cluster| cluster.view.is_full()) {
@@ -28,7 +28,7 @@ pub(in crate::step) async fn compact(ctx: &StepContext) -> StepResult {
 }
 
 /// Disarms the alarm if every member is below its quota, then verifies that a write succeeds and the alarm stays off.
-pub(in crate::step) async fn disarm(ctx: &StepContext) -> StepResult {
+pub(crate) async fn disarm(ctx: &StepContext) -> StepResult {
     let steps = ctx.shared.events.with_view(|view: &RunView| view.steps.clone()).unwrap_or_default();
     let has_compacted = steps.iter().any(|step| step.step.kind == StepKind::Compact && step.state.is_done());
     let is_retry = steps.get(ctx.index).is_some_and(|step| step.attempts > 1);

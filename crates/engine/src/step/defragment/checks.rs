@@ -1,6 +1,6 @@
 //! The read-only checks of a defragmentation, shared by its plan, its preflight and the step of each member.
 
-use crate::Backends;
+use crate::setup::settings::Backends;
 use futures::future::join_all;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
@@ -115,7 +115,7 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
     if backends.etcd.as_ref().is_some_and(pitstop_backend::etcd::Etcd::needs_discovery)
         && let Ok(rows) = backends.cluster.list_node_objects().await
     {
-        crate::locate_etcd(backends, &rows).await;
+        crate::setup::locate::locate_etcd(backends, &rows).await;
     }
     let clusters = match super::read(backends).await.map_err(Failure::from) {
         Ok(clusters) => clusters,

@@ -5,13 +5,13 @@
 //! a cause of unready API servers and stale leases.
 
 use super::{blocks_api_writes, read};
-use crate::StepContext;
+use crate::context::StepContext;
 use crate::step::gates::{checks_failure, report_failing};
+use crate::store::checkpoint::ControlPlanePart;
 use pitstop_backend::Cluster;
 use pitstop_backend::clock::now;
 use pitstop_domain::actor::Leader;
 use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict, cmd};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,18 +19,6 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_mins(3);
 /// An API server that restarts while etcd is full may not become ready until the alarm is cleared.
 const TIMEOUT_WHILE_FULL: Duration = Duration::from_secs(30);
-
-/// A part of the control plane whose health depends on etcd.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ControlPlanePart {
-    /// The API as a whole: at least one server is ready.
-    Api,
-    /// The API server at this address of the `kubernetes` Service.
-    Server(String),
-    /// The leader lease of this component.
-    Leader(String),
-}
 
 async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
     let ((listed, probes), leaders, clock) =
@@ -72,7 +60,7 @@ pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
         let timeout = if is_full { TIMEOUT_WHILE_FULL } else { TIMEOUT };
         let failure = checks_failure(&gates);
         if failure.is_some() && started.elapsed() < timeout {
-            report_failing(ctx, &crate::gate::failed_gates(&gates));
+            report_failing(ctx, &crate::check::gate::failed_gates(&gates));
             ctx.sleep_poll_interval().await;
             continue;
         }

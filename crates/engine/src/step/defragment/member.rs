@@ -1,9 +1,10 @@
 //! Defragments the etcd members on one node.
 
 use super::checks::{DefragTarget, before_member, list_rebooting};
-use super::{ControlPlanePart, blocks_api_writes, control_plane, refresh, require};
+use super::{blocks_api_writes, control_plane, refresh, require};
+use crate::context::{StepContext, StepResult};
 use crate::step::clearance::{self, Disruption};
-use crate::{StepContext, StepResult};
+use crate::store::checkpoint::ControlPlanePart;
 use futures::FutureExt as _;
 use pitstop_domain::text::format_bytes;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome};
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 const BALANCER_DELAY: Duration = Duration::from_secs(15);
 
 /// Defragments each member on the step's node, unless it has little to gain.
-pub(in crate::step) async fn defragment(ctx: &StepContext) -> StepResult {
+pub(crate) async fn defragment(ctx: &StepContext) -> StepResult {
     let is_named = !ctx.shared.plan.nodes.is_empty();
     defragment_node(ctx, ctx.node()?, |target| target.skip_reason(is_named)).await
 }
@@ -67,7 +68,7 @@ pub(super) async fn defragment_node(
 }
 
 /// Reads etcd and the nodes again, and fails unless the member of `cluster` on `node` can be blocked.
-pub(in crate::step) async fn ensure_expendable(
+pub(crate) async fn ensure_expendable(
     ctx: &StepContext,
     node: &NodeName,
     cluster: &str,

@@ -8,13 +8,14 @@ mod checks;
 mod control_plane;
 mod member;
 
-pub(super) use alarm::{compact, disarm};
+pub(crate) use alarm::{compact, disarm};
 pub(crate) use checks::checks;
-pub use control_plane::ControlPlanePart;
-pub(super) use member::{defragment, ensure_expendable};
+pub(crate) use member::{defragment, ensure_expendable};
 
 use super::gates::{checks_failure, summarize_passed};
-use crate::{Backends, PlanInput, StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
+use crate::setup::plan_input::PlanInput;
+use crate::setup::settings::Backends;
 use futures::FutureExt as _;
 use pitstop_backend::etcd::EtcdCluster;
 use pitstop_backend::{Error, Etcd};
@@ -82,7 +83,7 @@ fn member_step(node: &NodeName) -> Step {
 }
 
 /// Refuses the run unless [`checks()`] pass.
-pub(super) async fn preflight(ctx: &StepContext) -> StepResult {
+pub(crate) async fn preflight(ctx: &StepContext) -> StepResult {
     let gates = checks(ctx.backends(), &ctx.shared.plan.nodes).boxed().await;
     require(ctx, &gates).await?;
     control_plane::baseline(ctx).await?;
@@ -90,7 +91,7 @@ pub(super) async fn preflight(ctx: &StepContext) -> StepResult {
 }
 
 /// Takes the maintenance lock, unless etcd is full and cannot store it.
-pub(super) async fn lock(ctx: &StepContext) -> StepResult {
+pub(crate) async fn lock(ctx: &StepContext) -> StepResult {
     let is_full = || async { read(ctx.backends()).await.is_ok_and(|clusters| blocks_api_writes(&clusters)) };
     if !is_full().await {
         let taken = super::lock::acquire(ctx).await;

@@ -5,7 +5,7 @@
 
 use super::run_pitstop;
 use crate::context::RunContext;
-use crate::{StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
 use pitstop_domain::probe::compare::{evaluate_run, summarize_baseline};
 use pitstop_domain::probe::{Digest, ProbeVerdict};
 use pitstop_domain::{Failure, Outcome, Plan, ProbeSpec, StepKind};
@@ -75,7 +75,7 @@ async fn compare_clusters(
 /// Compares the probes of both clusters. After the traffic switch, also checks the new cluster again.
 ///
 /// Fails if a probe that worked on the old cluster does not work on the new one.
-pub(in crate::step) async fn measure_probes(ctx: &StepContext) -> StepResult {
+pub(crate) async fn measure_probes(ctx: &StepContext) -> StepResult {
     let (plan, from) = (&ctx.shared.plan, &ctx.settings().context);
     let to = plan.destination().ok_or_else(|| failure!(Unexpected, "this plan has no destination"))?;
     let is_switched = is_after_switch(plan, ctx.index);

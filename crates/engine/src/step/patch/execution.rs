@@ -1,7 +1,7 @@
 //! One execution of the patch command: started at most once, and followed to its end by whichever process drives the run.
 
-use crate::StepContext;
-use crate::output::excerpt;
+use crate::context::StepContext;
+use crate::context::output::excerpt;
 use crate::step::reboot::require_hosts;
 use crate::step::{node_check, recheck};
 use futures::FutureExt as _;

@@ -2,9 +2,10 @@
 //! a new healthy voting member.
 
 use super::{current_node, lost_node};
-use crate::checkpoint::{LostNode, MemberBefore};
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Settings;
 use crate::step::preflight::member_baseline;
-use crate::{Settings, StepContext, StepResult};
+use crate::store::checkpoint::{LostNode, MemberBefore};
 use pitstop_backend::clock::now;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
@@ -28,7 +29,7 @@ pub(crate) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> St
 }
 
 /// Waits for the new node and its etcd members, and records them as the run's node.
-pub(in crate::step) async fn wait_for_join(ctx: &StepContext) -> StepResult {
+pub(crate) async fn wait_for_join(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     let timing = &ctx.settings().timing;
     // Time out before the driver does, in order to report more detail.
@@ -83,7 +84,7 @@ async fn new_members(ctx: &StepContext, lost: &LostNode) -> Result<Vec<MemberBef
     let needs_member = lost.row.is_control_plane() || !lost.members.is_empty();
     let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| needs_member) else { return Ok(Vec::new()) };
     let rows = ctx.cluster().list_node_objects().await.map_err(|error| error.to_string())?;
-    crate::locate_etcd(ctx.backends(), &rows).await;
+    crate::setup::locate::locate_etcd(ctx.backends(), &rows).await;
     let view = etcd.fetch_status().await.map_err(|error| error.to_string())?;
     let clusters = view.clusters().filter(|cluster| expects_member(cluster, lost, &rows));
     clusters.map(|cluster| new_member(&lost.row.name, cluster, lost)).collect()

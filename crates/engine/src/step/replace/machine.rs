@@ -1,10 +1,12 @@
 //! Provisions the replacement machine with the configured command, or instructs the user to do so.
 
 use super::{current_node, lost_node};
-use crate::gate::verify_still_lost;
+use crate::check::gate::verify_still_lost;
+use crate::context::{StepContext, StepResult};
+use crate::setup::plan_input::PlanInput;
+use crate::setup::text::join;
 use crate::step::command::{ensure_no_interrupted_command, run_journaled};
-use crate::text::join;
-use crate::{Checkpoint, PlanInput, StepContext, StepResult};
+use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::local;
 use pitstop_domain::etcd::discovery::Distribution;
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -50,7 +52,7 @@ fn manual_join_command(node: &NodeName, input: &PlanInput) -> String {
 
 /// Runs the provisioning command once, unless the new node already exists. If no command is configured, logs
 /// instructions instead.
-pub(in crate::step) async fn provision(ctx: &StepContext) -> StepResult {
+pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     if let Some(row) = current_node(ctx).await? {
         if row.uid == lost.row.uid {

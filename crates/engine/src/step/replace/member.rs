@@ -1,9 +1,10 @@
 //! Removes the lost node's member from each etcd cluster that it belonged to.
 
 use super::{NO_UNDO, loss_checks_timeout, lost_node};
-use crate::checkpoint::MemberBefore;
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Settings;
 use crate::step::clearance::{self, Disruption};
-use crate::{Settings, StepContext, StepResult};
+use crate::store::checkpoint::MemberBefore;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 
@@ -19,13 +20,13 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
 }
 
 /// Removes the members by the IDs recorded at the start of the run. Fails if the node now has a different member.
-pub(in crate::step) async fn remove_members(ctx: &StepContext) -> StepResult {
+pub(crate) async fn remove_members(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?);
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
         failure!(Local, "etcd is not configured").with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
     let rows = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
-    crate::locate_etcd(ctx.backends(), &rows).await;
+    crate::setup::locate::locate_etcd(ctx.backends(), &rows).await;
     let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     let is_known = |cluster: &EtcdView| {
         let id = cluster.member_on(node).map(|member| member.id);

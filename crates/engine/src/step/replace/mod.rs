@@ -8,15 +8,16 @@ pub(crate) mod machine;
 pub(crate) mod member;
 pub(crate) mod object;
 
-pub(super) use join::wait_for_join;
-pub(super) use machine::provision;
-pub(super) use member::remove_members;
-pub(super) use object::delete_node_object;
+pub(crate) use join::wait_for_join;
+pub(crate) use machine::provision;
+pub(crate) use member::remove_members;
+pub(crate) use object::delete_node_object;
 
 use super::gates::POST_CHANGE_GRACE;
-use crate::checkpoint::LostNode;
-use crate::gate::{GatePhase, gate_names};
-use crate::{Settings, StepContext};
+use crate::check::gate::{GatePhase, gate_names};
+use crate::context::StepContext;
+use crate::setup::settings::Settings;
+use crate::store::checkpoint::LostNode;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Step, StepKind, cmd};
 use std::time::Duration;
 

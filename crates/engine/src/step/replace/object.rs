@@ -1,8 +1,9 @@
 //! Deletes the Node object of the lost node and waits until it is gone.
 
 use super::{NO_UNDO, current_node, loss_checks_timeout, lost_node};
-use crate::gate::verify_still_lost;
-use crate::{Settings, StepContext, StepResult};
+use crate::check::gate::verify_still_lost;
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Settings;
 use pitstop_backend::Error;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, FailureKind, NodeName, Outcome, Step, StepKind, cmd};
@@ -19,7 +20,7 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
 }
 
 /// Deletes the Node object unless it is already gone or has been replaced. Fails if the node is Ready again.
-pub(in crate::step) async fn delete_node_object(ctx: &StepContext) -> StepResult {
+pub(crate) async fn delete_node_object(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?.row);
     let is_lost_uid = |uid: &str| uid == lost.uid;
     let current = current_node(ctx).await?;

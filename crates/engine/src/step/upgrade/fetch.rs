@@ -2,7 +2,7 @@
 
 use super::unit::{run, run_with_output};
 use super::versions::HOST_CONCURRENCY;
-use crate::{StepContext, StepResult};
+use crate::context::{StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::upgrade::{HostSoftware, Image, Task, etcd_downgrade, import_images_task};
@@ -84,7 +84,7 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     let has_proxy = components.iter().any(|component| component.name == "kube-proxy");
     let archive = ctx.settings().service.images.as_deref();
 
-    let pending = || super::pending_nodes(ctx.backends(), &ctx.shared.plan);
+    let pending = || crate::setup::pending::pending_nodes(ctx.backends(), &ctx.shared.plan);
     let pending = ctx.retry("listing nodes", pending).await?;
     let hosts = rows.iter().filter(|row| pending.contains(&row.name)).cloned();
     let runs_control_plane =

@@ -7,18 +7,16 @@
 mod fetch;
 mod node;
 mod offers;
-mod pending;
 mod unit;
 mod versions;
 
 pub(crate) use fetch::{plan as plan_fetch, prefetch};
 pub(crate) use node::{plan_kubeadm, plan_kubelet, run_kubeadm, upgrade_kubelet};
 pub use offers::fetch_available_upgrades;
-pub(crate) use pending::pending_nodes;
 pub use versions::{UpgradePlan, check_version_skew, plan_upgrade};
 pub(crate) use versions::{check_upgrade, check_versions, plan as plan_versions};
 
-use crate::StepContext;
+use crate::context::StepContext;
 use pitstop_domain::{Failure, RollAction, StepKind, Upgrade};
 
 /// Returns whether the run's kubeadm step has been attempted.

@@ -1,9 +1,9 @@
 //! Upgrades one node: kubeadm upgrades its control plane or configuration, and then the kubelet is upgraded.
 
 use super::{fetch, unit};
+use crate::context::{StepContext, StepResult};
 use crate::step::clearance::Disruption;
 use crate::step::{command, node_check, reboot, recheck};
-use crate::{StepContext, StepResult};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;

@@ -1,6 +1,6 @@
 //! Queries a control-plane host for the available upgrade versions. Leaves the host unchanged.
 
-use crate::Backends;
+use crate::setup::settings::Backends;
 use pitstop_domain::command::LazyText;
 use pitstop_domain::upgrade::{AvailableUpgrades, Image};
 use pitstop_domain::{Failure, NodeRow, Version, cmd};

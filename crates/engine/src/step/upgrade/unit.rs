@@ -1,8 +1,8 @@
 //! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a resumed run can
 //! reattach to it.
 
-use crate::StepContext;
-use crate::output::excerpt;
+use crate::context::StepContext;
+use crate::context::output::excerpt;
 use crate::step::clearance::{self, Disruption};
 use crate::step::reboot::require_hosts;
 use futures::FutureExt as _;

@@ -1,8 +1,9 @@
 //! Pre-upgrade checks: the version of each component, whether the target version is compatible, and whether each host
 //! can be upgraded.
 
+use crate::context::{StepContext, StepResult};
+use crate::setup::settings::Backends;
 use crate::step::gates::checks_failure;
-use crate::{Backends, StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Error, Etcd, Hosts};
@@ -90,7 +91,7 @@ pub(crate) async fn check_upgrade(
     target: Version,
 ) -> Result<UpgradePlan, Error> {
     let mut upgrade = plan_upgrade(backends, &plan.nodes, target).await?;
-    let pending = super::pending_nodes(backends, plan).await?;
+    let pending = crate::setup::pending::pending_nodes(backends, plan).await?;
     // The upgrade applies this configuration to every kubelet.
     let allows_v1 = match backends.cluster.fetch_config_map("kube-system", "kubelet-config").await {
         Err(error) if error.kind == FailureKind::Forbidden => {

@@ -1,0 +1,343 @@
+//! Fetches the cluster state and predicts the outcome of a drain, without changing anything.
+
+use futures::{FutureExt, StreamExt};
+use pitstop_backend::clock::now;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::drain::classify;
+use pitstop_domain::feed::apply;
+use pitstop_domain::forecast::{
+    ForecastInput, Inspection, NodeForecast, blocking_findings, needs_inspection,
+};
+use pitstop_domain::{
+    BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
+    Observation, PodClass, PodRow, Pods, Table, WebhookBackends,
+};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a PDB's status may lag behind its spec before it counts as unknown. A working disruption controller needs
+/// far less.
+const STATUS_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most nodes whose pods are inspected while all pods are listed, because each needs a request.
+const MAX_EARLY_NODES: usize = 5;
+
+/// The most nodes that are simulated together, which bounds the memory for a large roll. Each batch of waves starts from
+/// the current placement, and every node is forecast again before its drain.
+const MAX_BATCH_NODES: usize = 500;
+
+/// The pods that were inspected, and the result.
+type EarlyInspection = (Vec<PodRow>, Inspection);
+
+/// The predicted outcome of draining a set of nodes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct DrainForecast {
+    pub nodes: Vec<NodeForecast>,
+    /// One sentence for each piece of data that could not be read, and for each volume that fails to detach.
+    pub notes: Vec<String>,
+    /// The names of the nodes' VolumeAttachments that fail to detach.
+    pub stuck_attachments: BTreeSet<String>,
+    pub cluster: Box<ClusterState>,
+    pub inspection: Inspection,
+}
+
+impl DrainForecast {
+    /// Returns the combined verdict of all nodes.
+    pub fn verdict(&self) -> DrainVerdict {
+        DrainVerdict::combine(self.nodes.iter().map(|node| &node.verdict))
+    }
+
+    /// Iterates over the forecasts of all pods.
+    pub fn pods(&self) -> impl Iterator<Item = &Forecast> {
+        self.nodes.iter().flat_map(|node| &node.pods)
+    }
+
+    /// Returns whether any finding would stop an unattended run.
+    pub fn has_findings(&self) -> bool {
+        self.first_blocker().is_some()
+    }
+
+    /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of PDBs.
+    pub fn single_node_hint(&self) -> Option<String> {
+        let hint = "no other node can run the pods; use --no-drain to reboot without evicting them";
+        (self.cluster.nodes.len() == 1).then(|| hint.to_owned())
+    }
+
+    /// Describes the first finding that stops a run confirmed with `--yes`.
+    pub fn first_blocker(&self) -> Option<String> {
+        blocking_findings(&self.nodes).next()
+    }
+}
+
+/// Predicts the outcome of draining `targets` together.
+pub async fn forecast(
+    cluster: &Cluster,
+    targets: &[NodeName],
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
+    forecast_in_waves(cluster, &[targets.to_vec()], options).await
+}
+
+/// Predicts the outcome of draining nodes in waves.
+///
+/// The nodes of a wave stay cordoned until the whole wave is drained, and return before the next wave starts. Each wave
+/// finds the pods where earlier waves moved them.
+pub async fn forecast_in_waves(
+    cluster: &Cluster,
+    waves: &[Vec<NodeName>],
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
+    Box::pin(forecast_inspecting(cluster, waves, &waves.concat(), options)).await
+}
+
+/// Like `forecast_in_waves`, but checks references and admission only for the pods on the `inspected` nodes.
+pub(crate) async fn forecast_inspecting(
+    cluster: &Cluster,
+    waves: &[Vec<NodeName>],
+    inspected: &[NodeName],
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
+    let targets: Vec<NodeName> = waves.concat();
+    let (nodes, (pods, early), budgets, admission, attachments) = futures::join!(
+        cluster.list_node_objects_cached(),
+        list_pods_and_inspect(cluster, inspected, options).boxed(),
+        cluster.list_budgets(),
+        cluster.fetch_admission(),
+        cluster.list_attachments(&targets)
+    );
+    let (nodes, pods, mut budgets) = (nodes?, pods?, budgets?);
+    let target_pods: Vec<&PodRow> =
+        targets.iter().flat_map(|node| pods.on_node(node)).map(|pod| &**pod).collect();
+    if has_stale_budget(&budgets, &target_pods) {
+        budgets = wait_for_budget_status(cluster, budgets, &target_pods).await;
+    }
+    let mut notes = Vec::new();
+    let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
+    let note = "could not check volume node affinity";
+    let volumes = fetch_optional(has_claims, cluster.list_volumes(), note, &mut notes).await?;
+    let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, &mut notes);
+    let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
+    let note = "could not check Job retry limits";
+    let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
+    let admission = match admission {
+        Err(error) if error.kind == FailureKind::Forbidden => {
+            notes.push(format!("could not identify admission webhook pods: {error}"));
+            WebhookBackends::default()
+        }
+        admission => admission?,
+    };
+    let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
+    let inspection = match early {
+        Some((rows, inspection)) if is_same_set(&rows, &pods_to_inspect(&pods, inspected, options)) => {
+            inspection
+        }
+        _ => inspect(cluster, &pods, inspected, options).await?,
+    };
+    notes.extend_from_slice(&inspection.notes);
+    let mut state = ClusterState::from_nodes(nodes);
+    state.set_pods(pods);
+    state.set_budgets(budgets);
+    if let Some(rows) = volumes {
+        let are_attached = rows.iter().any(|volume| volume.driver.is_some());
+        state.observe(Observation::Volumes(Delta::Reset(rows)));
+        let note = "could not check node volume limits";
+        if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, &mut notes).await? {
+            state.observe(Observation::Slots(Delta::Reset(rows)));
+        }
+    }
+    if let Some(rows) = jobs {
+        state.observe(Observation::Jobs(Delta::Reset(rows)));
+    }
+    let input = ForecastInput {
+        cluster: &state,
+        missing_daemonsets: lost_daemonsets,
+        admission,
+        inspection,
+        now: now(),
+    };
+    let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
+    let batch_size = if targets.len() > MAX_BATCH_NODES { MAX_BATCH_NODES / widest } else { waves.len() };
+    let simulate = |batch| pitstop_domain::forecast::forecast_in_waves(&input, batch, options);
+    let nodes = waves.chunks(batch_size.max(1)).flat_map(simulate).collect();
+    let inspection = input.inspection;
+    Ok(DrainForecast { nodes, notes, stuck_attachments, cluster: Box::new(state), inspection })
+}
+
+/// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.
+pub(crate) async fn inspect(
+    cluster: &Cluster,
+    pods: &Pods,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Result<Inspection, Error> {
+    let rows = pods_to_inspect(pods, nodes, options);
+    Box::pin(cluster.inspect_pods(&rows)).await
+}
+
+fn pods_to_inspect(pods: &Pods, nodes: &[NodeName], options: &DrainOptions) -> Vec<PodRow> {
+    let at = now();
+    // Only a limited number of workloads is inspected, so the pods of later nodes matter only for their volumes.
+    let (first, later) = nodes.split_at(nodes.len().min(MAX_BATCH_NODES));
+    let with_claims = later.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.claims.is_empty());
+    (first.iter().flat_map(|node| pods.on_node(node)).chain(with_claims))
+        .filter(|pod| {
+            (!options.expects_completion(pod) || !pod.claims.is_empty())
+                && needs_inspection(pod, &classify(pod, options, true, at))
+        })
+        .map(|pod| PodRow::clone(pod))
+        .collect()
+}
+
+fn is_same_set(first: &[PodRow], second: &[PodRow]) -> bool {
+    first.len() == second.len() && first.iter().all(|row| second.contains(row))
+}
+
+/// Lists all pods. On a large cluster, inspects the pods on `nodes` in the meantime.
+async fn list_pods_and_inspect(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> (Result<Pods, Error>, Option<EarlyInspection>) {
+    let mut list = cluster.list_pods().boxed();
+    if nodes.is_empty() || nodes.len() > MAX_EARLY_NODES {
+        return (list.await, None);
+    }
+    tokio::select! {
+        biased;
+        pods = &mut list => return (pods, None),
+        () = cluster.wait_for_long_list() => {}
+    }
+    let (pods, early) = futures::join!(list, list_and_inspect(cluster, nodes, options).boxed());
+    // After an error, the caller inspects the pods again and reports it.
+    (pods, early.ok())
+}
+
+/// Lists only the pods on `nodes`, and inspects them.
+async fn list_and_inspect(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Result<EarlyInspection, Error> {
+    let mut listed: Vec<PodRow> = Vec::new();
+    for node in nodes {
+        listed.extend(cluster.list_pods_on_node(node).await?);
+    }
+    let pods: Pods = listed.into_iter().collect();
+    let rows = pods_to_inspect(&pods, nodes, options);
+    let inspection = Box::pin(cluster.inspect_pods(&rows)).await?;
+    Ok((rows, inspection))
+}
+
+fn has_stale_budget(budgets: &[BudgetRow], target_pods: &[&PodRow]) -> bool {
+    budgets.iter().any(|budget| !budget.is_current() && target_pods.iter().any(|pod| budget.covers(pod)))
+}
+
+async fn wait_for_budget_status(
+    cluster: &Cluster,
+    budgets: Vec<BudgetRow>,
+    target_pods: &[&PodRow],
+) -> Vec<BudgetRow> {
+    let deadline = Instant::now() + STATUS_SYNC_TIMEOUT;
+    let mut table: Table<BudgetRow> = budgets.into_iter().collect();
+    let mut feed = cluster.watch_budgets();
+    while let Ok(Some(Ok(delta))) = timeout_at(deadline, feed.next()).await {
+        apply(&mut table, delta);
+        let rows: Vec<BudgetRow> = table.values().cloned().collect();
+        if !has_stale_budget(&rows, target_pods) {
+            return rows;
+        }
+    }
+    table.values().cloned().collect()
+}
+
+/// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
+async fn fetch_optional<R>(
+    is_needed: bool,
+    rows: impl Future<Output = Result<Vec<R>, Error>>,
+    note: &str,
+    notes: &mut Vec<String>,
+) -> Result<Option<Vec<R>>, Error> {
+    if !is_needed {
+        return Ok(Some(Vec::new()));
+    }
+    match rows.await {
+        Ok(rows) => Ok(Some(rows)),
+        Err(error) if error.kind == FailureKind::Forbidden => {
+            notes.push(format!("{note}: {error}"));
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn find_missing_daemonsets(
+    cluster: &Cluster,
+    target_pods: &[&PodRow],
+) -> Result<BTreeSet<(String, String)>, Error> {
+    let owners: BTreeSet<(String, String)> = target_pods
+        .iter()
+        .filter(|pod| pod.is_daemon())
+        .filter_map(|pod| Some((String::from(&pod.key.namespace), String::from(&pod.owner.as_ref()?.name))))
+        .collect();
+    let mut missing = BTreeSet::new();
+    for (namespace, name) in owners {
+        if !cluster.daemonset_exists(&namespace, &name).await? {
+            missing.insert((namespace, name));
+        }
+    }
+    Ok(missing)
+}
+
+/// Formats a pod's name and predicted outcome.
+pub fn format_pod_line(pod: &Forecast) -> String {
+    format!("{}: {}", pod.pod, describe_pod(pod))
+}
+
+/// Describes a pod's predicted outcome.
+pub fn describe_pod(pod: &Forecast) -> String {
+    let budget_clause = |budget: &Option<_>, connector: &str| match budget {
+        Some(budget) => format!("{connector} PDB {budget}: "),
+        None => ": ".to_owned(),
+    };
+    match (&pod.class, &pod.expectation) {
+        (PodClass::Skip(reason), _) => format!("stays: {}", reason.join("; ")),
+        (PodClass::Refuse(reason), _) => format!("refused: {}", reason.join("; ")),
+        (_, Expectation::Waits { budget, why: reason }) => format!("waits for PDB {budget}: {reason}"),
+        (_, Expectation::Blocked { budget, why: reason, helps }) => {
+            let wait = match helps {
+                None => "waiting will not help".to_owned(),
+                Some(when) => format!("waiting helps only if {when}"),
+            };
+            format!("blocked{}{reason}; {wait}", budget_clause(budget, " by"))
+        }
+        (_, Expectation::Unclear { budget, why: reason }) => {
+            format!("unknown{}{reason}", budget_clause(budget, ":"))
+        }
+        (_, Expectation::Stays) => "stays".to_owned(),
+        (PodClass::Terminating, Expectation::Moves) => "already terminating".to_owned(),
+        (PodClass::Finished, Expectation::Moves) => "finished, will be removed".to_owned(),
+        (PodClass::Awaited, Expectation::Moves) => "finishes before the drain (--wait-for-pods)".to_owned(),
+        (PodClass::Evict, Expectation::Moves) => "evictable now".to_owned(),
+    }
+}
+
+/// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
+pub fn summarize_pods<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> String {
+    let mut counts =
+        ["evictable", "waiting", "blocked", "unknown", "staying", "finishing first"].map(|label| (0, label));
+    for pod in pods {
+        let index = match pod.expectation {
+            Expectation::Moves if pod.class == PodClass::Awaited => 5,
+            Expectation::Moves => 0,
+            Expectation::Waits { .. } => 1,
+            Expectation::Blocked { .. } => 2,
+            Expectation::Unclear { .. } => 3,
+            Expectation::Stays => 4,
+        };
+        counts[index].0 += 1;
+    }
+    let present = counts.iter().filter(|(count, _)| *count > 0);
+    let labels: Vec<String> = present.map(|(count, label)| format!("{count} {label}")).collect();
+    let total = pitstop_domain::text::pluralize(counts.iter().map(|(count, _)| count).sum::<usize>(), "pod");
+    if labels.is_empty() { total } else { format!("{total}: {}", labels.join(", ")) }
+}

@@ -1,0 +1,198 @@
+//! Checks the API servers, the control plane's leader leases and the user's RBAC permissions.
+
+use super::input::{PermissionCheck, unavailable};
+use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
+use crate::setup::text::join;
+use pitstop_domain::actor::Leader;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{FailureKind, NodeRow, Offender, cmd};
+
+/// Checks that every API server reports ready on its own endpoint.
+///
+/// A server that is unreachable from here is listed, and passes only if its kubelet reports the pod Ready. The kubelet
+/// probes the same `/readyz` every second (kubeadm's readiness probe for the static pod). A managed control plane lists
+/// servers that only its provider can reach, so there the one responding address is sufficient.
+pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
+    let endpoints = input.endpoints.as_ref().map_err(Clone::clone)?;
+    let (mut ready, mut offenders, mut unreachable) = (Vec::new(), Vec::new(), Vec::new());
+    for (address, result) in endpoints.iter().filter(|(address, _)| !is_on_lost_node(input, address)) {
+        match result {
+            Ok(latency) => ready.push(format!("{address} in {}", format_duration(*latency))),
+            Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
+                unreachable.push(address.clone());
+            }
+            Err(failure) => offenders.push(
+                Offender::new("APIServer", address, format!("is not ready: {}", failure.to_line()))
+                    .on_node(node_by_address(input, address).map(|row| &row.name)),
+            ),
+        }
+    }
+    if ready.is_empty() && offenders.is_empty() {
+        return Err(unavailable("no API server responds to /readyz"));
+    }
+    let listed = input.service_addresses.as_ref().map(Vec::as_slice).unwrap_or_default();
+    let is_unprobed = |address: &&String| !endpoints.iter().any(|(probed, _)| probed == *address);
+    let unprobed = listed.iter().filter(is_unprobed).filter(|address| !is_on_lost_node(input, address));
+    unreachable.extend(unprobed.cloned());
+    let mut evidence = format!("ready: {}", ready.join(", "));
+    let is_managed = input.control_planes().is_some_and(|rows| rows.is_empty());
+    if is_managed && !unreachable.is_empty() {
+        evidence.push_str(&format!(
+            "; externally managed, cannot be probed individually: {}",
+            unreachable.join(", ")
+        ));
+        unreachable.clear();
+    }
+    // If only one server is listed and the only probed address is ready, they are the same server.
+    if let ([_], [only]) = (listed, endpoints.as_slice())
+        && only.1.is_ok()
+    {
+        unreachable.clear();
+    }
+    let (ready_per_kubelet, unreachable): (Vec<String>, Vec<String>) =
+        unreachable.into_iter().partition(|address| is_ready_per_kubelet(input, address));
+    if !ready_per_kubelet.is_empty() {
+        evidence.push_str(&format!(
+            "; unreachable from here but Ready according to kubelet probes: {}",
+            ready_per_kubelet.join(", ")
+        ));
+    }
+    if offenders.is_empty() && !unreachable.is_empty() {
+        let (servers, are) = if unreachable.len() == 1 { ("server", "is") } else { ("servers", "are") };
+        let subject = format!("API {servers} {} {are}", unreachable.join(", "));
+        bail!(Local, "{subject} unreachable and not reported Ready by a kubelet; {evidence}");
+    }
+    pass_if_empty(offenders, evidence)
+}
+
+/// Returns whether `address` belongs to the node that is being replaced.
+pub(super) fn is_on_lost_node(input: &GateInput, address: &str) -> bool {
+    let lost = input.lost_node().map(|row| &row.name);
+    lost.is_some() && node_by_address(input, address).map(|row| &row.name) == lost
+}
+
+fn node_by_address<'a>(input: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    input.cluster.nodes.values().find(|row| row.address.as_deref() == Some(host))
+}
+
+fn is_ready_per_kubelet(input: &GateInput, address: &str) -> bool {
+    let Some(row) = node_by_address(input, address) else { return false };
+    input.heartbeat_failure().is_none()
+        && super::nodes::health_offender(row, input).is_none()
+        && input.cluster.pods().on_node(&row.name).iter().any(|pod| {
+            let is_server = pod.key.name.starts_with("kube-apiserver")
+                || pod.labels.get("component").is_some_and(|component| component == "kube-apiserver");
+            (pod.mirror || pod.key.namespace == "kube-system") && is_server && pod.ready
+        })
+}
+
+/// Checks that the `kubernetes` Service has exactly one address per control-plane node. A missing server receives no
+/// traffic, and a stale address drops it.
+pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
+    let control_planes = input.control_planes().ok_or_else(|| unavailable("node list is unavailable"))?;
+    if control_planes.is_empty() {
+        return not_applicable("the control plane is externally managed");
+    }
+    let listed = input.service_addresses.as_ref().map_err(Clone::clone)?;
+    let listed: Vec<&String> = listed.iter().filter(|address| !is_on_lost_node(input, address)).collect();
+    let lost = input.lost_node().map(|row| &row.name);
+    let control_planes: Vec<&NodeRow> =
+        control_planes.into_iter().filter(|row| Some(&row.name) != lost).collect();
+    if listed.len() == control_planes.len() {
+        return pass_if_empty(Vec::new(), join(listed, ", "));
+    }
+    let hosts: Vec<&NodeRow> = listed.iter().filter_map(|address| node_by_address(input, address)).collect();
+    let missing = control_planes.iter().filter(|row| !hosts.iter().any(|host| host.name == row.name));
+    let stale = listed.iter().filter(|address| node_by_address(input, address).is_none());
+    let mut offenders = Vec::new();
+    for row in missing {
+        let problem = "is not an endpoint of the kubernetes Service";
+        offenders.push(Offender::new("APIServer", row.name.as_str(), problem).on_node(Some(&row.name)));
+    }
+    for address in stale {
+        let problem = "is an endpoint of the kubernetes Service but matches no node";
+        let hint = "a removed API server may have left a stale endpoint lease in etcd";
+        offenders.push(Offender::new("APIServer", *address, problem).hint(hint));
+    }
+    if offenders.is_empty() {
+        let address_count = pluralize(listed.len(), "address");
+        let problem =
+            format!("has {address_count} for {}", pluralize(control_planes.len(), "control-plane node"));
+        offenders.push(Offender::new("Service", "kubernetes", problem).in_namespace("default"));
+    }
+    pass_if_empty(offenders, String::new())
+}
+
+/// Checks that the controller manager and the scheduler have leaders that renew their leases.
+///
+/// A leader renews every 2s and gives up after 10s (`leader-elect-retry-period`, `leader-elect-renew-deadline`). A
+/// lease that is older than its own duration (15s) has no active holder.
+pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
+    let control_planes = input.control_planes().ok_or_else(|| unavailable("node list is unavailable"))?;
+    if control_planes.is_empty() {
+        return not_applicable("the control plane is externally managed");
+    }
+    let leaders = input.leaders.as_ref().map_err(Clone::clone)?;
+    if leaders.is_empty() && control_planes.len() == 1 {
+        return not_applicable("single control-plane node without leader election");
+    }
+    let has_no_lease = |name: &&str| !leaders.iter().any(|leader| leader.component == *name);
+    let missing =
+        join(["kube-controller-manager", "kube-scheduler"].into_iter().filter(has_no_lease), " or ");
+    let offenders = leaders.iter().filter_map(|leader| stale_lease_offender(input, leader)).collect();
+    let describe = |leader: &Leader| format!("{} on {}", leader.component, holder_node(&leader.holder));
+    let mut summaries: Vec<String> = leaders.iter().map(describe).collect();
+    // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at all.
+    if !missing.is_empty() {
+        summaries
+            .push(format!("no lease for {missing} in any namespace; health is based on pod status only"));
+    }
+    pass_if_empty(offenders, summaries.join(", "))
+}
+
+/// Returns the node name in a holder identity, such as `cp-1` for `cp-1_1c7f…`.
+fn holder_node(holder: &str) -> &str {
+    holder.split_once('_').map_or(holder, |(node, _)| node)
+}
+
+fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> {
+    let age = leader.renewed.map(|renewed| input.clock.since(renewed));
+    let problem = match age {
+        None => "was never renewed; there is no leader".to_owned(),
+        Some(age) if age > leader.lasts => {
+            format!(
+                "was not renewed for {} (lease duration {}); there is no leader",
+                format_duration(age),
+                format_duration(leader.lasts)
+            )
+        }
+        Some(_) => return None,
+    };
+    let hint = cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
+    let offender =
+        Offender::new("Lease", &leader.component, problem).in_namespace(&leader.namespace).hint(hint);
+    let offender = offender.since(leader.renewed);
+    Some(if leader.holder.is_empty() { offender } else { offender.with_owner(holder_node(&leader.holder)) })
+}
+
+/// Checks that the user has every required RBAC permission.
+pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
+    if input.permissions.is_empty() {
+        return Err(unavailable("not checked"));
+    }
+    let mut offenders = Vec::new();
+    for PermissionCheck { permission, result } in &input.permissions {
+        if let Some(reason) = result.clone()? {
+            let hint = "bind the roles from the bundled rbac.yaml (pitstop-viewer and pitstop-oncall; pitstop-operator for replace)";
+            // The offender is named after the permission, so keep only the namespace and the authorizer's reason.
+            let details = match reason.split_once(permission.as_str()) {
+                Some((_, rest)) => rest.trim_start_matches(|ch| ch != ' ' && ch != ':').to_owned(),
+                None => format!(": {reason}"),
+            };
+            offenders.push(Offender::new("Right", permission, format!("is not allowed{details}")).hint(hint));
+        }
+    }
+    pass_if_empty(offenders, pluralize(input.permissions.len(), "RBAC permission") + " granted")
+}

@@ -1,0 +1,138 @@
+//! The `host-access` check: applies the host checks of a reboot to many nodes at once.
+
+use super::{GateInput, RuleOutcome, host, patch_access};
+use crate::context::StepContext;
+use crate::context::host_access::{preview, with_host};
+use crate::setup::settings::Backends;
+use futures::StreamExt;
+use pitstop_backend::Hosts;
+use pitstop_backend::clock::now;
+use pitstop_domain::host::HostReadiness;
+use pitstop_domain::node::platform::Platform;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::{Failure, Gate, GateId, HostFacts, NodeRow, Offender, RollAction, Verdict};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Below the default `MaxStartups` of a jump host.
+const CONCURRENCY: usize = 8;
+/// Host findings that usually clear before a later node is serviced. Each node's own preflight still enforces them.
+const TRANSIENT: [&str; 3] = ["package-manager", "kubeadm", "inhibitor"];
+
+type Probe = (NodeRow, Result<HostFacts, Failure>, Option<Result<HostReadiness, Failure>>);
+
+/// Checks SSH access, identity, sudo and reboot blockers on the hosts of `nodes`. Read-only.
+///
+/// `patch` is the patch command that sudo must allow, or empty if there is none.
+/// No new connection is opened after `budget` has elapsed; the evidence counts the hosts that were not checked.
+pub async fn host_access(
+    backends: &Backends,
+    cluster: &GateInput,
+    nodes: Vec<NodeRow>,
+    patch: &[String],
+    budget: Duration,
+) -> Gate {
+    let mut offenders: Vec<Offender> =
+        nodes.iter().filter_map(|row| platform_offender(backends, row)).collect();
+    let gate = check_hosts(backends, cluster, nodes, patch, budget, None).await;
+    if offenders.is_empty() {
+        return gate;
+    }
+    offenders.extend(gate.offenders);
+    GateId::HostAccess.failed(offenders, now())
+}
+
+/// Reports a node that a roll would include, but could not reboot with the current settings.
+fn platform_offender(backends: &Backends, row: &NodeRow) -> Option<Offender> {
+    row.platform().filter(|platform| matches!(platform, Platform::Talos | Platform::Bottlerocket))?;
+    let Failure { message, hint, .. } =
+        crate::setup::platform::obstacle(row, &RollAction::Reboot, &backends.settings.service)?;
+    let offender = Offender::new("Host", row.name.as_str(), format!("({message})"));
+    Some(Offender { hint, ..offender.on_node(Some(&row.name)) })
+}
+
+/// Like [`host_access`], but a `run` briefly holds a host pod on each node if it needs one. Without a run, host pods are
+/// only checked with a dry run.
+pub(crate) async fn check_hosts(
+    backends: &Backends,
+    cluster: &GateInput,
+    mut nodes: Vec<NodeRow>,
+    patch: &[String],
+    budget: Duration,
+    run: Option<&StepContext>,
+) -> Gate {
+    let platform = nodes.iter().find_map(NodeRow::platform);
+    nodes.retain(|row| row.platform().is_none());
+    if let Some(platform) = platform.filter(|_| nodes.is_empty()) {
+        return GateId::HostAccess.gate(Verdict::NotApplicable, platform.limit(), now());
+    }
+    if backends.host_pods().is_some() && run.is_none() {
+        return preview::check_host_access(backends, &nodes).await;
+    }
+    let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
+    let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
+    let Some(hosts) = &backends.hosts else {
+        return match host::check_identity(&input) {
+            Err(failure) => gate(Verdict::Unknown, failure.to_line()),
+            Ok(_) => gate(Verdict::NotApplicable, "nodes are rebooted without SSH".to_owned()),
+        };
+    };
+    let (total, started) = (nodes.len(), Instant::now());
+    let probes: Vec<_> =
+        nodes.into_iter().map(|row| probe_in(run.cloned(), hosts.clone(), row, patch.to_vec())).collect();
+    let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
+    let results: Vec<Probe> = futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await;
+    let (checked, mut offenders) = (results.len(), Vec::new());
+    let mut warning = None;
+    for (row, facts, readiness) in results {
+        warning = warning.or_else(|| patch_access::warning(readiness.as_ref()?.as_ref().ok()?));
+        (input.node, input.host, input.readiness) = (Some(row.name.clone()), Some(facts), readiness);
+        offenders.extend(problems(&input, &row));
+    }
+    if !offenders.is_empty() {
+        offenders.sort_by(|a, b| a.name.cmp(&b.name));
+        return GateId::HostAccess.failed(offenders, now());
+    }
+    let rest = match total - checked {
+        0 => String::new(),
+        rest => format!("; {rest} more not checked yet (each is checked before its node is cordoned)"),
+    };
+    let warning = warning.map(|text| format!("; {text}")).unwrap_or_default();
+    gate(Verdict::Passed, format!("{} checked{rest}{warning}", pluralize(checked, "host")))
+}
+
+async fn probe_in(run: Option<StepContext>, hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
+    let probe = Box::pin(probe(hosts, row.clone(), patch));
+    let Some(ctx) = run else { return probe.await };
+    let result = with_host(&ctx, &row, probe).await;
+    result.unwrap_or_else(|failure| (row, Err(failure), None))
+}
+
+async fn probe(hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
+    let facts = hosts.fetch_facts(&row).await.map_err(Failure::from);
+    if facts.is_err() {
+        return (row, facts, None);
+    }
+    let mut readiness = hosts.check_readiness(&row).await.map_err(Failure::from);
+    if let Ok(readiness) = &mut readiness {
+        readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
+        patch_access::check(&hosts, &row, &patch, readiness).await;
+    }
+    (row, facts, Some(readiness))
+}
+
+/// Returns the offenders of the first host rule that does not pass.
+fn problems(input: &GateInput, row: &NodeRow) -> Vec<Offender> {
+    for rule in [host::check_identity, host::check_can_reboot] {
+        match rule(input) {
+            Ok(RuleOutcome::Failed(offenders)) => return offenders,
+            Ok(_) => {}
+            Err(mut failure) => {
+                let hint = failure.hint.take();
+                let offender = Offender::new("Host", row.name.as_str(), format!("({})", failure.to_line()));
+                return vec![Offender { hint, ..offender.on_node(Some(&row.name)) }];
+            }
+        }
+    }
+    Vec::new()
+}

@@ -1,0 +1,242 @@
+//! Checks the pods that the cluster depends on: the control plane's static pods and system-critical pods.
+
+use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
+use crate::setup::text::join;
+use pitstop_domain::apps::Application;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods, cmd};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the manifest hash of each static pod. The same manifests must run after a reboot.
+pub fn manifest_hashes(pods: &Pods) -> BTreeMap<String, String> {
+    let hashes = pods.all().filter(|pod| pod.mirror);
+    hashes.filter_map(|pod| Some((pod.key.to_string(), pod.manifest.clone()?))).collect()
+}
+
+/// Returns whether the pod has a reserved priority class (`system-cluster-critical` or `system-node-critical`).
+pub(super) fn is_critical(pod: &PodRow) -> bool {
+    pod.priority_class.starts_with("system-")
+}
+
+/// Returns whether the pod is scheduled and should be running, but is not Ready.
+pub(super) fn is_unready(pod: &PodRow) -> bool {
+    pod.node.is_some() && !pod.ready && !pod.is_finished() && pod.deleting.is_none() && !pod.is_pitstop()
+}
+
+/// Returns whether the pod should be running but has not been scheduled.
+pub(super) fn is_unscheduled(pod: &PodRow) -> bool {
+    pod.node.is_none() && pod.deleting.is_none() && !pod.is_finished() && !pod.is_runner()
+}
+
+/// Returns the pod's workload in the format stored in journals, such as `shop/Deployment frontend`.
+pub(super) fn workload_key(pod: &PodRow) -> String {
+    let namespace = &pod.key.namespace;
+    match &pod.owner {
+        // A mirror pod is owned by its node, so its own name is more specific.
+        Some(owner) if !pod.mirror => format!("{namespace}/{} {}", owner.kind, owner.name),
+        _ => format!("{namespace}/{}", pod.key.name),
+    }
+}
+
+/// Returns the pod's workload for display, such as `Deployment shop/frontend`.
+pub(super) fn workload_label(pod: &PodRow) -> String {
+    Application::from_pod(pod).map_or_else(|| pod.key.to_string(), |app| app.to_string())
+}
+
+/// Returns a suffix with the pod's waiting reason and restart count, such as `(CrashLoopBackOff, 7 restarts)`. Empty if
+/// it has neither.
+pub(super) fn status_suffix(pod: &PodRow) -> String {
+    let waiting = pod.waiting.clone().into_iter();
+    let restarts = (pod.restarts > 0).then(|| pluralize(pod.restarts as usize, "restart"));
+    let parts: Vec<String> = waiting.chain(restarts).collect();
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
+}
+
+fn pod_offender(pod: &PodRow, problem: String) -> Offender {
+    let owner = match &pod.node {
+        Some(node) if pod.mirror => format!("static pod on {node}"),
+        _ => workload_label(pod),
+    };
+    Offender::new("Pod", &pod.key.name, problem)
+        .in_namespace(&pod.key.namespace)
+        .with_owner(owner)
+        .since(pod.ready_changed.or(pod.created))
+        .on_node(pod.node.as_ref())
+        .hint(pod_hint(pod))
+}
+
+fn pod_hint(pod: &PodRow) -> String {
+    let (namespace, name) = (&pod.key.namespace, &pod.key.name);
+    let logs_command = cmd!("kubectl -n {} logs {} --previous", namespace, name);
+    if pod.mirror || pod.owner.is_none() {
+        return logs_command;
+    }
+    let command = cmd!("kubectl -n {} delete pod {}", namespace, name);
+    format!("{logs_command}; to recreate the pod, run {command}")
+}
+
+/// Returns a static pod's name without its node suffix.
+fn component_name<'a>(pod: &'a PodRow, row: &NodeRow) -> &'a str {
+    let name = pod.key.name.as_str();
+    name.strip_suffix(row.name.as_str()).map_or(name, |name| name.trim_end_matches('-'))
+}
+
+const REQUIRED_COMPONENTS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+
+/// Checks that every static pod of every control-plane node exists, is Ready, runs the same manifest as before, and has
+/// not restarted between two readings.
+pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
+    let (pods, nodes) = (input.pods()?, input.nodes()?);
+    let control_planes: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
+    if control_planes.is_empty() {
+        return not_applicable("the control plane is externally managed");
+    }
+    let mirrors = |row: &NodeRow| pods.on_node(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror);
+    let total: usize = control_planes.iter().map(|row| mirrors(row).count()).sum();
+    if total == 0 {
+        return not_applicable("control-plane nodes run no static pods");
+    }
+    // The number of control-plane nodes that run each component.
+    let components =
+        |row: &NodeRow| mirrors(row).map(|pod| component_name(pod, row)).collect::<BTreeSet<_>>();
+    let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for name in control_planes.iter().flat_map(|row| components(row)) {
+        *node_counts.entry(name).or_default() += 1;
+    }
+    node_counts.retain(|name, on| REQUIRED_COMPONENTS.contains(name) || *on * 2 > control_planes.len());
+    let mut offenders = Vec::new();
+    for row in &control_planes {
+        for name in node_counts.keys().filter(|name| !components(row).contains(*name)) {
+            let offender = Offender::new("StaticPod", *name, format!("is missing on {}", row.name));
+            let hint = if row.platform() == Some(pitstop_domain::node::platform::Platform::Talos) {
+                cmd!(
+                    "talosctl get staticpods --nodes {}",
+                    row.address.as_deref().unwrap_or(row.name.as_str())
+                )
+            } else {
+                input
+                    .settings
+                    .service
+                    .hosts
+                    .adapt_hint(&cmd!("ssh {} ls /etc/kubernetes/manifests", row.name))
+            };
+            offenders.push(offender.with_owner(row.name.as_str()).on_node(Some(&row.name)).hint(hint));
+        }
+        offenders.extend(mirrors(row).filter_map(|pod| static_pod_offender(input, pod)));
+    }
+    let mut evidence = format!("{} Ready", pluralize(total, "static pod"));
+    let has_new_hash = |pod: &&PodRow| changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod);
+    let rehashed: Vec<&str> = pods.all().filter(has_new_hash).map(|pod| pod.key.name.as_str()).collect();
+    if !rehashed.is_empty() {
+        evidence.push_str(&format!("; hash changed by the kubelet upgrade: {}", rehashed.join(", ")));
+    }
+    pass_if_empty(offenders, evidence)
+}
+
+fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+    if !pod.ready {
+        return Some(pod_offender(pod, format!("is not Ready{}", status_suffix(pod))));
+    }
+    if let Some((before, current)) = changed_hash(input, pod).filter(|_| is_hash_comparable(input, pod)) {
+        let problem = format!("has a changed manifest (hash was {before}, now {current})");
+        return Some(pod_offender(pod, problem).hint("compare /etc/kubernetes/manifests with the backup"));
+    }
+    stale(input, pod).or_else(|| restart_offender(input, pod))
+}
+
+/// Reports a pod whose Ready status dates from before the reboot of its node.
+pub(super) fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+    let (before, node) = (input.checkpoint()?.containers_before.as_ref()?, input.target()?);
+    let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
+    is_stale.then(|| {
+        pod_offender(pod, "has not been reported as started since the reboot".to_owned())
+            .hint(format!("check the kubelet on {}", node.name))
+    })
+}
+
+/// Returns the old and new manifest hash if the pod's hash differs from the checkpoint's.
+fn changed_hash<'a>(input: &'a GateInput, pod: &'a PodRow) -> Option<(&'a str, &'a str)> {
+    let before = input.checkpoint()?.manifests.get(&pod.key.to_string())?;
+    let current = pod.manifest.as_ref().filter(|current| *current != before)?;
+    Some((before, current))
+}
+
+/// Returns whether a changed hash implies a changed manifest.
+///
+/// Each kubelet minor version computes different hashes and publishes them up to 90s after it starts, so hashes on
+/// other nodes can change at any time. A replacement machine has its own manifests.
+fn is_hash_comparable(input: &GateInput, pod: &PodRow) -> bool {
+    let target = input.target().filter(|row| pod.node.as_ref() == Some(&row.name));
+    target.zip(input.checkpoint()).is_some_and(|(row, checkpoint)| {
+        let kubelet = checkpoint.node.as_ref().map_or(&row.version, |before| &before.version);
+        *kubelet == row.version && !checkpoint.is_replacement(row)
+    })
+}
+
+/// Checks that every system-critical pod is Ready and has not restarted between two readings, ignoring pre-existing
+/// failures.
+///
+/// As in kops, pods are selected by priority class rather than by namespace. Unscheduled pods count unless a node is
+/// deliberately being kept unschedulable.
+pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
+    // A node that has just returned may not be schedulable yet.
+    let include_unscheduled = !matches!(input.purpose, CheckPurpose::Return { .. });
+    let pods = input.pods()?;
+    let empty_baseline = Baseline::default();
+    let baseline = input.baseline().unwrap_or(&empty_baseline);
+    let critical: Vec<&PodRow> = pods
+        .all()
+        .filter(|pod| is_critical(pod) && !pod.is_finished())
+        // Pods on a node under maintenance go down and come back with it.
+        .filter(|pod| !pod.node.as_ref().is_some_and(|node| input.is_concurrent(node)))
+        .collect();
+    let unscheduled = critical.iter().filter(|pod| is_unscheduled(pod)).count();
+    let failing: Vec<&PodRow> = critical
+        .iter()
+        .copied()
+        // The control plane's static pods have their own check.
+        .filter(|pod| !(input.node.is_none() && pod.mirror))
+        .filter(|pod| is_unready(pod) || (include_unscheduled && is_unscheduled(pod)))
+        .collect();
+    let unexcused = super::baseline::new_failures(baseline, &failing, pods);
+    let mut offenders: Vec<Offender> = unexcused.iter().map(|pod| unhealthy_pod_offender(pod)).collect();
+    offenders.extend(
+        critical.iter().filter(|pod| !pod.mirror && pod.ready).filter_map(|pod| restart_offender(input, pod)),
+    );
+    let on_node =
+        input.node.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.mirror && !pod.is_pitstop());
+    offenders.extend(on_node.filter_map(|pod| stale(input, pod)));
+    let mut evidence = pluralize(critical.len(), "critical pod");
+    if !include_unscheduled && unscheduled > 0 {
+        evidence.push_str(&format!(", {unscheduled} unscheduled"));
+    }
+    let is_unclassed =
+        |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_unready(pod);
+    let describe = |pod: &PodRow| format!("{}{}", pod.key.name, status_suffix(pod));
+    let unclassed = join(pods.all().filter(is_unclassed).map(describe), ", ");
+    if !unclassed.is_empty() {
+        evidence.push_str(&format!("; also not Ready (no system priority class): {unclassed}"));
+    }
+    let ignored = baseline.describe();
+    if !ignored.is_empty() {
+        evidence.push_str(&format!("; ignored as pre-existing failures: {}", ignored.join(", ")));
+    }
+    pass_if_empty(offenders, evidence)
+}
+
+/// Builds the offender for a pod that is unscheduled or not Ready.
+pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
+    if is_unscheduled(pod) {
+        let hint = cmd!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name);
+        return pod_offender(pod, format!("is not scheduled{}", status_suffix(pod))).hint(hint);
+    }
+    pod_offender(pod, format!("is not Ready{}", status_suffix(pod)))
+}
+
+/// Detects a pod that is Ready in both readings but restarted in between.
+pub(super) fn restart_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+    let previous = input.stability_snapshot()?.restarts.get(&pod.key.to_string())?;
+    let problem =
+        || format!("restarted between two samples (restart count {previous}, now {})", pod.restarts);
+    (pod.restarts > *previous).then(|| pod_offender(pod, problem()))
+}

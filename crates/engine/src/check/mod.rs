@@ -1,0 +1,7 @@
+//! Reads the cluster and judges it, without changing a node. A new check belongs in `gate`.
+
+pub(crate) mod attachments;
+pub mod checklist;
+pub mod forecast;
+pub mod gate;
+pub(crate) mod step_checks;

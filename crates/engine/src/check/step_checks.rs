@@ -1,0 +1,151 @@
+//! Evaluates the checks of one step, both for a run and before it starts.
+
+use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
+use crate::check::gate::{check_hosts, evaluate_checks, failed_gates, patch_access};
+use crate::context::StepContext;
+use crate::context::host_access::{hold_if_ready, reach_etcd};
+use crate::setup::overrides::Overrides;
+use crate::setup::pending::pending_nodes;
+use crate::setup::settings::Backends;
+use futures::FutureExt;
+use pitstop_domain::{
+    Failure, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Step, StepKind, Verdict,
+};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a roll spends checking the hosts of its later nodes.
+pub(crate) const HOST_BUDGET: Duration = Duration::from_secs(45);
+
+/// Evaluates the checks of one step of a plan.
+pub(crate) struct StepChecks<'a> {
+    pub backends: &'a Backends,
+    pub plan: &'a Plan,
+    pub step: &'a Step,
+    pub accepted: &'a Overrides,
+    /// Other nodes that the same roll is working on.
+    pub siblings: BTreeSet<NodeName>,
+    /// Whether the run has already completed or skipped its patch step.
+    pub is_patched: bool,
+}
+
+impl StepChecks<'_> {
+    /// Reads the cluster once and evaluates the checks for `purpose`.
+    pub async fn read(
+        &self,
+        purpose: CheckPurpose,
+        details: &mut DetailCache,
+    ) -> Result<(GateInput, Vec<Gate>), Failure> {
+        let node = self.node().await?;
+        let has_etcd_checks =
+            self.step.gates.iter().any(|gate| matches!(gate, GateId::EtcdQuorum | GateId::EtcdMember));
+        let had_etcd = has_etcd_checks && self.step.node.as_ref() == Some(&node);
+        let mut input =
+            GateInput::fetch_with_role(self.backends, Some(&node), had_etcd, purpose).boxed().await;
+        if matches!(input.purpose, CheckPurpose::Before { .. }) {
+            crate::setup::platform::ensure_supported(
+                self.plan,
+                &input.cluster,
+                &self.backends.settings.service,
+            )?;
+        }
+        input.sibling_nodes = self.siblings.clone();
+        input.run_nodes = self.plan.nodes.iter().cloned().collect();
+        if let (Some(hosts), Some(row), Some(Ok(readiness))) =
+            (&self.backends.hosts, input.cluster.nodes.get(&node), &mut input.readiness)
+        {
+            patch_access::check(hosts, row, self.pending_patch(), readiness).boxed().await;
+        }
+        let mut gates = self.evaluate(&input);
+        if matches!(&failed_gates(&gates)[..], [last] if last.name == GateId::EtcdHash)
+            && input.etcd.is_some()
+        {
+            input.fetch_hashes(self.backends).await;
+            gates = self.evaluate(&input);
+        }
+        details.annotate(&self.backends.cluster, &mut gates).await;
+        Ok((input, gates))
+    }
+
+    /// Starts the host pods that the checks for `purpose` need, if hosts are reached through pods.
+    pub async fn start_host_pods(&self, ctx: &StepContext, purpose: &CheckPurpose) -> Result<(), Failure> {
+        let checks_host = matches!(purpose, CheckPurpose::Before { .. }) && !self.only_drains();
+        if checks_host && self.backends.host_pods().is_some() {
+            hold_if_ready(ctx, &self.node().await?).await?;
+        }
+        reach_etcd(ctx).await
+    }
+
+    /// Checks the hosts of a roll's later nodes. Returns `None` if there are none, or if the plan needs no hosts.
+    pub async fn later_hosts(
+        &self,
+        input: &GateInput,
+        run: Option<&StepContext>,
+    ) -> Result<Option<Gate>, Failure> {
+        let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
+            return Ok(None);
+        };
+        let pending = pending_nodes(self.backends, self.plan).await?;
+        let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));
+        let rows: Vec<_> = later.filter_map(|node| input.cluster.nodes.get(node)).cloned().collect();
+        let is_waived = self.accepted.contains(&GateId::UpgradeHosts, self.step.kind);
+        if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
+            return Ok(None);
+        }
+        let mut gate =
+            check_hosts(self.backends, input, rows, self.pending_patch(), HOST_BUDGET, run).boxed().await;
+        if roll.options.keep_going && !gate.verdict.allows_progress() {
+            gate.verdict = Verdict::Accepted("--keep-going".to_owned());
+        }
+        Ok(Some(self.accepted.apply(gate, self.step.kind)))
+    }
+
+    /// Returns the node to check: the step's own, or for a roll the first one that is not skipped.
+    async fn node(&self) -> Result<NodeName, Failure> {
+        let pending =
+            if self.is_roll_preflight() { pending_nodes(self.backends, self.plan).await.ok() } else { None };
+        let node = pending.into_iter().flatten().next().or_else(|| self.step.node.clone());
+        node.ok_or_else(|| failure!(Unexpected, "the step has no node"))
+    }
+
+    fn evaluate(&self, input: &GateInput) -> Vec<Gate> {
+        let apply_overrides = |mut gate: Gate| {
+            if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
+                gate =
+                    gate.name.gate(Verdict::NotApplicable, "a drain does not require host access", gate.at);
+            }
+            self.accepted.apply(gate, self.step.kind)
+        };
+        evaluate_checks(input).into_iter().map(apply_overrides).collect()
+    }
+
+    /// Returns the patch command that the run has yet to execute, or an empty slice if there is none.
+    fn pending_patch(&self) -> &[String] {
+        let patches = match self.plan.roll_action() {
+            Some(RollAction::Reboot) if self.is_roll_preflight() => true,
+            Some(RollAction::Upgrade(upgrade)) if self.is_roll_preflight() => upgrade.reboots,
+            _ => self.plan.applicable_steps().any(|step| step.kind == StepKind::Patch),
+        };
+        match &self.backends.settings.service.patch {
+            Some(patch) if patches && !self.is_patched => &patch.argv,
+            _ => &[],
+        }
+    }
+
+    fn is_roll_preflight(&self) -> bool {
+        self.plan.kind == Kind::Roll && self.step.kind == StepKind::Preflight
+    }
+
+    fn only_drains(&self) -> bool {
+        self.plan.roll.as_ref().is_some_and(|roll| roll.options.action == RollAction::DrainOnly)
+    }
+}
+
+/// Returns what to read before `plan` changes a node. `run` owns the lock if `is_locked` is set.
+pub(crate) fn before_change(plan: &Plan, run: Option<RunId>, is_locked: bool) -> CheckPurpose {
+    if plan.kind == Kind::Replace {
+        CheckPurpose::Loss { run, is_locked, lock: plan.lock }
+    } else {
+        CheckPurpose::Before { run, is_locked, lock: plan.lock, outage: plan.outage }
+    }
+}

@@ -1,0 +1,463 @@
+//! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through it.
+
+mod change;
+pub mod host_access;
+pub(crate) mod journal_copy;
+pub(crate) mod output;
+pub(crate) mod roll_context;
+pub(crate) mod run_state;
+
+pub use change::{BeforeSend, Direction};
+
+use crate::context::roll_context::{RollContext, RollState};
+use crate::context::run_state::FirstPass;
+use crate::context::run_state::Silencer;
+use crate::setup::backoff::backoff_delay;
+use crate::setup::overrides::Overrides;
+use crate::setup::settings::{Backends, Settings};
+use crate::store::checkpoint::Checkpoint;
+use crate::store::copier::Copier;
+use crate::store::event_log::EventLog;
+use crate::store::journal::{JournalLine, LARGE_RUN};
+use crate::store::lock::LeaseRenewer;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use pitstop_backend::clock::now;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::run::policy::Role;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Attendance, Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit,
+    Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange, Verdict,
+};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// State shared by all steps of a run.
+pub struct RunContext {
+    pub backends: Backends,
+    pub permit: Permit,
+    pub attendance: Attendance,
+    pub run: RunId,
+    pub plan: Plan,
+    pub events: EventLog,
+    /// The settle time before the final check. It can be changed during the run.
+    pub settle: watch::Sender<Duration>,
+    pub accepted: Overrides,
+    pub siblings: Option<Arc<RollState>>,
+    /// Interrupts the run immediately.
+    pub stop: CancellationToken,
+    /// Ends the run after the current step, so that another user can resume it.
+    pub hand_over: CancellationToken,
+    /// The run's lock as observed before a takeover, during which it was not renewed.
+    pub idle_lock: Option<Box<LeaseRow>>,
+    /// Whether this process has seen the node pass its verification. A resumed run does not rely on an earlier process.
+    pub(crate) is_verified: AtomicBool,
+    /// The first pass of a roll's final check, if the last node's run has made it.
+    pub(crate) first_pass: Mutex<Option<FirstPass>>,
+    /// When the health checks passed, until the disruption that they guard has started.
+    pub health_passed: Mutex<Option<Stamp>>,
+    pub silencer: Silencer,
+    /// The last step whose intent a Job has stored in the cluster.
+    pub(crate) stored_step: Mutex<Option<usize>>,
+    pub(crate) selection: Mutex<crate::context::run_state::SelectionState>,
+    checkpoint: Mutex<Checkpoint>,
+    renewer: Mutex<Option<Arc<LeaseRenewer>>>,
+    copier: OnceLock<Arc<Copier>>,
+    /// Set once this process has left the run to another pod of its Job.
+    has_yielded: AtomicBool,
+}
+
+impl RunContext {
+    pub fn new(
+        backends: Backends,
+        permit: Permit,
+        run: RunId,
+        plan: Plan,
+        events: EventLog,
+        stop: CancellationToken,
+    ) -> Self {
+        let (settle, _) = watch::channel(backends.settings.timing.planned_settle_period(&plan));
+        let accepted = Overrides::from_reasons(&plan.accept);
+        Self {
+            attendance: backends.settings.attendance(&permit),
+            backends,
+            permit,
+            run,
+            plan,
+            events,
+            settle,
+            accepted,
+            siblings: None,
+            stop,
+            hand_over: CancellationToken::new(),
+            idle_lock: None,
+            is_verified: AtomicBool::default(),
+            first_pass: Mutex::default(),
+            health_passed: Mutex::default(),
+            silencer: Silencer::default(),
+            stored_step: Mutex::default(),
+            selection: Mutex::default(),
+            checkpoint: Mutex::default(),
+            renewer: Mutex::default(),
+            copier: OnceLock::new(),
+            has_yielded: AtomicBool::default(),
+        }
+    }
+
+    /// Makes this a node run of `roll`, sharing the roll's lock, journal copier and set of active nodes.
+    #[must_use]
+    pub fn with_roll(mut self, roll: Option<RollContext>) -> Self {
+        if let Some(RollContext { siblings, renewer, copier, hand_over }) = roll {
+            self.siblings = Some(siblings);
+            self.renewer = Mutex::new(renewer);
+            self.hand_over = hand_over;
+            self.copier = copier.map(OnceLock::from).unwrap_or_default();
+        }
+        self
+    }
+
+    /// Returns the context that this roll passes to its node runs.
+    pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
+        let hand_over = self.hand_over.clone();
+        RollContext { siblings, renewer: self.renewer(), copier: self.copier.get().cloned(), hand_over }
+    }
+
+    /// Returns the journal copier. The first call enables copying the journal to the cluster.
+    pub fn copier(&self) -> Arc<Copier> {
+        self.copier.get_or_init(|| Arc::new(Copier::new(&self.backends, &self.run, &self.permit))).clone()
+    }
+
+    /// Returns the journal copier if copying is enabled.
+    pub(crate) fn started_copier(&self) -> Option<&Arc<Copier>> {
+        self.copier.get()
+    }
+
+    /// Interrupts the run and leaves its lock, its copy and its changes to the other pod of this Job that has begun it.
+    pub(crate) fn yield_to_other_pod(&self) {
+        self.has_yielded.store(true, Ordering::Relaxed);
+        self.stop.cancel();
+    }
+
+    /// If someone else has resumed or ended this run since its lock expired, returns a message naming them.
+    pub async fn find_new_owner(&self) -> Option<String> {
+        if self.has_yielded.load(Ordering::Relaxed) {
+            return Some(format!(
+                "another pod of {} has begun run {}",
+                self.backends.settings.holder, self.run
+            ));
+        }
+        let (renewer, copier) = (self.renewer()?, self.copier.get()?);
+        renewer.find_new_owner(copier).boxed().await
+    }
+
+    /// Updates the cluster's copy of the journal, warning once if that fails. Set `is_required` before an irreversible
+    /// change.
+    pub async fn sync_journal_copy(&self, step: usize, is_required: bool) {
+        let Some(copier) = self.copier.get().filter(|_| !self.has_yielded.load(Ordering::Relaxed)) else {
+            return;
+        };
+        if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
+            self.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
+        }
+        if let Some(text) = copier.take_deletions() {
+            self.events.note(step, text).await;
+        }
+    }
+
+    /// Returns whether this is a node run of a roll whose in-cluster copy is costly to write.
+    pub(crate) fn has_large_copy(&self) -> bool {
+        self.plan.parent.is_some() && self.copier.get().is_some_and(|copier| copier.is_large())
+    }
+
+    /// Deletes the cluster's copy of the journal, and stops writing it.
+    pub(crate) async fn discard_journal_copy(&self) {
+        if let Some(copier) = self.copier.get() {
+            copier.discard().boxed().await;
+        }
+    }
+
+    pub fn role(&self) -> Role {
+        if self.plan.parent.is_some() { Role::Node } else { Role::Standalone }
+    }
+
+    /// Builds the context for an attempt at step `index`, or returns `None` if there is no such step.
+    pub(crate) fn step_context(self: &Arc<Self>, index: usize) -> Option<StepContext> {
+        let mut step = self.events.with_step(index, |view| Some(view.step.clone()))?;
+        if step.kind == StepKind::Settle {
+            let planned = self.backends.settings.timing.planned_settle_period(&self.plan);
+            step.timeout = (step.timeout + *self.settle.borrow()).saturating_sub(planned);
+        }
+        let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
+        let (shared, cancel) = (self.clone(), CancellationToken::new());
+        Some(StepContext {
+            shared,
+            index,
+            step,
+            cancel,
+            deadline,
+            extension: Arc::default(),
+            caveat: Arc::default(),
+        })
+    }
+
+    /// Returns the ID of the run that owns the lock: the parent roll if there is one, otherwise this run.
+    pub fn lock_owner(&self) -> &RunId {
+        self.plan.parent.as_ref().unwrap_or(&self.run)
+    }
+
+    /// Returns the other nodes that the same roll is currently working on.
+    pub fn siblings(&self) -> BTreeSet<NodeName> {
+        let mut nodes = self.siblings.as_ref().map(|siblings| siblings.active_nodes()).unwrap_or_default();
+        for own in &self.plan.nodes {
+            nodes.remove(own);
+        }
+        nodes
+    }
+
+    /// Replaces the checkpoint with one restored from the journal.
+    #[must_use]
+    pub fn with_checkpoint(mut self, checkpoint: Checkpoint) -> Self {
+        self.checkpoint = Mutex::new(checkpoint);
+        self
+    }
+
+    /// Returns a copy of the current checkpoint.
+    pub fn checkpoint(&self) -> Checkpoint {
+        self.checkpoint.lock().clone()
+    }
+
+    /// Applies `change` to the checkpoint and writes the result durably to the journal.
+    pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
+        let changes = self.events.with_view(RunView::changes).unwrap_or_default();
+        let checkpoint = {
+            let mut checkpoint = self.checkpoint.lock();
+            let recorded = checkpoint.found.as_ref().filter(|found| found.nodes.len() > LARGE_RUN);
+            let recorded_at = recorded.map(|found| found.at);
+            change(&mut checkpoint);
+            checkpoint.sync_cordons(&changes);
+            // The initial state of a large run is journaled only once.
+            let omitted = checkpoint.found.take_if(|found| Some(found.at) == recorded_at);
+            let line = checkpoint.clone();
+            checkpoint.found = checkpoint.found.take().or(omitted);
+            line
+        };
+        self.events.record(&JournalLine::Checkpoint { at: now(), checkpoint: Box::new(checkpoint) }, true)
+    }
+
+    /// Records the UIDs of pods that a step evicted or that left its nodes. This is not written, because the journal's
+    /// results already imply it.
+    pub fn record_moved(&self, step: usize, pods: impl IntoIterator<Item = String>) {
+        self.checkpoint.lock().moved.entry(step).or_default().extend(pods);
+    }
+
+    /// Returns the lease renewer, if the run holds the lock.
+    pub fn renewer(&self) -> Option<Arc<LeaseRenewer>> {
+        self.renewer.lock().clone()
+    }
+
+    /// Sets or clears the lease renewer, returning the previous one.
+    pub fn replace_renewer(&self, renewer: Option<Arc<LeaseRenewer>>) -> Option<Arc<LeaseRenewer>> {
+        std::mem::replace(&mut *self.renewer.lock(), renewer)
+    }
+}
+
+/// The result of running a step.
+pub type StepResult = Result<Outcome, Failure>;
+
+/// The context of one attempt at a step.
+#[derive(Clone)]
+pub struct StepContext {
+    pub shared: Arc<RunContext>,
+    pub index: usize,
+    pub step: Step,
+    pub cancel: CancellationToken,
+    pub deadline: Option<Stamp>,
+    /// Time added to the step's timeout.
+    pub extension: Arc<Mutex<Duration>>,
+    /// What the result must say about this attempt, even if it succeeds.
+    pub caveat: Arc<Mutex<Option<Caveat>>>,
+}
+
+impl StepContext {
+    pub fn set_caveat(&self, caveat: Option<Caveat>) {
+        *self.caveat.lock() = caveat;
+    }
+
+    /// Returns the time added to the step's timeout so far.
+    pub fn extra_time(&self) -> Duration {
+        *self.extension.lock()
+    }
+
+    /// Extends the step's timeout.
+    pub fn extend(&self, by: Duration) {
+        *self.extension.lock() += by;
+    }
+
+    /// Extends the step's timeout to at least `total`.
+    pub fn extend_to(&self, total: Duration) {
+        let mut extension = self.extension.lock();
+        *extension = (*extension).max(total.saturating_sub(self.step.timeout));
+    }
+
+    pub fn backends(&self) -> &Backends {
+        &self.shared.backends
+    }
+
+    pub fn permit(&self) -> &Permit {
+        &self.shared.permit
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        &self.shared.backends.cluster
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.shared.backends.settings
+    }
+
+    /// Fetches a node with its heartbeat, retrying transient errors.
+    pub async fn fetch_node(&self, node: &NodeName) -> Result<NodeRow, Failure> {
+        self.retry("reading the node", || self.cluster().fetch_node(node)).await
+    }
+
+    /// Sleeps for the configured polling interval.
+    pub async fn sleep_poll_interval(&self) {
+        tokio::time::sleep(self.settings().timing.poll).await;
+    }
+
+    /// Returns the step's node, or a failure if it has none.
+    pub fn node(&self) -> Result<&NodeName, Failure> {
+        self.step.node.as_ref().ok_or_else(|| {
+            Failure::new(FailureKind::Unexpected, format!("{} has no node", self.step.kind.label()))
+        })
+    }
+
+    /// Reports `text` as the step's progress.
+    pub fn set_status(&self, text: impl Into<String>) {
+        self.progress(Progress { text: text.into(), ..Progress::default() });
+    }
+
+    /// Reports the step's progress, filling in the deadline if it is unset.
+    pub fn progress(&self, progress: Progress) {
+        let deadline = progress.deadline.or_else(|| Some(self.deadline?.plus(self.extra_time())));
+        self.shared.events.progress(self.index, Progress { deadline, ..progress });
+    }
+
+    /// Emits the result of a check.
+    pub async fn emit_gate(&self, gate: Gate) {
+        self.shared.events.emit(RunChange::GateRead { step: self.index, gate }).await;
+    }
+
+    /// Emits the results of several checks.
+    pub async fn emit_gates(&self, gates: &[Gate]) {
+        for gate in gates {
+            self.emit_gate(gate.clone()).await;
+        }
+    }
+
+    /// Returns whether the step may proceed despite `finding`. Unless the finding is merely informational, it is
+    /// emitted as a failed check that the user may have overridden.
+    pub async fn is_finding_accepted(&self, finding: &GateId, evidence: &str) -> bool {
+        if finding.weight() == Severity::Word {
+            return true;
+        }
+        self.submit_gate(finding.gate(Verdict::Failed, evidence, now())).await
+    }
+
+    /// Applies the user's overrides to `gate`, emits it, and returns whether it passes.
+    pub async fn submit_gate(&self, gate: Gate) -> bool {
+        let gate = self.shared.accepted.apply(gate, self.step.kind);
+        let is_open = gate.verdict.allows_progress();
+        self.emit_gate(gate).await;
+        is_open
+    }
+
+    /// Returns `Done` if `finding` is accepted, or `Warned` otherwise.
+    pub async fn finding_outcome(&self, finding: &GateId, message: String) -> Outcome {
+        if self.is_finding_accepted(finding, &message).await {
+            Outcome::Done(message)
+        } else {
+            Outcome::Warned(message)
+        }
+    }
+
+    /// Adds an informational message to the run's log.
+    pub async fn note(&self, text: impl Into<String>) {
+        self.shared.events.note(self.index, text).await;
+    }
+
+    /// Records that the step's irreversible request may have been delivered from this point on.
+    pub async fn mark_request_sent(&self) {
+        self.shared.events.emit(RunChange::RequestSent { step: self.index }).await;
+    }
+
+    /// Adds a warning to the run's log.
+    pub async fn warn(&self, text: impl Into<String>) {
+        self.shared.events.warn(self.index, text).await;
+    }
+
+    /// Returns a copy of the run's checkpoint.
+    pub fn checkpoint(&self) -> Checkpoint {
+        self.shared.checkpoint()
+    }
+
+    /// Applies `change` to the run's checkpoint and writes the result durably to the journal.
+    pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
+        self.shared.save(change)
+    }
+
+    /// Removes a temporary change from the pending ones, because it was reverted or no longer needs to be.
+    pub async fn mark_reverted(&self, change: &TemporaryChange) -> Result<(), Failure> {
+        self.save(|checkpoint| {
+            checkpoint.pending_reverts.retain(|pending| !pending.has_same_target(change));
+        })?;
+        self.emit_temporary_changes().await;
+        Ok(())
+    }
+
+    /// Emits the temporary changes that still have to be reverted.
+    pub(crate) async fn emit_temporary_changes(&self) {
+        let pending = self.checkpoint().pending_reverts;
+        self.shared.events.emit(RunChange::TemporaryChanges { changes: pending }).await;
+    }
+
+    /// Updates the cluster's copy of the journal in a background task.
+    pub fn spawn_journal_sync(&self) {
+        let (shared, step) = (self.shared.clone(), self.index);
+        tokio::spawn(async move { shared.sync_journal_copy(step, true).await });
+    }
+
+    /// Returns the changes that the run has made and not undone.
+    pub fn changes(&self) -> RecordedChanges {
+        self.shared.events.with_view(RunView::changes).unwrap_or_default()
+    }
+
+    /// Retries `attempt` while it fails with a transient error, such as an unavailable API server or a conflict.
+    ///
+    /// Waits 1, 2, 4, then 8 seconds with jitter, or as long as the server requests. The caller enforces the step's
+    /// timeout.
+    pub async fn retry<T, F, Fut>(&self, operation: &str, mut attempt: F) -> Result<T, Failure>
+    where
+        F: FnMut() -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
+    {
+        let mut tries = 0;
+        loop {
+            let error = match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(error) if error.kind.is_transient() && !self.cancel.is_cancelled() => error,
+                Err(error) => return Err(error.into()),
+            };
+            let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));
+            tries += 1;
+            self.set_status(format!("{operation}: {error}; retrying in {}", format_duration(delay)));
+            tokio::time::sleep(delay).await;
+        }
+    }
+}

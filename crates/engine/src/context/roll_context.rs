@@ -1,0 +1,159 @@
+//! State shared between a roll and its node runs.
+
+use crate::context::run_state::FirstPass;
+use crate::store::checkpoint::Checkpoint;
+use crate::store::copier::Copier;
+use crate::store::lock::LeaseRenewer;
+use parking_lot::Mutex;
+use pitstop_domain::apps::{AppBefore, Application};
+use pitstop_domain::{Baseline, NodeName, Stamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use tokio_util::sync::CancellationToken;
+
+/// The state of a roll that its node runs can access.
+#[derive(Default)]
+pub struct RollState {
+    active_nodes: Mutex<BTreeSet<NodeName>>,
+    /// The problems that existed before the first node started.
+    baseline: Mutex<Option<Baseline>>,
+    /// In a resumed roll of reboots, the boot ID of each node when the roll started.
+    initial_boots: Mutex<BTreeMap<NodeName, String>>,
+    apps: Mutex<ReadyPods>,
+    /// Findings accepted when the roll was resumed, as name and reason.
+    accepted: Mutex<BTreeMap<String, String>>,
+    /// Whether every node has been started.
+    pub(crate) is_queue_empty: AtomicBool,
+    /// The first pass of the roll's final check, made while the last node was verified.
+    pub(crate) first_pass: Mutex<Option<FirstPass>>,
+    /// When each node was returned to the external load balancers.
+    pub(crate) returned_to_load_balancers: Mutex<BTreeMap<NodeName, Stamp>>,
+    /// Whether a node run has reported that it may not publish its status.
+    pub(crate) has_reported_status_denial: AtomicBool,
+}
+
+/// The handles that a node run inherits from its roll.
+#[derive(Clone)]
+pub struct RollContext {
+    pub siblings: Arc<RollState>,
+    /// Renews the maintenance lock that the roll holds. `None` if the roll runs without the lock.
+    pub renewer: Option<Arc<LeaseRenewer>>,
+    pub copier: Option<Arc<Copier>>,
+    /// The roll's handover token, shared with each node run as `RunContext::hand_over`.
+    pub hand_over: CancellationToken,
+}
+
+/// Ready pod counts per application.
+#[derive(Default)]
+struct ReadyPods {
+    /// The highest count seen during the roll.
+    expected: BTreeMap<Application, AppBefore>,
+    /// The original number of ready endpoints of each Service that lost some, by `namespace/name`.
+    endpoints: BTreeMap<String, usize>,
+    /// Whether `first` or `endpoints` changed since the roll last saved them.
+    is_unsaved: bool,
+    /// The counts on each active node before it was drained.
+    displaced: BTreeMap<NodeName, BTreeMap<Application, usize>>,
+}
+
+impl RollState {
+    /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the roll.
+    pub(crate) fn record_node_pods(
+        &self,
+        node: &NodeName,
+        on_node: impl Iterator<Item = (Application, usize)>,
+        before: &mut [AppBefore],
+    ) {
+        self.apps.lock().displaced.insert(node.clone(), on_node.collect());
+        self.raise_baseline(before);
+    }
+
+    /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that baseline.
+    pub(crate) fn raise_baseline(&self, before: &mut [AppBefore]) {
+        let mut apps = self.apps.lock();
+        for entry in before {
+            match apps.expected.get(&entry.app).map(|expected| expected.ready) {
+                Some(ready) if ready >= entry.ready => entry.ready = ready,
+                _ => {
+                    apps.expected.insert(entry.app.clone(), entry.clone());
+                    apps.is_unsaved = true;
+                }
+            }
+        }
+    }
+
+    /// Records how many ready endpoints a Service had before it lost some. The first count is kept.
+    pub(crate) fn expect_endpoints(&self, service: String, count: usize) {
+        let mut apps = self.apps.lock();
+        apps.is_unsaved |= !apps.endpoints.contains_key(&service);
+        apps.endpoints.entry(service).or_insert(count);
+    }
+
+    /// Returns the baseline of applications and Services if it changed since the last call.
+    pub(crate) fn take_unsaved(&self) -> Option<(Vec<AppBefore>, BTreeMap<String, usize>)> {
+        let mut apps = self.apps.lock();
+        let is_unsaved = std::mem::take(&mut apps.is_unsaved);
+        is_unsaved.then(|| (apps.expected.values().cloned().collect(), apps.endpoints.clone()))
+    }
+
+    /// Restores the baseline and the accepted findings from the roll's checkpoint.
+    pub(crate) fn restore(&self, mut checkpoint: Checkpoint) {
+        self.raise_baseline(&mut checkpoint.apps);
+        self.apps.lock().endpoints = checkpoint.endpoints;
+        *self.accepted.lock() = checkpoint.accepted_on_resume;
+    }
+
+    pub(crate) fn set_initial_boots(&self, boots: BTreeMap<NodeName, String>) {
+        *self.initial_boots.lock() = boots;
+    }
+
+    /// Returns the boot ID that `node` must still have for a resumed roll to reboot it.
+    pub(crate) fn initial_boot(&self, node: &NodeName) -> Option<String> {
+        self.initial_boots.lock().get(node).filter(|boot| !boot.is_empty()).cloned()
+    }
+
+    /// Replaces the findings that the next node runs inherit as accepted.
+    pub(crate) fn set_accepted(&self, accepted: BTreeMap<String, String>) {
+        *self.accepted.lock() = accepted;
+    }
+
+    /// The findings accepted when the roll was resumed, as name and reason.
+    pub(crate) fn accepted(&self) -> BTreeMap<String, String> {
+        self.accepted.lock().clone()
+    }
+
+    /// Returns how many Ready pods of `app` were on active nodes other than those in `except`.
+    pub(crate) fn displaced_pods(&self, except: &[NodeName], app: &Application) -> usize {
+        let apps = self.apps.lock();
+        let others = apps.displaced.iter().filter(|(node, _)| !except.contains(node));
+        others.filter_map(|(_, pods)| pods.get(app)).sum()
+    }
+
+    /// Returns the nodes whose runs are in progress.
+    pub fn active_nodes(&self) -> BTreeSet<NodeName> {
+        self.active_nodes.lock().clone()
+    }
+
+    /// Returns the problems that existed before the first node started, or `None` if they were not recorded.
+    pub fn baseline(&self) -> Option<Baseline> {
+        self.baseline.lock().clone()
+    }
+
+    /// Records the problems that existed before the first node started.
+    pub(crate) fn set_baseline(&self, baseline: Baseline) {
+        *self.baseline.lock() = Some(baseline);
+    }
+
+    /// Marks `node` as in progress.
+    pub(crate) fn add_active(&self, node: &NodeName) {
+        self.active_nodes.lock().insert(node.clone());
+        *self.first_pass.lock() = None;
+    }
+
+    /// Marks `node` as no longer in progress and drops its pod counts.
+    pub(crate) fn remove_active(&self, node: &NodeName) {
+        self.active_nodes.lock().remove(node);
+        self.apps.lock().displaced.remove(node);
+    }
+}

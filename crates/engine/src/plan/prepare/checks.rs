@@ -1,0 +1,226 @@
+//! Evaluates the read-only steps at the start of a plan without running it.
+
+use super::limits::Unreached;
+use super::{Caller, Prepared};
+use crate::check::forecast::DrainForecast;
+use crate::check::forecast::{forecast, inspect};
+use crate::check::gate::DetailCache;
+use crate::check::gate::patch_access;
+use crate::check::step_checks::{StepChecks, before_change};
+use crate::context::host_access::preview;
+use crate::plan::estimate::RollEstimate;
+use crate::plan::roll_forecast::forecast_roll;
+use crate::setup::overrides::Overrides;
+use crate::setup::settings::Backends;
+use crate::step::gates::checks_failure;
+use crate::step::health;
+use crate::step::upgrade::check_upgrade;
+use crate::step::{command, defragment, load_balancer, predict};
+use futures::FutureExt;
+use pitstop_backend::clock::now;
+use pitstop_domain::forecast::{Hazard, describe_unstartable, findings};
+use pitstop_domain::{
+    Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind, Verdict,
+};
+use std::collections::BTreeSet;
+
+/// Evaluates the plan's read-only steps and its drain forecast concurrently, and records the results in `prepared`.
+pub(super) async fn evaluate(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    caller: &Caller,
+) -> Result<(), Failure> {
+    let plan = prepared.plan.clone();
+    let accepted = Overrides::from_reasons(&plan.accept);
+    let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
+    let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
+    let nodes = prepared.facts.cluster.nodes.clone();
+    let nodes: Vec<_> = nodes.values().collect();
+    let checked = match caller {
+        Caller::Detached => super::detached::run_checks(backends, prepared, &accepted).boxed(),
+        _ => run_checks(backends, prepared, &accepted).boxed(),
+    };
+    let (checked, predicted, (load_balancers, warnings)) =
+        futures::join!(checked, predicted.boxed(), load_balancer::preview(backends, &plan, &nodes).boxed());
+    prepared.load_balancers = load_balancers;
+    prepared.warnings.extend(warnings);
+    if is_live && plan.kind.rules().drains && !plan.drain.skip {
+        // The console does not watch VolumeAttachments.
+        let attachments = backends.cluster.list_attachments(&plan.nodes).await;
+        crate::check::attachments::note_stuck(attachments, false, &mut prepared.warnings);
+    }
+    if let Ok((Some(forecast), _)) = &predicted {
+        record_findings(prepared, forecast, &accepted);
+    }
+    let checked = match checked {
+        Ok(()) if is_live && is_drained(&plan) => {
+            inspect_watched(backends, prepared, &accepted).boxed().await
+        }
+        checked => checked,
+    };
+    match checked.and(predicted) {
+        Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
+        // a missing permission also breaks these reads, and is the more useful message
+        Err(_) if prepared.has_obstacle() => {}
+        // Without the caller's limits, the run must not look ready.
+        Err(failure) if !prepared.refusals.is_empty() => prepared.refusals.push(failure),
+        Err(failure) => return Err(failure),
+    }
+    Ok(())
+}
+
+async fn run_checks(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    accepted: &Overrides,
+) -> Result<(), Failure> {
+    let plan = &prepared.plan.clone();
+    let mut is_health_checked = false;
+    let mut deferred = Vec::new();
+    let mut unreached = Unreached::default();
+    for step in plan.applicable_steps() {
+        match (step.kind, plan.roll_action()) {
+            (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
+                let mut gates = defragment::checks(backends, &plan.nodes).boxed().await;
+                let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
+                prepared.warnings.extend(unchecked.map(|gate| gate.evidence.clone()));
+                deferred.extend(preview::defer_checks(backends, None, &mut gates).await);
+                unreached = Unreached::find(backends, prepared, None).await;
+                record_checks(prepared, gates, unreached);
+            }
+            (StepKind::Preflight, _) => {
+                let siblings = BTreeSet::new();
+                let checks = StepChecks { backends, plan, step, accepted, siblings, is_patched: false };
+                let (input, mut gates) =
+                    checks.read(before_change(plan, None, false), &mut DetailCache::default()).await?;
+                deferred.extend(preview::defer_checks(backends, input.etcd_view(), &mut gates).await);
+                unreached = Unreached::find(backends, prepared, Some(&input)).await;
+                record_checks(prepared, gates, unreached);
+                prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
+                record_checks(
+                    prepared,
+                    checks.later_hosts(&input, None).await?.into_iter().collect(),
+                    unreached,
+                );
+                let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
+                match command::run_guard(backends, plan, address).await {
+                    Ok(output) => prepared.guard_output = output,
+                    Err(failure) => refuse(prepared, failure),
+                }
+            }
+            (StepKind::Health, _) if !std::mem::replace(&mut is_health_checked, true) => {
+                let (gates, stops) =
+                    health::preview(backends, plan, &prepared.facts.cluster, accepted).boxed().await;
+                prepared.stops.extend(stops);
+                prepared.checks.extend(gates);
+            }
+            (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
+                let mut upgrade = check_upgrade(backends, plan, target.to).await?;
+                upgrade.gates =
+                    upgrade.gates.into_iter().map(|gate| accepted.apply(gate, step.kind)).collect();
+                deferred.extend(preview::defer_checks(backends, None, &mut upgrade.gates).await);
+                record_checks(prepared, upgrade.gates.clone(), unreached);
+                prepared.warnings.extend(upgrade.warnings.clone());
+                prepared.upgrade = Some(upgrade);
+            }
+            _ => {}
+        }
+    }
+    if !deferred.is_empty() {
+        let names = crate::setup::text::join(deferred, ", ");
+        prepared.warnings.push(format!(
+            "not checked until the run has started a host pod, before any other change: {names}"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>, unreached: Unreached) {
+    let (mut limited, others): (Vec<Gate>, Vec<Gate>) =
+        gates.iter().cloned().partition(|gate| unreached.explains(gate));
+    if !limited.is_empty() {
+        prepared.confirmation = None;
+    }
+    if let Some(failure) = checks_failure(&others) {
+        refuse(prepared, failure);
+    }
+    let names = limited.iter().map(|gate| gate.name.clone());
+    prepared.unchecked.extend(names.filter(|name| *name != GateId::Permissions));
+    // An earlier refusal may already list the missing permissions.
+    if prepared.refusals.iter().any(|refusal| refusal.kind == FailureKind::Forbidden) {
+        limited.retain(|gate| gate.name != GateId::Permissions);
+    }
+    if let Some(failure) = checks_failure(&limited) {
+        prepared.refuse_caller(failure);
+    }
+    prepared.checks.extend(gates);
+}
+
+fn refuse(prepared: &mut Prepared, failure: Failure) {
+    prepared.confirmation = None;
+    prepared.refusals.push(failure);
+}
+
+fn is_drained(plan: &Plan) -> bool {
+    plan.kind.rules().drains && !plan.drain.skip && !plan.nodes.is_empty()
+}
+
+/// Records the hazards of the pods that the console watches, which the dialog's own forecast cannot see.
+async fn inspect_watched(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    accepted: &Overrides,
+) -> Result<(), Failure> {
+    let (plan, pods) = (&prepared.plan, prepared.facts.cluster.pods());
+    let inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
+    let mut unstartable = Vec::new();
+    for (pod, hazard) in &inspection.hazards {
+        match hazard {
+            Hazard::DataLoss(why) => prepared.refusals.push(failure!(Denied, "cannot evict {pod}: {why}")),
+            Hazard::CannotStart(why) | Hazard::Transient(why) => unstartable.push(format!("{pod} ({why})")),
+            Hazard::Inconclusive(why) => prepared.warnings.push(format!("{pod} may not start again: {why}")),
+        }
+    }
+    if !unstartable.is_empty() {
+        prepared.request.blocked = true;
+        record_stop(prepared, &GateId::CannotStart, describe_unstartable(&unstartable), accepted);
+    }
+    prepared.warnings.extend(inspection.notes);
+    Ok(())
+}
+
+async fn predict(
+    backends: &Backends,
+    plan: &Plan,
+) -> Result<(Option<DrainForecast>, Option<RollEstimate>), Failure> {
+    if !is_drained(plan) {
+        return Ok((None, None));
+    }
+    Ok(match forecast_roll(backends, plan).await? {
+        Some(roll) => (Some(roll.forecast), Some(roll.estimate)),
+        None => (Some(forecast(&backends.cluster, &plan.nodes, &plan.drain).await?), None),
+    })
+}
+
+/// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings stop `--yes`.
+fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Overrides) {
+    prepared.request.blocked = forecast.has_findings();
+    if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {
+        prepared.pod_refusal = Some(prepared.refusals.len());
+        prepared.refusals.push(failure);
+    }
+    for (name, evidence) in findings(&forecast.nodes) {
+        if name.weight() == Severity::StopsYes {
+            record_stop(prepared, &name, evidence, accepted);
+        }
+    }
+}
+
+fn record_stop(prepared: &mut Prepared, name: &GateId, evidence: String, accepted: &Overrides) {
+    let gate = accepted.apply(name.gate(Verdict::Failed, &evidence, now()), StepKind::Predict);
+    if !gate.verdict.allows_progress() {
+        let hint = format!("to continue anyway, add --accept {name}=\"REASON\"");
+        prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
+    }
+    prepared.checks.push(gate);
+}

@@ -1,0 +1,176 @@
+//! Decides whether a run can start, without changing anything.
+//!
+//! [`prepare`] serves `plan`, `--dry-run`, the console's confirmation dialog and the start of a run. It has two stages:
+//!
+//! 1. [`admission`]: maintenance windows, RBAC permissions, the lock, the confirmation policy and the local setup.
+//! 2. [`checks`]: the read-only steps at the start of the plan, and the drain forecast. A run executes the same functions as its
+//!    first steps, where their results are journaled and transient failures are retried.
+
+mod admission;
+pub(crate) mod checks;
+mod detached;
+mod limits;
+
+pub use admission::lock_holder;
+pub use detached::find_later_obstacles;
+
+use crate::check::forecast::DrainForecast;
+use crate::plan::estimate::RollEstimate;
+use crate::plan::roll_forecast::estimate_plan;
+use crate::setup::health_options;
+use crate::setup::plan_input::PlanInput;
+use crate::setup::settings::Backends;
+use crate::step::health;
+use crate::step::upgrade::UpgradePlan;
+use futures::FutureExt;
+use pitstop_domain::guard::required_level;
+use pitstop_domain::typo::unknown_node;
+use pitstop_domain::{
+    ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GateId, GuardInput, NodeScope, Plan, Policy,
+    Request,
+};
+use serde::Serialize;
+
+/// Who is preparing the run. This decides how much is evaluated, and whether an operator can decide on warnings.
+#[derive(Debug, Clone)]
+pub enum Caller {
+    /// `plan` or `--dry-run`: evaluates everything as if the run were started with `--yes`.
+    Plan,
+    /// A run that will not prompt: evaluates admission only, because the run's first steps follow immediately.
+    Unattended,
+    /// A run that is about to prompt on a terminal.
+    Prompt,
+    /// A run that a Job will execute: evaluates what the API server shows, but nothing that depends on this machine's
+    /// permissions, programs or access to hosts.
+    Detached,
+    /// The console's dialog, with the watched cluster state. The dialog keeps its own live forecast, except for a roll.
+    Console(Box<ClusterState>),
+}
+
+impl Caller {
+    pub(crate) fn has_operator(&self) -> bool {
+        matches!(self, Self::Prompt | Self::Console(_))
+    }
+}
+
+/// The overall result of [`prepare`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Readiness {
+    /// Nothing that is known prevents the run.
+    Ready,
+    /// The run would be refused before it touches a node.
+    Refused,
+    /// A finding stops `--yes` unless it is accepted.
+    Stops,
+    /// The forecast cannot determine whether a drain finishes.
+    Unknown,
+}
+
+/// A plan and everything that is known about it before the run starts.
+#[derive(Debug)]
+pub struct Prepared {
+    /// The request, adjusted for a blocked drain and for missing permissions on the lock.
+    pub request: Request,
+    /// The cluster state from which the plan was built.
+    pub facts: PlanInput,
+    pub plan: Plan,
+    /// Describes the other holder of the maintenance lock, if there is one.
+    pub lock: Option<String>,
+    /// The confirmation that starts the run; `None` if the policy or a check refuses it.
+    pub confirmation: Option<ConfirmLevel>,
+    /// Why the run would be refused, in the order in which it would find out.
+    pub refusals: Vec<Failure>,
+    /// The refusals that are due to the caller's permissions, access to hosts or choice of time, and not to the cluster.
+    pub limits: Vec<Failure>,
+    /// The checks that could not be evaluated because of `limits`.
+    pub unchecked: Vec<GateId>,
+    /// The checks of a detached run that only its Job can evaluate.
+    pub left_to_job: Vec<GateId>,
+    /// The index in `refusals` of the one that lists the pods that the drain cannot move.
+    pub pod_refusal: Option<usize>,
+    /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.
+    pub stops: Vec<Failure>,
+    /// Risks that the operator should read before confirming.
+    pub warnings: Vec<String>,
+    /// What the run does about external load balancers, if anything.
+    pub load_balancers: Option<String>,
+    /// Every check that was evaluated, with accepted failures marked as such.
+    pub checks: Vec<Gate>,
+    pub forecast: Option<DrainForecast>,
+    /// The expected duration of a roll.
+    pub estimate: Option<RollEstimate>,
+    /// The version changes and rules of an upgrade.
+    pub upgrade: Option<UpgradePlan>,
+    /// The output of the `before` program of a roll's command.
+    pub guard_output: Option<String>,
+    /// For a roll with `--if-needed`, describes which nodes need a reboot, or when that is determined.
+    pub selection: Vec<String>,
+}
+
+impl Prepared {
+    /// Summarizes the refusals, the findings and the forecast.
+    pub fn readiness(&self) -> Readiness {
+        match self.forecast.as_ref().map(DrainForecast::verdict) {
+            _ if !self.refusals.is_empty() => Readiness::Refused,
+            _ if !self.stops.is_empty() => Readiness::Stops,
+            Some(DrainVerdict::Unclear { .. }) => Readiness::Unknown,
+            _ => Readiness::Ready,
+        }
+    }
+
+    /// Returns the input for the confirmation policy.
+    pub fn guard_input(&self) -> GuardInput<'_> {
+        GuardInput { cluster: Some(&self.facts.cluster), lock: self.lock.as_deref() }
+    }
+}
+
+/// Builds the plan for `request` and evaluates everything that can be known without a change.
+///
+/// Reasons against the run are part of the result. An error means that a node does not exist or that the cluster could not be read.
+pub async fn prepare(
+    backends: &Backends,
+    policy: &Policy,
+    request: &Request,
+    caller: &Caller,
+) -> Result<Prepared, Failure> {
+    let rules = request.kind.rules();
+    let facts = match caller {
+        Caller::Console(cluster) => PlanInput::new(backends, (**cluster).clone()),
+        // a snapshot must work while the API server is down
+        _ if !rules.needs_api => PlanInput::new(backends, ClusterState::default()),
+        // a cordon needs etcd's location only to choose its prompt
+        Caller::Unattended if rules.only_schedulability => PlanInput::fetch_nodes(backends).await?,
+        Caller::Detached => PlanInput { has_ssh: true, has_etcd: true, ..PlanInput::fetch(backends).await? },
+        _ => PlanInput::fetch(backends).await?,
+    };
+    let unknown = request.nodes.iter().find(|node| !facts.cluster.nodes.contains_key(*node));
+    let is_plan = matches!(caller, Caller::Plan) && rules.needs_api;
+    if let Some(node) = unknown.filter(|_| rules.nodes != NodeScope::None || is_plan) {
+        return Err(unknown_node(node, &facts.cluster.nodes));
+    }
+    let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
+    let is_query = prepared.plan.is_query();
+    prepared
+        .selection
+        .extend(prepared.plan.awaits_selection().then(|| crate::step::needed::UNDETERMINED.to_owned()));
+    if !matches!(caller, Caller::Unattended) && !is_query {
+        checks::evaluate(backends, &mut prepared, caller).boxed().await?;
+    }
+    if health_options::disrupts_nodes(&prepared.plan) {
+        let cluster =
+            prepared.forecast.as_ref().map_or(&prepared.facts.cluster, |forecast| &*forecast.cluster);
+        let warning = health::unverified_replication(backends, cluster, &request.nodes).boxed().await;
+        prepared.warnings.extend(warning);
+    }
+    if prepared.confirmation.is_some() {
+        // a blocked drain needs a stronger confirmation
+        prepared.confirmation = required_level(policy, &prepared.request, prepared.guard_input()).ok();
+    }
+    if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
+        && !is_query
+    {
+        prepared.estimate = Some(estimate_plan(backends, &prepared.plan, roll).boxed().await?);
+    }
+    Ok(prepared)
+}

@@ -1,0 +1,149 @@
+//! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
+
+use crate::check::forecast::DrainForecast;
+use crate::check::forecast::{forecast_in_waves, forecast_inspecting, format_pod_line, summarize_pods};
+use crate::context::{StepContext, StepResult};
+use crate::plan::estimate::{RollEstimate, estimate_roll};
+use crate::setup::pending::pending_nodes;
+use crate::setup::settings::Backends;
+use crate::step::load_balancer::delayed_nodes;
+use crate::step::predict::{emit_forecast, ensure_pods_movable, findings_outcome};
+use pitstop_backend::Error;
+use pitstop_backend::clock::now;
+use pitstop_domain::{
+    Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup,
+};
+use std::collections::BTreeSet;
+
+/// Maximum number of blocked pods or nodes to list.
+const MAX_LISTED: usize = 12;
+/// Maximum number of pods whose forecast a roll journals. Each node run journals its own.
+const MAX_RECORDED: usize = 200;
+
+/// The predicted drains and duration of a roll.
+#[derive(Debug, Clone)]
+pub struct RollForecast {
+    /// The drain forecast for each node, in roll order.
+    pub forecast: DrainForecast,
+    pub estimate: RollEstimate,
+}
+
+/// Groups the nodes of `roll` into batches that are unavailable at the same time.
+fn group_into_waves(roll: &Roll) -> Vec<Vec<NodeName>> {
+    if roll.options.action == RollAction::DrainOnly {
+        // Drained nodes stay cordoned, so they all end up unavailable together.
+        return vec![roll.nodes.iter().map(|entry| entry.node.clone()).collect()];
+    }
+    let workers = roll.nodes.iter().filter(|entry| entry.group != RollGroup::ControlPlane).count();
+    let concurrency = roll.options.max_unavailable.resolve(workers);
+    let mut waves: Vec<(RollGroup, Vec<NodeName>)> = Vec::new();
+    for entry in &roll.nodes {
+        match waves.last_mut() {
+            Some((RollGroup::Workers, nodes))
+                if entry.group == RollGroup::Workers && nodes.len() < concurrency =>
+            {
+                nodes.push(entry.node.clone());
+            }
+            _ => waves.push((entry.group, vec![entry.node.clone()])),
+        }
+    }
+    waves.into_iter().map(|(_, nodes)| nodes).collect()
+}
+
+/// Forecasts the roll in `plan`. Returns `None` if the plan is not a roll.
+pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<RollForecast>, Error> {
+    let Some(roll) = &plan.roll else { return Ok(None) };
+    let roll = without_skipped(backends, plan, roll).await?;
+    let forecast = forecast_in_waves(&backends.cluster, &group_into_waves(&roll), &plan.drain).await?;
+    let estimate = Box::pin(estimate_from(backends, plan, &roll, &forecast)).await;
+    Ok(Some(RollForecast { forecast, estimate }))
+}
+
+/// Estimates a roll whose drains have not been forecast yet. The run's own forecast reports a failure to read the pods.
+pub(crate) async fn estimate_plan(
+    backends: &Backends,
+    plan: &Plan,
+    roll: &Roll,
+) -> Result<RollEstimate, Error> {
+    let roll = without_skipped(backends, plan, roll).await?;
+    let waves = group_into_waves(&roll);
+    if !plan.drain.skip
+        && let Ok(forecast) = Box::pin(forecast_inspecting(&backends.cluster, &waves, &[], &plan.drain)).await
+    {
+        return Ok(Box::pin(estimate_from(backends, plan, &roll, &forecast)).await);
+    }
+    Ok(estimate_roll(&backends.settings, &roll, None, &BTreeSet::new(), now()))
+}
+
+async fn estimate_from(
+    backends: &Backends,
+    plan: &Plan,
+    roll: &Roll,
+    forecast: &DrainForecast,
+) -> RollEstimate {
+    let rows: Vec<_> = forecast.cluster.nodes.values().collect();
+    let balanced = delayed_nodes(backends, plan, &rows).await;
+    estimate_roll(&backends.settings, roll, Some(forecast), &balanced, now())
+}
+
+/// Returns `roll` without the nodes that an upgrade will skip.
+async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Result<Roll, Error> {
+    let pending: BTreeSet<NodeName> = pending_nodes(backends, plan).await?.into_iter().collect();
+    let nodes = roll.nodes.iter().filter(|entry| pending.contains(&entry.node)).cloned().collect();
+    Ok(Roll { nodes, ..roll.clone() })
+}
+
+/// Runs the prediction step of a roll.
+///
+/// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are only
+/// reported.
+pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading nodes, pods and PDBs");
+    let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
+    let Some(RollForecast { forecast, estimate }) = ctx.retry("reading nodes, pods and PDBs", read).await?
+    else {
+        return Ok(Outcome::not_needed("not a roll"));
+    };
+    for text in &forecast.notes {
+        ctx.warn(text.clone()).await;
+    }
+    let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
+    emit_forecast(ctx, notable.into_iter()).await;
+    ensure_pods_movable(forecast.pods())?;
+    Ok(evaluate_forecast(ctx, &forecast, &estimate).await)
+}
+
+/// Returns whether a pod needs its own line because it neither simply moves nor stays.
+fn is_notable(pod: &Forecast) -> bool {
+    !matches!(pod.expectation, Expectation::Moves | Expectation::Stays)
+}
+
+/// Logs the blocked pods and returns the step outcome, which is a warning unless every finding is accepted.
+async fn evaluate_forecast(ctx: &StepContext, forecast: &DrainForecast, estimate: &RollEstimate) -> Outcome {
+    let blocked: BTreeSet<&NodeName> =
+        forecast.nodes.iter().filter(|node| node.verdict.is_blocked()).map(|node| &node.node).collect();
+    let mut parts = vec![summarize_pods(forecast.pods()), estimate.summary.clone()];
+    parts.extend(estimate.window.clone());
+    let mut items = Vec::new();
+    for node in forecast.nodes.iter().filter(|node| blocked.contains(&node.node)) {
+        for pod in node.pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Blocked { .. })) {
+            items.push(format!("{}: {}", node.node, format_pod_line(pod)));
+        }
+    }
+    for text in items.iter().take(MAX_LISTED) {
+        ctx.warn(text.clone()).await;
+    }
+    ctx.progress(Progress {
+        text: summarize_pods(forecast.pods()),
+        items: items.clone(),
+        ..Progress::default()
+    });
+    if !blocked.is_empty() {
+        let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
+        let more = blocked.len().saturating_sub(names.len());
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        parts.insert(0, format!("currently blocked: {}{more}", names.join(", ")));
+    }
+    let fits = estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;
+    findings_outcome(ctx, forecast, parts, fits).await
+}

@@ -1,0 +1,114 @@
+//! Calls the implementation of each kind of step.
+
+use crate::check::gate::etcd_samples::keep_sampling;
+use crate::context::{StepContext, StepResult};
+use crate::run::roll;
+use crate::step::{
+    backup, cluster_check, command, cordon, defragment, drain, hooks, leader, lock, migration, node_return,
+    patch, pod_wait, power, predict, preflight, reboot, recheck, replace, residual, restore, settle,
+    stale_marks, taint, upgrade, verify, workload_recovery,
+};
+use crate::step::{health, needed, resolve};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pitstop_domain::{GateId, Kind, StepKind};
+
+/// Executes a step, after it has repeated outdated health checks and updated the silence for the step's node.
+pub(crate) async fn execute_step(ctx: &StepContext) -> StepResult {
+    health::recheck_if_stale(ctx).boxed().await?;
+    health::update_silences(ctx).boxed().await;
+    execute(ctx).await
+}
+
+/// Executes the step in `ctx`.
+pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    async move {
+        crate::context::host_access::prepare_step(ctx).boxed().await?;
+        stale_marks::remove_if_due(ctx).boxed().await;
+        dispatch_while_sampling(ctx).await
+    }
+    .boxed()
+}
+
+/// Dispatches the step. If the run checks etcd, samples it during the steps that wait before a check.
+fn dispatch_while_sampling(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    use StepKind as S;
+    let waits = matches!(
+        ctx.step.kind,
+        S::Drain | S::Residual | S::Patch | S::Verify | S::Settle | S::WorkloadRecovery | S::Components
+    );
+    let checks_etcd = || ctx.shared.plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdHealthy));
+    let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| waits && checks_etcd()) else {
+        return dispatch(ctx);
+    };
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            result = dispatch(ctx) => result,
+            never = keep_sampling(etcd, ctx.settings().timing.etcd_sample_interval).boxed() => match never {},
+        }
+    })
+}
+
+fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    match ctx.step.kind {
+        StepKind::Preflight if ctx.shared.plan.kind == Kind::Defrag => defragment::preflight(ctx).boxed(),
+        StepKind::Preflight => preflight::run_preflight(ctx).boxed(),
+        StepKind::Lock if ctx.shared.plan.kind == Kind::Defrag => defragment::lock(ctx).boxed(),
+        StepKind::Lock => lock::acquire(ctx).boxed(),
+        StepKind::Backup => backup::run_backup(ctx).boxed(),
+        StepKind::Predict if ctx.shared.plan.kind == Kind::Roll => {
+            crate::plan::roll_forecast::predict(ctx).boxed()
+        }
+        StepKind::Predict => predict::predict(ctx).boxed(),
+        StepKind::Cordon => cordon::cordon(ctx).boxed(),
+        StepKind::WaitForPods => pod_wait::wait_for_pods(ctx).boxed(),
+        StepKind::MoveLeader => leader::move_leader(ctx).boxed(),
+        StepKind::Drain => drain::drain(ctx).boxed(),
+        StepKind::Residual => residual::wait_until_empty(ctx).boxed(),
+        StepKind::Patch => patch::run_patch(ctx).boxed(),
+        StepKind::Power => power::run_power_action(ctx).boxed(),
+        StepKind::Recheck => recheck::run_recheck(ctx).boxed(),
+        StepKind::Reboot => reboot::request_reboot(ctx).boxed(),
+        StepKind::Down => reboot::wait_for_shutdown(ctx).boxed(),
+        StepKind::Back => node_return::wait_for_return(ctx).boxed(),
+        StepKind::Verify => verify::verify(ctx).boxed(),
+        StepKind::Uncordon if ctx.shared.plan.kind == Kind::Resolve => resolve::skip_node(ctx).boxed(),
+        StepKind::Uncordon => cordon::uncordon(ctx).boxed(),
+        StepKind::Settle => settle::settle(ctx).boxed(),
+        StepKind::Unlock => lock::release(ctx).boxed(),
+        StepKind::Diagnose => resolve::diagnose(ctx).boxed(),
+        StepKind::Remedy => resolve::run_remedy(ctx).boxed(),
+        StepKind::WorkloadRecovery if ctx.shared.plan.kind == Kind::Resolve => {
+            resolve::await_recovery(ctx).boxed()
+        }
+        StepKind::WorkloadRecovery => workload_recovery::wait_for_recovery(ctx).boxed(),
+        StepKind::Restore => restore::revert_changes(ctx).boxed(),
+        StepKind::Clear => lock::clear(ctx).boxed(),
+        StepKind::Taint => taint::taint_pending(ctx).boxed(),
+        StepKind::NodeRun => roll::undo_node_run(ctx).boxed(),
+        StepKind::Command => command::run(ctx).boxed(),
+        StepKind::Components => cluster_check::check_cluster(ctx).boxed(),
+        StepKind::RemoveMember => replace::remove_members(ctx).boxed(),
+        StepKind::DeleteNode => replace::delete_node_object(ctx).boxed(),
+        StepKind::Provision => replace::provision(ctx).boxed(),
+        StepKind::Join => replace::wait_for_join(ctx).boxed(),
+        StepKind::Untaint => taint::untaint_remaining(ctx).boxed(),
+        StepKind::Before | StepKind::After => hooks::run(ctx).boxed(),
+        StepKind::BeforeNode | StepKind::AfterNode => health::run_hook(ctx).boxed(),
+        StepKind::Health | StepKind::HealthAfter => health::run_checks(ctx).boxed(),
+        StepKind::Compact => defragment::compact(ctx).boxed(),
+        StepKind::Defragment => defragment::defragment(ctx).boxed(),
+        StepKind::Disarm => defragment::disarm(ctx).boxed(),
+        StepKind::ByHand => migration::record_manual_step(ctx).boxed(),
+        StepKind::Inspect => migration::inspect(ctx).boxed(),
+        StepKind::Measure => migration::measure_probes(ctx).boxed(),
+        StepKind::Query => needed::query(ctx).boxed(),
+        StepKind::Select => crate::plan::select::select(ctx).boxed(),
+        StepKind::QueryAfter => needed::query_after(ctx).boxed(),
+        StepKind::Versions => upgrade::check_versions(ctx).boxed(),
+        StepKind::Fetch => upgrade::prefetch(ctx).boxed(),
+        StepKind::Kubeadm => upgrade::run_kubeadm(ctx).boxed(),
+        StepKind::Kubelet => upgrade::upgrade_kubelet(ctx).boxed(),
+    }
+}

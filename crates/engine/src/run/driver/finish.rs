@@ -1,0 +1,249 @@
+//! Ends a run: undoes its changes after an abort, and reports what it has changed and what is left.
+
+use super::Driver;
+use super::attempt::Attempt;
+use super::commands::Decision;
+use super::handover::{complete_handover, is_handed_over};
+use super::leftovers::{LOCK_RELEASE_TIMEOUT, Leftovers};
+use crate::context::RunContext;
+use crate::run::roll::report_remaining_nodes;
+use crate::setup::backoff::backoff_delay;
+use crate::setup::cancel::unless_cancelled;
+use crate::store::change_status;
+use crate::store::lock::taken_over_failure;
+use crate::store::observed_state::capture_state;
+use futures::FutureExt as _;
+use pitstop_backend::{Error, Etcd};
+use pitstop_domain::etcd::discovery::control_plane_paths;
+use pitstop_domain::run::policy::Trigger;
+use pitstop_domain::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
+use pitstop_domain::undo::plan_undo;
+use pitstop_domain::{
+    Kind, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind, TemporaryChange, cmd,
+};
+use std::time::Duration;
+
+const POD_RELEASE_TIMEOUT: Duration = Duration::from_mins(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the end of a run in a Job waits for the API server to store the journal.
+const FINAL_COPY_TIMEOUT: Duration = Duration::from_secs(45);
+
+impl Driver {
+    /// Aborts a run in progress. Automatic mode does not carry over to the undo steps.
+    pub(super) async fn abort(&mut self) -> RunState {
+        self.control.apply(Trigger::Aborted);
+        self.run_undo().await
+    }
+
+    /// Runs the undo steps in order. They wait for confirmation only if every step does.
+    ///
+    /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does not
+    /// consider the node reverted and can retry the undo.
+    pub(super) async fn run_undo(&mut self) -> RunState {
+        if self.shared.find_new_owner().await.is_some() {
+            return RunState::Interrupted;
+        }
+        let leftovers = Leftovers { shared: &self.shared, is_resumed: self.is_resumed() };
+        leftovers.adopt_unrecorded_taints().boxed().await;
+        let Some(view) = self.shared.events.view() else { return RunState::Aborted };
+        self.control.begin_undo();
+        // Commands queued for the plan's steps do not apply to the undo steps.
+        while self.commands.try_recv().is_ok() {}
+        let mut plan = plan_undo(&view);
+        for step in &mut plan.steps {
+            step.command = self.shared.backends.settings.service.hosts.adapt_hint(&step.command);
+        }
+        let first = view.steps.len();
+        let count = plan.steps.len();
+        let current_step = view.current().unwrap_or(0);
+        for text in plan.remaining {
+            self.shared.events.warn(current_step, text).await;
+        }
+        self.shared.events.emit(RunChange::Undoing { steps: plan.steps }).await;
+        let mut has_failed = false;
+        for index in first..first + count {
+            if self.shared.hand_over.is_cancelled() {
+                return RunState::Interrupted;
+            }
+            match self.await_confirmation(index).await {
+                Decision::Proceed | Decision::Recheck | Decision::Abort => {}
+                Decision::Skip => {
+                    self.skip_step(index, Outcome::skipped_by_user()).await;
+                    continue;
+                }
+                Decision::Abandoned | Decision::Interrupt => return RunState::Interrupted,
+            }
+            match self.attempt(index).await {
+                Attempt::Interrupted => return RunState::Interrupted,
+                Attempt::Ended(Outcome::Failed(_)) => has_failed = true,
+                Attempt::Ended(_) | Attempt::Aborted => {}
+            }
+        }
+        if has_failed && self.shared.plan.parent.is_some() { RunState::Failed } else { RunState::Aborted }
+    }
+
+    /// Deletes the run's host pods, unless another process has taken over the run.
+    pub(super) async fn release_host_pods(&self) {
+        if !self.shared.checkpoint().pending_reverts.iter().any(TemporaryChange::is_host_pod)
+            || self.shared.find_new_owner().await.is_some()
+        {
+            return;
+        }
+        let Some(view) = self.shared.events.view() else { return };
+        let step = view.current().unwrap_or(view.steps.len().saturating_sub(1));
+        let limit = if self.cancel.is_cancelled() { LOCK_RELEASE_TIMEOUT } else { POD_RELEASE_TIMEOUT };
+        if let Some(ctx) = self.shared.step_context(step) {
+            crate::context::host_access::release_all(&ctx, limit).await;
+        }
+    }
+
+    /// Reads what the run leaves behind, and emits its last event.
+    pub(super) async fn conclude(mut self, end: RunState) {
+        let shared = &self.shared.clone();
+        let step = shared.events.with_view(RunView::current).flatten().unwrap_or(0);
+        if let Some(message) = shared.find_new_owner().await {
+            // The leftover changes now belong to whoever resumed the run.
+            shared.events.warn(step, taken_over_failure(&message).to_line()).await;
+            let show = cmd!("pitstop runs show {}", shared.lock_owner());
+            let left = vec![format!("unknown, because another process took over the run; run {show}")];
+            let end = RunChange::Finished { state: RunState::Interrupted, left, open: vec![None] };
+            return shared.events.emit(end).await;
+        }
+        self.end_silences().await;
+        if is_handed_over(shared, end) {
+            self.acknowledge_handover(step).await;
+            complete_handover(shared, step).await;
+        }
+        let audit = Leftovers { shared, is_resumed: self.is_resumed() };
+        audit.untaint_if_parked(end).boxed().await;
+        let mut leftovers = audit.finalize_leftovers(end).await;
+        let uncleared = self.status.finish(shared, end).await;
+        let unrecorded = audit.find_unrecorded(&leftovers, end, &uncleared).boxed().await;
+        leftovers.extend(unrecorded);
+        compare_with_initial_state(shared, end).await;
+        self.finish_probes().await;
+        report_remaining_nodes(shared, end).await;
+        log_backup_locations(shared, end).await;
+        // Read last, so that the result is as recent as possible.
+        let lock = audit.find_unrecorded_lock(&leftovers, end).boxed().await;
+        leftovers.extend(lock);
+        let (left, open) =
+            leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
+        shared.events.emit(RunChange::Finished { state: end, left, open }).await;
+        shared.sync_journal_copy(step, false).await;
+        store_final_copy(shared).await;
+    }
+}
+
+/// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.
+pub(super) async fn capture_initial_state(shared: &RunContext) {
+    if !shared.plan.kind.rules().changes_cluster || shared.plan.is_query() {
+        return;
+    }
+    let Some(found) = unless_cancelled(&shared.stop, read_state(shared)).await else { return };
+    match found {
+        Ok(Ok(found)) => {
+            if let Err(failure) = shared.save(|checkpoint| checkpoint.found = Some(found)) {
+                tracing::error!(run = %shared.run, "{failure}");
+            }
+        }
+        Ok(Err(error)) => tracing::warn!("could not read the initial state: {error}"),
+        Err(_) => tracing::warn!("timed out reading the initial state"),
+    }
+}
+
+async fn read_state(
+    shared: &RunContext,
+) -> Result<Result<StateSnapshot, Error>, tokio::time::error::Elapsed> {
+    let (backends, plan) = (&shared.backends, &shared.plan);
+    tokio::time::timeout(READ_TIMEOUT, capture_state(backends, &plan.nodes, plan.kind == Kind::Reboot)).await
+}
+
+/// If the run did not succeed, logs where its backups are and how to restore them.
+async fn log_backup_locations(shared: &RunContext, end: RunState) {
+    let (plan, checkpoint) = (&shared.plan, shared.checkpoint());
+    let Some(step) = plan.steps.iter().position(|step| step.kind == StepKind::Backup) else { return };
+    if end == RunState::Done {
+        return;
+    }
+    let snapshots = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values()).map(|path| {
+        let restore = cmd!("pitstop plan restore --from {}", path.display());
+        format!("etcd snapshot saved to {}; if etcd loses quorum, run {restore}", path.display())
+    });
+    // Restoring old manifests would break a control plane that kubeadm has upgraded.
+    let is_upgrade = matches!(plan.roll_action(), Some(RollAction::Upgrade(_)));
+    let files = control_plane_paths(shared.backends.etcd.as_ref().and_then(Etcd::distribution));
+    let archive = checkpoint.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
+        let is_encrypted = path.extension().is_some_and(|end| end == "age");
+        let read_command = if is_encrypted { "age --decrypt -i KEY" } else { "cat" };
+        let extract = cmd!("ssh {} sudo tar -C / -xf - {}", node, ..files);
+        let extract = shared.backends.settings.service.hosts.adapt_hint(&extract);
+        let path = cmd!("{}", path.display());
+        format!("to restore the original files of {node}, run {read_command} {path} | {extract}")
+    });
+    let remote = checkpoint.remote_backup.as_ref().map(crate::store::checkpoint::RemoteBackup::describe);
+    for text in snapshots.chain(archive).chain(remote) {
+        shared.events.note(step, text).await;
+    }
+}
+
+/// Reads the cluster again and reports how it differs from the initial state. Does nothing for a run that stopped
+/// midway.
+async fn compare_with_initial_state(shared: &RunContext, end: RunState) {
+    let plan = &shared.plan;
+    let temporary_changes = shared.checkpoint().all_temporary_changes();
+    let should_compare = match end {
+        RunState::Aborted => plan.kind.rules().changes_cluster,
+        RunState::Done => plan.kind.rules().confirms_each_step || !temporary_changes.is_empty(),
+        _ => false,
+    };
+    if !should_compare || plan.is_query() {
+        return;
+    }
+    let final_state = read_state(shared).await.ok().and_then(Result::ok);
+    let initial_state = shared.checkpoint().found;
+    // An aborted run made none or only some of its intended changes.
+    let intended = if end == RunState::Done { intended_changes(plan) } else { IntendedChanges::default() };
+    let mut differences = compare(&plan.nodes, initial_state.as_ref(), final_state.as_ref(), intended);
+    for change in &temporary_changes {
+        let fetch = change_status::fetch_object_state(&shared.backends.cluster, change);
+        let current = tokio::time::timeout(READ_TIMEOUT, fetch).await.ok().and_then(Result::ok);
+        differences.push(compare_reverted(change, current.as_ref()));
+    }
+    shared.events.emit(RunChange::Compared { differences }).await;
+}
+
+/// Retries the last write of the copy, from which later pods learn that the run has ended.
+async fn store_final_copy(shared: &RunContext) {
+    let is_needed = shared.attendance.is_job() && shared.plan.parent.is_none();
+    let Some(copier) = shared.started_copier().filter(|_| is_needed) else { return };
+    let store = async {
+        let mut tries = 0;
+        while copier.store(None).await.is_err_and(|error| error.kind.is_transient()) {
+            tokio::time::sleep(backoff_delay(tries)).await;
+            tries += 1;
+        }
+    };
+    let _ = tokio::time::timeout(FINAL_COPY_TIMEOUT, Box::pin(store)).await;
+}
+
+fn intended_changes(plan: &Plan) -> IntendedChanges {
+    let none = IntendedChanges::default();
+    match plan.roll_action() {
+        Some(RollAction::DrainOnly) => IntendedChanges { cordons: true, ..none },
+        Some(RollAction::Upgrade(upgrade)) => {
+            IntendedChanges { boots: upgrade.reboots, upgrades: true, ..none }
+        }
+        // a command may do either
+        Some(RollAction::Command(_)) => {
+            IntendedChanges { boots: true, replaces: true, upgrades: true, ..none }
+        }
+        Some(_) => IntendedChanges { boots: true, ..none },
+        None => {
+            let replaces = plan.kind == Kind::Replace;
+            // The run that a remedy unblocks may cordon the node meanwhile.
+            let cordons = plan.kind == Kind::Resolve;
+            IntendedChanges { boots: replaces || plan.kind == Kind::Reboot, replaces, cordons, ..none }
+        }
+    }
+}

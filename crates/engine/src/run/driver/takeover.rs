@@ -1,0 +1,285 @@
+//! Resumes or undoes a run that another process left unfinished.
+//!
+//! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process. Only one
+//! process can hold a journal open, so two processes never drive the same run.
+
+use super::imported::{check_imported, distrust, open_with_settings, verified_plan};
+use super::{Driver, Run, journal_header, run_span};
+use crate::context::RunContext;
+use crate::context::roll_context::RollContext;
+use crate::setup::backoff::backoff_delay;
+use crate::setup::cancel::unless_cancelled;
+use crate::setup::settings::{Backends, Settings};
+use crate::step::lock::is_assigned_to_run;
+use crate::store::event_log::EventLog;
+use crate::store::journal::Record;
+use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin};
+use futures::FutureExt;
+use pitstop_backend::Error;
+use pitstop_domain::resume::resume_blocker;
+use pitstop_domain::{
+    Failure, FailureKind, Mode, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView, Step,
+    StepKind, cmd,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use tracing::Instrument as _;
+
+/// How long to wait for the API server, which may be restarting.
+const API_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// How a run is taken over.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Takeover {
+    pub op: OpId,
+    pub mode: Mode,
+    /// Whether its changes are undone, instead of its steps being continued.
+    pub aborts: bool,
+}
+
+/// Resumes or undoes the run in `record`. Fails if its journal cannot be opened or the run cannot be taken over here.
+pub(crate) fn take_over_run(
+    backends: Backends,
+    record: &Record,
+    permit: Permit,
+    takeover: Takeover,
+) -> Result<Run, Failure> {
+    take_over(backends, record, permit, takeover, None)
+}
+
+/// Takes over a node run within its roll, either to resume it in automatic mode or to undo it.
+pub(crate) fn take_over_node_run(
+    backends: Backends,
+    record: &Record,
+    permit: Permit,
+    op: OpId,
+    roll: RollContext,
+    aborts: bool,
+) -> Result<Run, Failure> {
+    take_over(backends, record, permit, Takeover { op, mode: Mode::Automatic, aborts }, Some(roll))
+}
+
+/// Checks that the run can be resumed here, or aborted if `aborts` is set.
+pub(crate) fn check_takeover(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
+    reject_node_run(record, settings)?;
+    check_context_and_state(record, settings, aborts)
+}
+
+fn reject_node_run(record: &Record, settings: &Settings) -> Result<(), Failure> {
+    let Some(roll) = &record.header.parent else { return Ok(()) };
+    let path = journal::directory(&settings.state_dir).join(format!("{roll}.jsonl"));
+    if !path.exists() {
+        return Ok(());
+    }
+    let (resume, abort) = (cmd!("pitstop runs resume {}", roll), cmd!("pitstop runs abort {}", roll));
+    Err(failure!(Denied, "run {} is part of {roll}", record.header.run)
+        .with_hint(format!("run {resume} or {abort}")))
+}
+
+fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Failure> {
+    let denied = |message: String| Failure::new(FailureKind::Denied, message);
+    let header = record.last_header();
+    let run = &header.run;
+    if header.context != settings.context {
+        let message = format!("run {run} belongs to context {}, not {}", header.context, settings.context);
+        return Err(denied(message).with_hint(format!("add --context {}", header.context)));
+    }
+    let Some(view) = &record.view else {
+        return Err(denied(format!("run {run} was killed before it made any changes; nothing to resume")));
+    };
+    let reason = match (aborts, view.state) {
+        (true, RunState::Done) if view.ended.is_some() => Some("it is already complete".to_owned()),
+        (true, RunState::Aborted) if view.ended.is_some() && !view.has_failed_undo() => {
+            Some("it is already aborted".to_owned())
+        }
+        (true, _) => None,
+        (false, _) => resume_blocker(view),
+    };
+    let verb = if aborts { "aborted" } else { "resumed" };
+    reason.map_or(Ok(()), |reason| Err(denied(format!("run {run} cannot be {verb}: {reason}"))))
+}
+
+fn take_over(
+    mut backends: Backends,
+    record: &Record,
+    permit: Permit,
+    Takeover { op, mode, aborts }: Takeover,
+    roll: Option<RollContext>,
+) -> Result<Run, Failure> {
+    let watched = record.lock.clone().filter(|_| record.is_lock_idle);
+    // The run of a node inherits the settings that its roll has restored.
+    let (journal, mut record, approved) = if roll.is_some() {
+        Journal::reopen(&record.path).map(|(journal, record)| (journal, record, BTreeSet::new()))?
+    } else {
+        check_takeover(record, &backends.settings, aborts)?;
+        open_with_settings(&mut backends, record, aborts)?
+    };
+    let settings = &backends.settings;
+    check_context_and_state(&record, settings, aborts)?;
+    let damaged = || failure!(Local, "journal {} contains no plan", record.path.display());
+    let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
+    let id = record.header.run.clone();
+    let header = JournalHeader {
+        origin: Origin::Local { approved },
+        ..journal_header(&id, &plan, &backends, &permit)
+    };
+    journal.write(&JournalLine::Header(header), true)?;
+    let by = settings.holder.clone();
+    let confirmed = permit.confirmation().name().to_owned();
+    let mut resume_actions = record.course();
+    if !record.may_have_sent_request() {
+        record.checkpoint.reboot_requested = None;
+    }
+    if record.is_imported() {
+        distrust(&plan, &mut resume_actions, &mut record.checkpoint);
+    }
+
+    let (run, channels, events_tx) = Run::new(id.clone());
+    let log = EventLog::resumed(op, view.clone(), events_tx, journal);
+    let mut shared = RunContext::new(backends, permit, id.clone(), plan, log, run.cancel.clone())
+        .with_checkpoint(record.checkpoint.clone())
+        .with_roll(roll);
+    shared.idle_lock = watched;
+    restore_decisions(&shared, &record, &view);
+    let mut driver = Driver::new(Arc::new(shared), channels, mode);
+    driver.resume_actions = resume_actions;
+    if !aborts {
+        driver.control.restore_pause(&view);
+    }
+    let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
+    let work = driver.shared.backends.cluster.command_target().scope(async move {
+        driver.shared.events.emit(resumed).await;
+        let locked = driver.reacquire_lock().await;
+        let owns_run = locked.is_ok();
+        if owns_run && aborts && record.is_imported() {
+            // The run may have released its lock, and a Job would continue a copy that does not show the abort.
+            driver.shared.copier();
+        }
+        let end = match locked {
+            Err(failure) => driver.fail_takeover(failure).await,
+            Ok(()) if aborts => driver.run_undo().await,
+            Ok(()) => driver.resume_steps(record).boxed().await,
+        };
+        // Otherwise the process that still drives the run may be using them.
+        if owns_run {
+            driver.release_host_pods().boxed().await;
+        }
+        driver.finish(end).await;
+    });
+    tokio::spawn(work.instrument(run_span(&id)).boxed());
+    Ok(run)
+}
+
+fn restore_decisions(shared: &RunContext, record: &Record, view: &RunView) {
+    for event in &record.events {
+        match &event.change {
+            RunChange::Decided { command: RunCommand::Accept { step, gate, reason }, .. } => {
+                if let Some(step) = view.steps.get(*step) {
+                    // If this version no longer allows overriding the check, it is evaluated again.
+                    let _ = shared.accepted.add(gate, step.step.kind, reason);
+                }
+            }
+            RunChange::Decided { command: RunCommand::Settle(duration), .. } => {
+                shared.settle.send_replace(*duration);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Driver {
+    async fn resume_steps(&mut self, record: Record) -> RunState {
+        if record.is_imported()
+            && let Err(failure) = check_imported(&self.shared, &record).await
+        {
+            return self.fail_takeover(failure).await;
+        }
+        self.start_probes(&super::run_probes::baselines_from_events(&record.events)).await;
+        drop(record);
+        match self.verify_node_uids().await {
+            Ok(()) => self.run_steps().await,
+            Err(failure) => self.fail_takeover(failure).await,
+        }
+    }
+
+    async fn fail_takeover(&self, failure: Failure) -> RunState {
+        let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
+        let text = failure.to_line();
+        self.shared.events.warn(step, text).await;
+        if self.cancel.is_cancelled() { RunState::Interrupted } else { RunState::Failed }
+    }
+
+    /// Reacquires the lock that an earlier process of this run held, before anything is changed.
+    ///
+    /// That process may only be suspended, and losing the lock is how it detects the takeover.
+    async fn reacquire_lock(&self) -> Result<(), Failure> {
+        let plan = &self.shared.plan;
+        let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
+        let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
+        let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return Ok(()) };
+        let acquire = tokio::time::timeout(API_TIMEOUT, async {
+            if is_assigned_to_run(&ctx).await? {
+                // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
+                crate::run::dispatch::execute(&ctx).await?;
+            }
+            Ok(())
+        });
+        match unless_cancelled(&self.cancel, acquire).await {
+            None => Err(failure!(Cancelled, "stopped before acquiring the lock")),
+            Some(Ok(result)) => result,
+            Some(Err(_)) => bail!(
+                Timeout,
+                "cannot determine who holds the maintenance lock: the API server is unreachable"
+            ),
+        }
+    }
+
+    async fn verify_node_uids(&self) -> Result<(), Failure> {
+        // In a roll, each node run verifies its own node.
+        if self.shared.plan.kind.rules().may_replace_nodes || self.shared.plan.is_query() {
+            return Ok(());
+        }
+        let checkpoint = self.shared.checkpoint();
+        for node in &self.shared.plan.nodes {
+            let initial = checkpoint.found.as_ref().and_then(|found| found.nodes.get(node));
+            let uid = initial.map(|initial| initial.uid.clone()).or_else(|| checkpoint.node_uid.clone());
+            let found = self.fetch_node_uid(node).await.map_err(|error| node_lookup_failure(node, error))?;
+            if uid.is_some_and(|uid| uid != found) {
+                return Err(failure!(
+                    Identity,
+                    "{node} was replaced by a new node with the same name; this run applies to the old node"
+                )
+                .with_hint("abort the run; the new node is not affected"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches a node's UID, retrying transient errors because the control plane may be restarting.
+    async fn fetch_node_uid(&self, node: &NodeName) -> Result<String, Error> {
+        let deadline = Instant::now() + API_TIMEOUT;
+        let mut tries = 0;
+        loop {
+            let error = match self.shared.backends.cluster.fetch_node_object(node).await {
+                Ok(row) => return Ok(row.uid),
+                Err(error) => error,
+            };
+            if !error.kind.is_transient() || Instant::now() >= deadline {
+                return Err(error);
+            }
+            let sleep = tokio::time::sleep(backoff_delay(tries));
+            unless_cancelled(&self.cancel, sleep).await.ok_or(error)?;
+            tries += 1;
+        }
+    }
+}
+
+fn node_lookup_failure(node: &NodeName, error: Error) -> Failure {
+    if error.kind == FailureKind::NotFound {
+        return failure!(NotFound, "node {node} was deleted while this run was stopped")
+            .with_hint("abort the run to release the lock");
+    }
+    error.into()
+}

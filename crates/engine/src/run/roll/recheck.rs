@@ -1,0 +1,215 @@
+//! Stops a resumed roll from starting another node while a warning about an earlier node still applies.
+//!
+//! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps the baseline of
+//! the applications in its own checkpoint and repeats the node's final checks itself.
+
+use super::Roll;
+use super::schedule::Scheduling;
+use crate::check::checklist::recount;
+use crate::check::gate::{CheckPurpose, GateInput};
+use crate::check::gate::{GatePhase, describe_gates, evaluate_checks, gate_names, node_regressions};
+use crate::context::StepContext;
+use crate::step::workload_recovery;
+use pitstop_backend::clock::now;
+use pitstop_domain::checklist::regressions;
+use pitstop_domain::gate::GateGroup;
+use pitstop_domain::roll::Wait;
+use pitstop_domain::run::policy::Trigger;
+use pitstop_domain::{
+    Gate, GateId, Hold, NodeRunView, Outcome, RollGroup, RunChange, RunView, StepKind, StepState, StepView,
+    Verdict,
+};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a resumed roll waits for the warnings to clear before it stops again.
+const GRACE_PERIOD: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The timeout of one reading of the applications.
+const READ_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The state of the check that a resumed roll makes before it starts another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ResumeCheck {
+    /// No earlier node ended with a warning, or the user saw the result and confirmed the next node.
+    NotNeeded,
+    /// The check has not passed yet. Results are shown on `step`; `since` is the time of the first reading.
+    Pending { step: usize, since: Option<Instant> },
+    /// The check failed and the roll waits for the user.
+    Failed { step: usize },
+    /// The warnings have cleared or were accepted by name.
+    Passed,
+}
+
+fn has_warned(step: &StepView) -> bool {
+    matches!(step.state, StepState::Ended(Outcome::Warned(_), _))
+}
+
+/// Whether a queued node is partly drained. Its pods may be unable to start until it is finished, so it goes first.
+fn has_unfinished_drain(view: &RunView) -> bool {
+    let Some(roll) = &view.roll else { return false };
+    let runs = roll.queue.iter().filter_map(|step| roll.node_run(*step)?.child.as_deref());
+    runs.flat_map(|run| &run.steps)
+        .any(|step| step.request_sent || (step.step.kind == StepKind::Drain && step.attempts > 0))
+}
+
+impl Roll<'_> {
+    /// Writes the baseline of the applications to the roll's checkpoint if a node has added to it.
+    pub(super) async fn save_baseline(&self, step: usize) {
+        let Some((apps, endpoints)) = self.runs.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
+        else {
+            return;
+        };
+        if let Err(failure) = self.shared.save(|saved| (saved.apps, saved.endpoints) = (apps, endpoints)) {
+            self.shared.events.warn(step, failure.to_line()).await;
+        }
+    }
+
+    /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them by name.
+    pub(super) async fn copy_findings(&self, step: usize) {
+        let Some(view) = self.runs.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
+        let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery);
+        let checks = view.steps.iter().filter(|one| has_warned(one) && is_final_check(one.step.kind));
+        let is_open_finding =
+            |gate: &&Gate| !gate.verdict.allows_progress() && gate.name.group() == GateGroup::Finding;
+        let findings: Vec<Gate> =
+            checks.flat_map(|one| &one.gates).filter(is_open_finding).cloned().collect();
+        if !findings.is_empty() {
+            self.keep_node_baseline(step).await;
+        }
+        for gate in findings {
+            self.shared.events.emit(RunChange::GateRead { step, gate }).await;
+        }
+    }
+
+    /// Copies the earlier state of a node from the journal of its run to the roll's checkpoint.
+    async fn keep_node_baseline(&self, step: usize) {
+        let before = self.load_node_record(step).ok().flatten().map(|record| record.checkpoint.nodes_before);
+        if let Some(before) = before.filter(|before| !before.is_empty())
+            && let Err(failure) = self.shared.save(|saved| saved.nodes_before.extend(before))
+        {
+            self.shared.events.warn(step, failure.to_line()).await;
+        }
+    }
+
+    /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no warning stops the roll.
+    pub(super) async fn schedule_recheck(&mut self) {
+        let find = |view: &RunView| {
+            let all = view.roll.iter().flat_map(|roll| &roll.node_runs);
+            let mut warned: Vec<&NodeRunView> =
+                all.filter(|node| view.steps.get(node.step).is_some_and(has_warned)).collect();
+            warned.sort_by_key(|node| node.ended);
+            warned.iter().map(|node| node.step).collect::<Vec<usize>>()
+        };
+        let warned = self.shared.events.with_view(find).unwrap_or_default();
+        let Some(&step) = warned.last().filter(|_| !self.keeps_going()) else { return };
+        // Older releases kept the baseline only in the journal of each node.
+        for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
+            self.runs.siblings.raise_baseline(&mut record.checkpoint.apps);
+        }
+        self.save_baseline(step).await;
+        self.keep_node_baseline(step).await;
+        self.runs.recheck = ResumeCheck::Pending { step, since: None };
+    }
+
+    /// Runs the scheduled check.
+    pub(super) async fn recheck_warnings(&mut self) -> Scheduling {
+        let (step, since) = match self.runs.recheck {
+            ResumeCheck::NotNeeded | ResumeCheck::Passed => return ControlFlow::Continue(()),
+            ResumeCheck::Failed { .. }
+                if self.runs.confirmed.is_some() || self.driver.control.is_automatic() =>
+            {
+                self.runs.recheck = ResumeCheck::NotNeeded;
+                return ControlFlow::Continue(());
+            }
+            ResumeCheck::Failed { step } => (step, None),
+            ResumeCheck::Pending { step, since } => (step, Some(since.unwrap_or_else(Instant::now))),
+        };
+        if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
+            return ControlFlow::Continue(());
+        }
+        let Some(ctx) = self.shared.step_context(step).filter(|_| self.runs.active.is_empty()) else {
+            return self.wait_for(Wait::Nodes, None).await;
+        };
+        let Some(findings) = self.shared.stop.run_until_cancelled(Box::pin(open_findings(ctx))).await else {
+            return ControlFlow::Break(None);
+        };
+        if findings.is_empty() {
+            self.runs.recheck = ResumeCheck::Passed;
+            return ControlFlow::Continue(());
+        }
+        let hold = Hold::NotRecovered(findings);
+
+        if since.is_some_and(|since| since.elapsed() < GRACE_PERIOD) {
+            self.runs.recheck = ResumeCheck::Pending { step, since };
+            self.publish_wait(Wait::Held(hold), None).await;
+            return ControlFlow::Break(Some(now().plus(POLL_INTERVAL)));
+        }
+        self.runs.recheck = ResumeCheck::Failed { step };
+        let next = self.first_queued();
+        // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
+        if next.is_some() {
+            self.driver.control.apply(Trigger::Stopped);
+        }
+        if since.is_some() {
+            self.shared.events.emit(hold.at(next.unwrap_or(step))).await;
+        }
+        self.wait_for(Wait::Held(hold), next).await
+    }
+}
+
+/// Repeats the final checks of a node once, and describes each finding that is neither cleared nor accepted.
+async fn open_findings(mut ctx: StepContext) -> Vec<String> {
+    ctx.step.kind = StepKind::WorkloadRecovery;
+    let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(&ctx)).await;
+    let applications = match read {
+        Ok(Ok(gate)) => gate,
+        Ok(Err(failure)) => GateId::Applications.gate(Verdict::Unknown, failure.to_line(), now()),
+        Err(_) => GateId::Applications.gate(Verdict::Unknown, "timed out listing pods".to_owned(), now()),
+    };
+    let mut open = Vec::new();
+    for gate in [applications, last_check(&ctx).await] {
+        let description = format!("{}: {}", gate.name, gate.evidence);
+        if !ctx.submit_gate(gate).await {
+            open.push(description);
+        }
+    }
+    open
+}
+
+/// Evaluates the gates of a node's last check for the whole cluster, against the baseline from before the first node.
+async fn last_check(ctx: &StepContext) -> Gate {
+    let baseline = Box::new(ctx.checkpoint().baseline);
+    let purpose =
+        CheckPurpose::Between { is_node_run: true, baseline, steady: None, concurrent: BTreeSet::new() };
+    if let Err(failure) = Box::pin(crate::context::host_access::reach_etcd(ctx)).await {
+        ctx.warn(failure.to_line()).await;
+    }
+    let input = GateInput::fetch(ctx.backends(), None, purpose).await;
+    // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
+    let nodes = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);
+    let names = gate_names(GatePhase::Settle, nodes.iter().any(|node| node.group == RollGroup::ControlPlane));
+    let apply_overrides = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
+    let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(apply_overrides).collect();
+    failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.allows_progress());
+    for (node, before) in &ctx.checkpoint().nodes_before {
+        let gate = match node_regressions(&input, node, before) {
+            Ok(offenders) => GateId::NodeRestored.result(offenders, "", now()),
+            Err(failure) => GateId::NodeRestored.gate(Verdict::Unknown, failure.to_line(), now()),
+        };
+        failed.extend(Some(apply_overrides(gate)).filter(|gate| !gate.verdict.allows_progress()));
+    }
+    let mut problems = describe_gates(&failed);
+    if let Some(before) = ctx.checkpoint().components {
+        match recount(ctx.backends(), &before).await {
+            Ok(components) => problems.extend(regressions(&components)),
+            Err(failure) => problems.push(format!("could not count the components: {}", failure.to_line())),
+        }
+    }
+    if problems.is_empty() {
+        return GateId::LastCheck.gate(Verdict::Passed, "no unexpected changes".to_owned(), now());
+    }
+    GateId::LastCheck.gate(Verdict::Failed, problems.join("; "), now())
+}

@@ -1,0 +1,21 @@
+//! What a run works with: its settings, its clients and helpers that know nothing about runs.
+
+pub(crate) mod backoff;
+pub(crate) mod cancel;
+pub mod datastore;
+pub mod health_options;
+pub mod hosts;
+pub mod locate;
+pub mod node_cache;
+pub mod overrides;
+pub(crate) mod pending;
+pub mod plan_input;
+pub mod platform;
+pub mod probe;
+pub mod reservations;
+pub mod rolling_updates;
+pub mod runner_identity;
+pub mod service;
+pub mod settings;
+pub(crate) mod system_pods;
+pub(crate) mod text;

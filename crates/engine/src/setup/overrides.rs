@@ -1,0 +1,123 @@
+//! Tracks the checks that the user has overridden, with a reason, for the current run.
+//!
+//! An override applies to one check either before or after the reboot, not both.
+
+use parking_lot::Mutex;
+use pitstop_domain::gate::Unacceptable;
+use pitstop_domain::{Gate, GateId, StepKind, Verdict};
+use std::collections::BTreeMap;
+
+/// The check overrides of a run.
+#[derive(Debug, Default)]
+pub struct Overrides {
+    /// The reasons, by check and by whether the override applies after the reboot.
+    reasons: Mutex<BTreeMap<(GateId, bool), String>>,
+}
+
+impl Overrides {
+    /// Creates overrides from a map of check IDs to reasons. Each applies before and after the reboot, as far as that
+    /// is allowed.
+    pub fn from_reasons(reasons: &BTreeMap<String, String>) -> Self {
+        let overrides = Self::default();
+        overrides.add_all(reasons);
+        overrides
+    }
+
+    /// Accepts each named finding or gate on both sides of the reboot, as far as it can be accepted.
+    pub fn add_all(&self, reasons: &BTreeMap<String, String>) {
+        for (gate, reason) in reasons {
+            for kind in [StepKind::Preflight, StepKind::Verify] {
+                // A check that is mandatory on one side of the reboot may be overridable on the other, so ignore
+                // errors.
+                let _ = self.add(&gate.into(), kind, reason);
+            }
+        }
+    }
+
+    /// Overrides a check on the same side of the reboot as the step `kind`, replacing any earlier reason. Fails if the
+    /// check cannot be overridden there.
+    pub fn add(&self, gate: &GateId, kind: StepKind, reason: &str) -> Result<(), Unacceptable> {
+        let is_after_reboot = kind.is_after_reboot();
+        if let Some(error) = gate.unacceptable(is_after_reboot) {
+            return Err(error);
+        }
+        self.reasons.lock().insert((gate.clone(), is_after_reboot), reason.to_owned());
+        Ok(())
+    }
+
+    /// Returns whether the check is overridden for steps of this kind.
+    pub fn contains(&self, gate: &GateId, kind: StepKind) -> bool {
+        self.reasons.lock().contains_key(&(gate.clone(), kind.is_after_reboot()))
+    }
+
+    /// Marks a check that has not passed as accepted if it is overridden and its result is not final.
+    #[must_use]
+    pub fn apply(&self, mut gate: Gate, kind: StepKind) -> Gate {
+        let reason = self.reasons.lock().get(&(gate.name.clone(), kind.is_after_reboot())).cloned();
+        if let Some(reason) = reason.filter(|_| !gate.verdict.allows_progress() && !gate.is_final()) {
+            gate.verdict = Verdict::Accepted(reason);
+        }
+        gate
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::gate::{GatePhase, gate_names};
+    use pitstop_domain::time::Stamp;
+
+    fn gate_with(name: &str, verdict: Verdict) -> Gate {
+        Gate::new(name, "x", verdict, "x", Stamp(0))
+    }
+
+    #[test]
+    fn override_applies_to_one_side_of_reboot() {
+        let overrides = Overrides::default();
+        overrides.add(&"api".into(), StepKind::Preflight, "known firewall").expect("acceptable");
+        let overridden = overrides.apply(gate_with("api", Verdict::Failed), StepKind::Recheck);
+        assert_eq!(overridden.verdict, Verdict::Accepted("known firewall".into()));
+        let passed = overrides.apply(gate_with("api", Verdict::Passed), StepKind::Recheck);
+        assert_eq!(passed.verdict, Verdict::Passed, "a pass needs no override");
+        let after = overrides.apply(gate_with("api", Verdict::Unknown), StepKind::Verify);
+        assert_eq!(after.verdict, Verdict::Unknown);
+        let other = overrides.apply(gate_with("locks", Verdict::Failed), StepKind::Recheck);
+        assert_eq!(other.verdict, Verdict::Failed);
+    }
+
+    #[test]
+    fn rejects_override_of_safety_checks() {
+        let overrides = Overrides::default();
+        let mandatory = [
+            "etcd-quorum",
+            "etcd-healthy",
+            "etcd-read",
+            "etcd-member",
+            "etcd-hash",
+            "host-identity",
+            "host-ready",
+            "boot-id",
+            "locks",
+        ];
+        for name in mandatory {
+            for kind in [StepKind::Preflight, StepKind::Recheck, StepKind::Reboot, StepKind::Verify] {
+                assert!(overrides.add(&name.into(), kind, "because").is_err(), "{name} at {kind:?}");
+            }
+        }
+        for name in ["control-planes", "static-pods"] {
+            assert_eq!(overrides.add(&name.into(), StepKind::Recheck, "x"), Err(Unacceptable::ControlPlane));
+        }
+        assert_eq!(overrides.add(&"node".into(), StepKind::Verify, "x"), Err(Unacceptable::Node));
+        assert_eq!(overrides.add(&"a-new-one".into(), StepKind::Preflight, "x"), Err(Unacceptable::Unlisted));
+    }
+
+    #[test]
+    fn every_planned_check_has_override_policy() {
+        let phases = [GatePhase::Before, GatePhase::Loss, GatePhase::Return];
+        let all = phases.into_iter().flat_map(|phase| gate_names(phase, true));
+        for name in all {
+            let unlisted = Some(Unacceptable::Unlisted);
+            assert!(name.unacceptable(false) != unlisted || name.unacceptable(true) != unlisted, "{name}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Drains nodes, evicting pods as fast as their PodDisruptionBudgets allow.
+//!
+//! The drain is event-driven, with one watch on pods, one on PDBs and one on each node. At most one eviction per PDB is
+//! in flight across all nodes and all runs of the process (see `Reservations`), and at most `MAX_IN_FLIGHT` in total.
+//! Each eviction targets a specific pod UID, and the pod is done once that UID is gone. Pods are evicted in waves:
+//! ordinary pods first, then by priority, and cluster DNS last. An API server outage does not stop the drain: the
+//! watches reconnect and evictions resume.
+//!
+//! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods, `ledger`
+//! tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace evicted ones.
+//! `safeguards` holds back harmful evictions, and `pacing` those of last replicas. `estimate` and `progress` report progress.
+
+mod estimate;
+mod feeds;
+mod freshness;
+mod ledger;
+mod manifest;
+mod node_drain;
+mod nodes;
+mod pacing;
+mod pod_drain;
+mod progress;
+mod replacement;
+mod response;
+mod safeguards;
+mod services;
+mod stop_times;
+#[cfg(test)]
+mod tests;
+
+use crate::context::{StepContext, StepResult};
+use pitstop_domain::command::LazyText;
+use pitstop_domain::{StepKind, cmd};
+use std::time::Duration;
+
+/// Maximum number of concurrent eviction requests.
+pub const MAX_IN_FLIGHT: usize = 16;
+
+/// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
+pub const REMEDY_HINT: LazyText = LazyText(|| {
+    format!("if a PDB blocks a pod, list the remedies with {}", cmd!("pitstop plan resolve NAMESPACE/NAME"))
+});
+
+const TICK: Duration = Duration::from_secs(1);
+
+fn is_last_drain(ctx: &StepContext) -> bool {
+    !ctx.shared.plan.steps.iter().skip(ctx.index + 1).any(|step| step.kind == StepKind::Drain)
+}
+
+/// Drains the step's node, or all nodes of the plan if the step has none. The caller enforces the step's timeout.
+pub async fn run(ctx: &StepContext) -> StepResult {
+    let mut nodes = match &ctx.step.node {
+        Some(node) => vec![node.clone()],
+        None => ctx.shared.plan.nodes.clone(),
+    };
+    if is_last_drain(ctx) {
+        let mut undrained = ctx.checkpoint().undrained;
+        undrained.retain(|node| !nodes.contains(node) && ctx.shared.plan.nodes.contains(node));
+        nodes.extend(undrained);
+    }
+    let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
+    if let Ok(ready) = &endpoints_before {
+        services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
+    }
+    let result = nodes::Drain::new(ctx, nodes).run().await;
+    if result.is_ok() {
+        services::warn_about_lost_endpoints(ctx, endpoints_before).await;
+    }
+    result
+}

@@ -1,0 +1,359 @@
+//! Holds back the evictions that a PDB would allow but that would destroy data or take an application down.
+//!
+//! Each pod is inspected shortly before its eviction, because the forecast may be minutes or hours old.
+
+use super::ledger::{Ledger, Wait};
+use super::node_drain::NodeDrain;
+use super::pacing::{Allowance, Pace, Replicas};
+use super::pod_drain::{Hold, Obstacle, PodDrain};
+use crate::context::StepContext;
+use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use pitstop_backend::Error;
+use pitstop_backend::clock::now as wall;
+use pitstop_backend::kube::MAX_INSPECTED_OWNERS;
+use pitstop_domain::apps::{AppBefore, Application};
+use pitstop_domain::forecast::{Hazard, Inspection, is_protected, needs_inspection, replicated_app};
+use pitstop_domain::text::prefixed;
+use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, NodeName, PodKey, PodRow, TableKind, Text};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the result of an inspection is valid.
+const INSPECTION_TTL: Duration = Duration::from_secs(5);
+/// The delay before a failed read is retried, and between two lists of a namespace's pods.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const INSPECTING: &str = "checking that its replacement can start";
+
+/// The response to a background request.
+pub(super) enum Fetched {
+    Inspection(Vec<PodKey>, Result<Inspection, Error>),
+    Pods(Text, Result<Vec<PodRow>, Error>),
+    /// The desired size of an application, if it could be read.
+    Size(Application, Option<usize>),
+}
+
+/// The pods of a namespace, for a cluster that is too large to watch all pods.
+#[derive(Default)]
+struct PolledPods {
+    rows: Option<Vec<PodRow>>,
+    /// When to list them again, or `None` while a list is in flight.
+    due: Option<Instant>,
+}
+
+/// Decides which pods of a drain must not be evicted yet.
+pub(super) struct Safeguards<'a> {
+    ctx: &'a StepContext,
+    requests: FuturesUnordered<BoxFuture<'static, Fetched>>,
+    /// The time and result of each pod's last inspection.
+    inspected: BTreeMap<PodKey, (Instant, Option<Hazard>)>,
+    /// The earliest time of the next inspection, or `None` while one is in flight.
+    inspection_due: Option<Instant>,
+    inspection_error: Option<String>,
+    /// The owners whose pods cannot start again and are evicted anyway, as the operator has decided.
+    unstartable: BTreeSet<Text>,
+    baseline: Vec<AppBefore>,
+    /// Whether the run had evicted nothing before this step, so that `baseline` is still accurate.
+    is_baseline_current: bool,
+    /// `None` for an application that is known to keep Ready pods elsewhere.
+    paces: BTreeMap<Application, Option<Pace>>,
+    /// Keeps the roll's other drains from evicting an application's pods until they have seen this one's eviction.
+    turns: BTreeMap<Application, (BudgetReservation, Instant)>,
+    polled: BTreeMap<Text, PolledPods>,
+    /// When each application's desired size was last requested.
+    sized_at: BTreeMap<Application, Instant>,
+}
+
+impl<'a> Safeguards<'a> {
+    pub(super) fn new(ctx: &'a StepContext) -> Self {
+        let checkpoint = ctx.checkpoint();
+        Self {
+            ctx,
+            requests: FuturesUnordered::new(),
+            inspected: BTreeMap::new(),
+            inspection_due: Some(Instant::now()),
+            inspection_error: None,
+            unstartable: checkpoint.unstartable,
+            baseline: checkpoint.apps,
+            is_baseline_current: checkpoint.moved.is_empty(),
+            paces: BTreeMap::new(),
+            turns: BTreeMap::new(),
+            polled: BTreeMap::new(),
+            sized_at: BTreeMap::new(),
+        }
+    }
+
+    /// Waits for the next response. Never completes if no request is in flight.
+    pub(super) async fn response(&mut self) -> Fetched {
+        match self.requests.next().await {
+            Some(fetched) => fetched,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Stores a response. Fails if the request failed permanently.
+    pub(super) fn apply(&mut self, fetched: Fetched) -> Result<(), Failure> {
+        let now = Instant::now();
+        match fetched {
+            Fetched::Inspection(_, Err(error)) | Fetched::Pods(_, Err(error))
+                if !error.kind.is_transient() =>
+            {
+                return Err(error.into());
+            }
+            Fetched::Inspection(_, Err(error)) => {
+                (self.inspection_due, self.inspection_error) =
+                    (Some(now + POLL_INTERVAL), Some(error.to_string()));
+            }
+            Fetched::Inspection(pods, Ok(mut inspection)) => {
+                (self.inspection_due, self.inspection_error) = (Some(now), None);
+                for pod in pods {
+                    let hazard = inspection.hazards.remove(&pod);
+                    self.inspected.insert(pod, (now, hazard));
+                }
+            }
+            Fetched::Size(app, desired) => {
+                if let (Some(Some(pace)), Some(desired)) = (self.paces.get_mut(&app), desired) {
+                    pace.limit_to(desired);
+                }
+            }
+            Fetched::Pods(namespace, rows) => {
+                self.polled.insert(namespace, PolledPods { rows: rows.ok(), due: Some(now + POLL_INTERVAL) });
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates the hold of every pod on the `active` nodes.
+    pub(super) fn update_holds(
+        &mut self,
+        drains: &mut [NodeDrain],
+        active: &[usize],
+        ledger: &Ledger,
+        now: Instant,
+    ) {
+        let mut holds = BTreeMap::new();
+        let mut apps: BTreeMap<Application, Vec<&PodDrain>> = BTreeMap::new();
+        let is_paced =
+            !self.ctx.shared.plan.drain.disable_eviction && !self.is_accepted(&GateId::LastReplica);
+        let unsent = active.iter().flat_map(|index| drains[*index].pods.values());
+        for entry in unsent.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
+            let row = &entry.row;
+            if self.has_hazard(row) && self.is_accepted(&GateId::CannotStart) {
+                self.unstartable.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
+            }
+            holds.extend(self.hazard_hold(entry, now).map(|hold| (row.key.clone(), hold)));
+            if let Some(app) = replicated_app(row)
+                && is_paced
+                && row.ready
+                && !self.has_hazard(row)
+                && !self.is_unstartable(row)
+                && !is_protected(&ledger.cluster, row)
+            {
+                apps.entry(app).or_default().push(entry);
+            }
+        }
+        self.turns.retain(|_, (_, until)| now < *until);
+        for (app, mut pods) in apps {
+            let (allowed, hold) = match self.allowance(&app, pods.len(), drains, ledger, now) {
+                Allowance::All => continue,
+                Allowance::Limited(count) => {
+                    (count, Hold::waiting(format!("waiting for a Ready replacement in {app}")))
+                }
+                Allowance::Exhausted(why) => (0, last_replica_hold(&app, &why)),
+            };
+            // A pod whose eviction is refused must not keep the others waiting.
+            pods.sort_by_key(|entry| (entry.tries, entry.wave));
+            holds.extend(pods.iter().skip(allowed).map(|entry| (entry.row.key.clone(), hold.clone())));
+        }
+        for drain in drains {
+            for (key, entry) in &mut drain.pods {
+                entry.hold = holds.remove(key);
+            }
+        }
+    }
+
+    /// Starts an inspection of the pods that wait for nothing else, and of those whose hazard may have cleared.
+    pub(super) fn inspect_due_pods(&mut self, drains: &[NodeDrain], now: Instant) {
+        if self.inspection_due.is_none_or(|due| now < due) {
+            return;
+        }
+        let is_due = |entry: &&PodDrain| {
+            let is_held =
+                entry.hold.as_ref().zip(entry.wait()).is_some_and(|(hold, wait)| hold.wait == *wait);
+            let last = self.inspected.get(&entry.row.key);
+            is_held
+                && last.is_none_or(|(at, _)| now - *at >= INSPECTION_TTL)
+                && (self.has_hazard(&entry.row)
+                    || entry.hold.as_ref().is_some_and(|hold| hold.awaits_inspection))
+        };
+        let due = drains.iter().flat_map(|drain| drain.pods.values()).filter(is_due);
+        let rows: Vec<PodRow> = due.take(MAX_INSPECTED_OWNERS).map(|entry| entry.row.clone()).collect();
+        if rows.is_empty() {
+            return;
+        }
+        self.inspection_due = None;
+        let cluster = self.ctx.cluster().clone();
+        let request = async move {
+            let inspection = cluster.inspect_pods(&rows).await;
+            Fetched::Inspection(rows.into_iter().map(|row| row.key).collect(), inspection)
+        };
+        self.requests.push(request.boxed());
+    }
+
+    fn is_accepted(&self, finding: &GateId) -> bool {
+        self.ctx.shared.accepted.contains(finding, self.ctx.step.kind)
+    }
+
+    fn has_hazard(&self, pod: &PodRow) -> bool {
+        !matches!(self.inspected.get(&pod.key), None | Some((_, None | Some(Hazard::Inconclusive(_)))))
+    }
+
+    fn is_unstartable(&self, pod: &PodRow) -> bool {
+        pod.owner.as_ref().is_some_and(|owner| self.unstartable.contains(&owner.uid))
+    }
+
+    fn hazard_hold(&self, entry: &PodDrain, now: Instant) -> Option<Hold> {
+        if !needs_inspection(&entry.row, &entry.class) {
+            return None;
+        }
+        let last = self.inspected.get(&entry.row.key);
+        let is_accepted = self.is_accepted(&GateId::CannotStart) || self.is_unstartable(&entry.row);
+        match last.and_then(|(_, hazard)| hazard.as_ref()) {
+            Some(Hazard::DataLoss(why)) => Some(Hold::blocked(why.clone(), None)),
+            Some(Hazard::CannotStart(why)) if !is_accepted => Some(Hold::blocked(
+                format!("its replacement would not start: {why}"),
+                Some(GateId::CannotStart),
+            )),
+            Some(Hazard::Transient(why)) if !is_accepted => Some(Hold {
+                wait: Wait::new(format!("waiting because {why}")).uncertain(),
+                obstacle: None,
+                awaits_inspection: false,
+            }),
+            _ if last.is_some_and(|(at, _)| now - *at < INSPECTION_TTL) => None,
+            _ => {
+                let reason = format!("{INSPECTING}{}", prefixed(": ", self.inspection_error.as_ref()));
+                Some(Hold { awaits_inspection: true, ..Hold::waiting(reason) })
+            }
+        }
+    }
+
+    /// Decides how many of the `local` Ready pods of `app` may be evicted now.
+    fn allowance(
+        &mut self,
+        app: &Application,
+        local: usize,
+        drains: &[NodeDrain],
+        ledger: &Ledger,
+        now: Instant,
+    ) -> Allowance {
+        let is_watched = ledger.cluster.was_listed(TableKind::Pods);
+        let siblings = self.ctx.shared.siblings();
+        if !self.paces.contains_key(app) {
+            let before = self.baseline.iter().find(|before| before.app == *app);
+            let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
+            let displaced =
+                self.ctx.shared.siblings.as_ref().map_or(0, |roll| roll.displaced_pods(&nodes, app));
+            let is_safe = before.is_some_and(|before| before.ready > local + displaced || before.ready < 2);
+            let is_exempt = is_safe && !is_watched && self.is_baseline_current && drains.len() == 1;
+            self.paces.insert(app.clone(), (!is_exempt).then(|| Pace::new(before, now)));
+        }
+        if self.paces.get(app).and_then(Option::as_ref).is_none_or(|pace| pace.is_released) {
+            return Allowance::All;
+        }
+        let pods: Vec<&PodRow> = if is_watched {
+            ledger.cluster.pods().in_namespace(&app.namespace).map(|pod| &**pod).collect()
+        } else {
+            self.poll(&app.namespace, now);
+            let rows = self.polled.get(&app.namespace).and_then(|polled| polled.rows.as_ref());
+            let Some(rows) = rows else { return Allowance::Limited(0) };
+            rows.iter().collect()
+        };
+        let is_replica = |pod: &&PodRow| {
+            pod.workload() == Some(app.name.as_str()) && replicated_app(pod).as_ref() == Some(app)
+        };
+        let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
+        let drained = drains.iter().map(|drain| drain.node.clone()).chain(siblings.iter().cloned()).collect();
+        let replicas = Replicas::count(pods.into_iter().filter(is_replica), &evicted, &drained, wall());
+        let Some(Some(pace)) = self.paces.get_mut(app) else { return Allowance::All };
+        let allowance = pace.allowance(&replicas, now);
+        if allowance == Allowance::Limited(0) && replicas.is_settled() {
+            self.poll_size(app, now);
+        }
+        match allowance {
+            Allowance::Limited(1..) if !siblings.is_empty() && !self.take_turn(app, now) => {
+                Allowance::Limited(0)
+            }
+            Allowance::Exhausted(_) if self.is_accepted(&GateId::Applications) => Allowance::All,
+            allowance => allowance,
+        }
+    }
+
+    /// Reserves `app` among the drains of a roll. Returns `false` if another drain holds it.
+    fn take_turn(&mut self, app: &Application, now: Instant) -> bool {
+        // A PDB's name cannot contain a slash.
+        let key =
+            BudgetKey { namespace: app.namespace.clone(), name: format!("{}/{}", app.kind, app.name).into() };
+        let held = self.turns.remove(app).map(|(turn, _)| turn);
+        let turn =
+            held.or_else(|| self.ctx.backends().reserved.try_reserve(&key, ReservationPurpose::Eviction));
+        self.turns.extend(turn.map(|turn| (app.clone(), (turn, now + POLL_INTERVAL * 2))));
+        self.turns.contains_key(app)
+    }
+
+    /// Reads the desired size of `app` in the background, unless that was done recently.
+    fn poll_size(&mut self, app: &Application, now: Instant) {
+        if self.sized_at.get(app).is_some_and(|at| now - *at < INSPECTION_TTL) {
+            return;
+        }
+        self.sized_at.insert(app.clone(), now);
+        let (cluster, app) = (self.ctx.cluster().clone(), app.clone());
+        let request = async move {
+            let size = cluster.fetch_app_size(&app, None).await;
+            Fetched::Size(app, size.ok().flatten().map(|size| size.desired))
+        };
+        self.requests.push(request.boxed());
+    }
+
+    /// Lists the pods of `namespace` in the background, unless that was done recently.
+    fn poll(&mut self, namespace: &Text, now: Instant) {
+        if self.polled.get(namespace).is_some_and(|polled| polled.due.is_none_or(|due| now < due)) {
+            return;
+        }
+        self.polled.entry(namespace.clone()).or_default().due = None;
+        let (cluster, namespace) = (self.ctx.cluster().clone(), namespace.clone());
+        let request = async move {
+            let rows = cluster.list_pods_in_namespace(&namespace).await;
+            Fetched::Pods(namespace, rows)
+        };
+        self.requests.push(request.boxed());
+    }
+}
+
+fn last_replica_hold(app: &Application, why: &str) -> Hold {
+    Hold::blocked(format!("{app} has no Ready replica on another node: {why}"), Some(GateId::LastReplica))
+}
+
+impl Hold {
+    fn waiting(reason: String) -> Self {
+        Self { wait: Wait::new(reason), obstacle: None, awaits_inspection: false }
+    }
+
+    /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
+    fn blocked(reason: String, finding: Option<GateId>) -> Self {
+        let hint = match &finding {
+            Some(finding) => {
+                format!("fix the cause and retry, or add --accept {finding}=\"REASON\" to evict anyway")
+            }
+            None => "save or discard the data, then retry".to_owned(),
+        };
+        let failure = Failure::new(FailureKind::Denied, reason.clone()).with_hint(hint);
+        Self {
+            wait: Wait::new(format!("blocked: {reason}")).blocked(),
+            obstacle: Some(Obstacle { failure, finding }),
+            awaits_inspection: false,
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Warns about Services that lose their last ready endpoint in a drain, which would go unnoticed without a probe.
+
+use crate::context::StepContext;
+use futures::{StreamExt, TryStreamExt};
+use pitstop_backend::kube::ReadyEndpoint;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::apps::Application;
+use pitstop_domain::{Failure, NodeName, PodRow, StepKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_CONCURRENT_REQUESTS: usize = 8;
+
+/// The ready endpoints of each Service, keyed by `namespace/name`.
+type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
+
+/// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`, except for those of the pods on
+/// `nodes` that run to completion.
+pub(super) async fn fetch_affected_endpoints(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+) -> Result<ReadyEndpoints, Error> {
+    let mut leaving = Vec::new();
+    for node in nodes {
+        leaving.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(PodRow::needs_eviction));
+    }
+    let mut ready =
+        fetch_endpoints(cluster, leaving.iter().map(|pod| pod.key.namespace.to_string()).collect()).await?;
+    remove_endpoints(&mut ready, leaving.iter().filter(|pod| pod.runs_to_completion()));
+    Ok(ready)
+}
+
+fn remove_endpoints<'p>(ready: &mut ReadyEndpoints, pods: impl Iterator<Item = &'p PodRow>) {
+    let pods: BTreeSet<(&str, &str)> =
+        pods.map(|pod| (pod.key.namespace.as_str(), pod.key.name.as_str())).collect();
+    for (service, endpoints) in ready {
+        let namespace = namespace_of(service);
+        endpoints
+            .retain(|endpoint| endpoint.pod.as_deref().is_none_or(|pod| !pods.contains(&(namespace, pod))));
+    }
+}
+
+fn namespace_of(service: &str) -> &str {
+    service.split('/').next().unwrap_or_default()
+}
+
+async fn fetch_endpoints(cluster: &Cluster, namespaces: BTreeSet<String>) -> Result<ReadyEndpoints, Error> {
+    let fetch = |namespace: String| async move {
+        let ready = cluster.list_ready_endpoints(&namespace).await?;
+        Ok::<_, Error>(ready.into_iter().map(move |(name, nodes)| (format!("{namespace}/{name}"), nodes)))
+    };
+    let requests = futures::stream::iter(namespaces).map(fetch).buffer_unordered(MAX_CONCURRENT_REQUESTS);
+    let found: Vec<_> = requests.try_collect().await?;
+    Ok(found.into_iter().flatten().collect())
+}
+
+/// Saves the ready endpoint count of each Service that has an endpoint on `nodes`, if the run waits for it to recover.
+/// Pods that no workload keeps running do not count. Counts from an earlier attempt are kept.
+pub(super) async fn save_endpoint_counts(
+    ctx: &StepContext,
+    nodes: &[NodeName],
+    mut ready: ReadyEndpoints,
+) -> Result<(), Failure> {
+    if !ctx.shared.plan.steps.iter().any(|step| step.kind == StepKind::WorkloadRecovery) {
+        return Ok(());
+    }
+    let is_affected = |endpoints: &[ReadyEndpoint]| endpoints.iter().any(|one| nodes.contains(&one.node));
+    ready.retain(|_, endpoints| is_affected(endpoints));
+    let namespaces: BTreeSet<String> = ready.keys().map(|service| namespace_of(service).to_owned()).collect();
+    let list = |namespace: String| async move { ctx.cluster().list_pods_in_namespace(&namespace).await };
+    let lists: Vec<_> =
+        futures::stream::iter(namespaces).map(list).buffer_unordered(MAX_CONCURRENT_REQUESTS).collect().await;
+    // If the pods cannot be listed, all endpoints count.
+    let pods = lists.iter().flatten().flatten();
+    remove_endpoints(&mut ready, pods.filter(|pod| Application::from_pod(pod).is_none()));
+    ctx.save(|checkpoint| {
+        for (name, endpoints) in ready.iter().filter(|(_, endpoints)| is_affected(endpoints)) {
+            checkpoint.endpoints.entry(name.clone()).or_insert(endpoints.len());
+        }
+    })
+}
+
+/// Warns about every Service that had a ready endpoint before and has none now.
+pub(super) async fn warn_about_lost_endpoints(ctx: &StepContext, before: Result<ReadyEndpoints, Error>) {
+    let cluster = ctx.cluster();
+    let compared = async {
+        let before = before?;
+        let namespaces = before.keys().filter_map(|name| Some(name.split_once('/')?.0.to_owned())).collect();
+        let after = fetch_endpoints(cluster, namespaces).await?;
+        Ok::<_, Error>(unavailable_services(&before, &after))
+    };
+    match compared.await {
+        Ok(lost) if lost.is_empty() => {}
+        Ok(lost) if lost.len() == 1 => ctx.warn(format!("Service {} has no ready endpoints", lost[0])).await,
+        Ok(lost) => ctx.warn(format!("Services {} have no ready endpoints", lost.join(", "))).await,
+        Err(error) => ctx.set_status(format!("could not verify Service endpoints: {error}")),
+    }
+}
+
+fn unavailable_services(before: &ReadyEndpoints, after: &ReadyEndpoints) -> Vec<String> {
+    let is_lost = |(service, ready): &(&String, &Vec<ReadyEndpoint>)| {
+        !ready.is_empty() && after.get(*service).is_none_or(Vec::is_empty)
+    };
+    before.iter().filter(is_lost).map(|(name, _)| name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_only_services_that_had_endpoints() {
+        let endpoints = |all: &[(&str, usize)]| -> ReadyEndpoints {
+            all.iter()
+                .map(|(name, ready)| (format!("shop/{name}"), vec![ReadyEndpoint::default(); *ready]))
+                .collect()
+        };
+        let before = endpoints(&[("web", 2), ("api", 1), ("idle", 0), ("gone", 1)]);
+        assert_eq!(
+            unavailable_services(&before, &endpoints(&[("web", 1), ("api", 0), ("idle", 0)])),
+            ["shop/api", "shop/gone"]
+        );
+    }
+}

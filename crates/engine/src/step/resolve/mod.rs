@@ -1,0 +1,287 @@
+//! Applies a remedy to evictions that a PDB blocks.
+//!
+//! A remedy re-reads the cluster and changes as little as possible. Temporary changes (a relaxed PDB, a surge) are
+//! journaled before they are made and reverted within the same step, even if the remedy fails. If the process is killed
+//! first, an abort, `runs abort` and the leftover list shown at startup find them in the journal and revert them
+//! through the same code.
+
+mod access;
+mod eviction;
+mod out_of_service;
+mod read;
+mod recovery;
+mod relax;
+pub mod remote;
+mod skip_node;
+mod surge;
+mod temporary;
+mod wait;
+
+pub use read::fetch_budget_facts;
+pub(crate) use recovery::await_recovery;
+pub use skip_node::restrict_skips;
+pub(crate) use skip_node::skip_node;
+pub use temporary::revert;
+
+use crate::context::{StepContext, StepResult};
+use access::analyze_for_user;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pitstop_backend::Cluster;
+use pitstop_domain::remedy::impact::data_risk;
+use pitstop_domain::remedy::{BudgetFacts, is_blocking};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution, cmd};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Timeout for each wait within a remedy, such as for a pod to terminate.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
+/// Timeout for one round of a remedy, including all waits. The step's timeout is two minutes longer, which leaves time
+/// to revert temporary changes.
+const REMEDY_TIMEOUT: Duration = Duration::from_mins(13);
+/// How long a refused eviction is retried.
+const EVICTION_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Determines why a PDB blocks evictions and which remedies apply. Read-only.
+pub async fn diagnose_budget(
+    cluster: &Cluster,
+    budget: &BudgetKey,
+    pod_names: &[String],
+) -> Result<Analysis, Failure> {
+    Ok(analyze_for_user(cluster, &load_facts(cluster, budget, pod_names).await?).await)
+}
+
+async fn load_facts(cluster: &Cluster, budget: &BudgetKey, pods: &[String]) -> Result<BudgetFacts, Failure> {
+    fetch_budget_facts(cluster, budget, pods).await.map_err(|error| match error.kind {
+        // Lookup errors already carry a complete message.
+        FailureKind::NotFound if error.op == read::LOOKUP_OP => Failure::new(error.kind, error.message),
+        _ => error.into(),
+    })
+}
+
+/// Diagnoses a PDB for display, even if none of its pods has to move yet.
+///
+/// The available remedies depend on the target pods. If the PDB is blocking but has no targets, as before a drain or
+/// after an aborted one, this assumes that the node of one of its pods is being drained.
+pub async fn preview_diagnosis(
+    cluster: &Cluster,
+    budget: &BudgetKey,
+    pod_names: &[String],
+) -> Result<Analysis, Failure> {
+    let mut facts = load_facts(cluster, budget, pod_names).await?;
+    let node = facts.pods.iter().find_map(|pod| pod.row.node.clone());
+    let Some(node) = node.filter(|_| is_blocking(&facts) && facts.targets().next().is_none()) else {
+        return Ok(analyze_for_user(cluster, &facts).await);
+    };
+    for pod in facts.pods.iter_mut().filter(|pod| pod.row.node.as_ref() == Some(&node)) {
+        pod.is_target = true;
+    }
+    let mut analysis = analyze_for_user(cluster, &facts).await;
+    let key = analysis.targets.first().map_or_else(String::new, |target| target.pod.to_string());
+    analysis.notes.push(format!(
+        "None of its pods needs to be evicted now. This is a preview for a drain of {node}. To start now, add --pod \
+         {key}"
+    ));
+    Ok(analysis)
+}
+
+/// Returns the resolution that the plan applies.
+fn planned_resolution(ctx: &StepContext) -> Result<&Resolution, Failure> {
+    ctx.shared.plan.resolve.as_ref().ok_or_else(|| failure!(Unexpected, "the plan specifies no remedy"))
+}
+
+/// Fetches the current state of the planned PDB, with the planned pods marked as targets.
+async fn fetch_facts(ctx: &StepContext) -> Result<BudgetFacts, Failure> {
+    let resolution = planned_resolution(ctx)?;
+    let pod_names: Vec<String> =
+        resolution.targets.iter().map(|target| target.pod.name.clone().into()).collect();
+    let cluster = ctx.cluster();
+    let mut facts = ctx
+        .retry("reading the PDB and its pods", || async {
+            match fetch_budget_facts(cluster, &resolution.budget, &pod_names).await {
+                // A pod that was deleted in the meantime needs no remedy.
+                Err(error) if error.kind == FailureKind::NotFound && !pod_names.is_empty() => {
+                    fetch_budget_facts(cluster, &resolution.budget, &[]).await
+                }
+                facts => facts,
+            }
+        })
+        .await?;
+    // Match by UID: a recreated pod with the same name is not a target.
+    for pod in &mut facts.pods {
+        pod.is_target = resolution.targets.iter().any(|target| target.pod == pod.row.key);
+    }
+    Ok(facts)
+}
+
+/// Runs the diagnosis step. Fails if the chosen remedy does not apply or a precondition is not met.
+pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
+    let resolution = planned_resolution(ctx)?;
+    let remedy = resolution.remedy;
+    ctx.set_status("reading the PDB, its pods and their owners");
+    let facts = fetch_facts(ctx).await?;
+    let analysis = analyze_for_user(ctx.cluster(), &facts).boxed().await;
+    let items: Vec<String> =
+        analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
+    ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
+    if !analysis.is_blocked {
+        return Ok(Outcome::Done(analysis.summary));
+    }
+    let moves_pods = !matches!(remedy, Remedy::Wait);
+    if moves_pods && !resolution.targets.is_empty() && facts.targets().next().is_none() {
+        return Ok(Outcome::Done(format!(
+            "{} already deleted; nothing to evict",
+            if resolution.targets.len() == 1 { "the pod was" } else { "the pods were" }
+        )));
+    }
+    check_preconditions(&analysis, remedy)
+}
+
+/// Checks the preconditions of `remedy`, with a warning for any that cannot be determined.
+fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
+    let (budget, summary) = (&analysis.budget, &analysis.summary);
+    let command = cmd!("pitstop plan resolve {}", budget);
+    let Some(offer) = analysis.offer(remedy) else {
+        let failure = failure!(Denied, "{remedy} does not apply to {budget}: {summary}");
+        return Err(failure.with_hint(format!("to list applicable remedies, run {command}")));
+    };
+    if let Some(missing) = offer.first_unmet() {
+        let reason = if missing.why.is_empty() { String::new() } else { format!(" ({})", missing.why) };
+        let failure = failure!(Denied, "{remedy} has an unmet precondition: {}{reason}", missing.what);
+        let hint = format!("to list available remedies, run {command}");
+        return Err(failure.with_cause(summary).with_hint(hint));
+    }
+    let unknown =
+        offer.conditions.iter().filter(|condition| condition.met == pitstop_domain::remedy::Met::Unknown);
+    let unknown: Vec<&str> = unknown.map(|condition| condition.what.as_str()).collect();
+    if unknown.is_empty() {
+        return Ok(Outcome::Done(analysis.summary.clone()));
+    }
+    Ok(Outcome::Warned(format!("{}; not verified: {}", analysis.summary, unknown.join("; "))))
+}
+
+/// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
+pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
+    let resolution = planned_resolution(ctx)?;
+    if let Some(change) = surge::find_active(ctx).boxed().await {
+        let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
+        return temporary::revert_all(ctx, result).await;
+    }
+    // Revert the changes of an earlier attempt first. Each change records the original value, so a second one stacked
+    // on top could not be reverted.
+    temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
+    crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
+    // Reserve the PDB so that no drain in this process uses the disruption that the remedy frees up.
+    let changes_budget = matches!(resolution.remedy, Remedy::Relax | Remedy::AllowUnhealthy);
+    let _hold =
+        if changes_budget { Some(ctx.backends().reserved.reserve(&resolution.budget).await) } else { None };
+    let result = with_remedy_timeout(ctx, apply_remedy(ctx, resolution.remedy).boxed()).await;
+    // Revert temporary changes regardless of the result.
+    temporary::revert_all(ctx, result).await
+}
+
+async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
+    if let Some(outcome) = finish_if_unblocked(ctx).boxed().await? {
+        return Ok(outcome);
+    }
+    // Checked here too, because a resumed run does not repeat the diagnosis.
+    if remedy.weakens_protection() || remedy == Remedy::DeleteUnready {
+        deny_data_risk(&fetch_facts(ctx).boxed().await?, remedy)?;
+    }
+    let future = match remedy {
+        Remedy::Wait => wait::wait_for_disruption(ctx).boxed(),
+        Remedy::Surge => surge::surge(ctx).boxed(),
+        Remedy::Restart => surge::restart_rollout(ctx).boxed(),
+        Remedy::AllowUnhealthy => relax::allow_unhealthy(ctx).boxed(),
+        Remedy::Relax => relax::relax_and_evict(ctx).boxed(),
+        Remedy::DeleteUnready => eviction::delete_unready(ctx).boxed(),
+        Remedy::DeleteHealthy => eviction::delete_healthy(ctx).boxed(),
+        Remedy::SkipPod => eviction::skip_pod(ctx).boxed(),
+        Remedy::OutOfService => out_of_service::mark_out_of_service(ctx).boxed(),
+        other => bail!(Denied, "{other} must be applied manually"),
+    };
+    future.await
+}
+
+/// Runs `work` with a timeout that leaves time to revert temporary changes. The driver's own deadline would drop the
+/// step before it could do so.
+async fn with_remedy_timeout(ctx: &StepContext, mut work: BoxFuture<'_, StepResult>) -> StepResult {
+    let started = Instant::now();
+    let limit = REMEDY_TIMEOUT * u32::try_from(planned_resolution(ctx)?.rounds()).unwrap_or(1);
+    loop {
+        let deadline = started + limit + ctx.extra_time();
+        tokio::select! {
+            biased;
+            result = &mut work => return result,
+            () = tokio::time::sleep_until(deadline) => {}
+        }
+        if Instant::now() >= started + limit + ctx.extra_time() {
+            let failure =
+                failure!(Timeout, "the remedy timed out after {}", format_duration(limit + ctx.extra_time()));
+            return Err(failure.with_causes(ctx.shared.events.last_progress(ctx.index).map(|last| last.text)));
+        }
+    }
+}
+
+/// Handles a PDB that has stopped blocking since the remedy was chosen, evicting the targets normally if the remedy
+/// would have removed them.
+///
+/// Returns `None` if the remedy should still run.
+async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failure> {
+    let resolution = planned_resolution(ctx)?;
+    let evicts = match resolution.remedy {
+        Remedy::Surge | Remedy::AllowUnhealthy | Remedy::DeleteUnready | Remedy::DeleteHealthy => true,
+        Remedy::Restart => false,
+        _ => return Ok(None),
+    };
+    let facts = fetch_facts(ctx).await?;
+    let is_gone = !resolution.targets.is_empty() && facts.targets().next().is_none();
+    if is_blocking(&facts) || is_gone {
+        return Ok(None);
+    }
+    if !evicts || resolution.targets.is_empty() {
+        let message =
+            format!("{} is no longer blocking; a drain can evict its pods normally", resolution.budget);
+        return Ok(Some(Outcome::not_needed(message)));
+    }
+    let mut messages = vec![format!("{} now allows disruptions", resolution.budget)];
+    for target in resolution.targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
+        let allowed = wait::check_disruption_allowed;
+        wait::watch_budget_until(ctx, &resolution.budget, WAIT_TIMEOUT, allowed, || async { Ok(()) }).await?;
+        messages.push(eviction::evict(ctx, target).await?);
+        eviction::wait_for_deletion(ctx, target).await?;
+    }
+    Ok(Some(Outcome::Done(messages.join("; "))))
+}
+
+/// Checks that bypassing PDBs is still justified before a node's pods are deleted.
+///
+/// Returns an outcome if the PDB no longer blocks, in which case nothing must be deleted.
+pub(crate) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<Outcome>, Failure> {
+    let Some(resolution) = &ctx.shared.plan.resolve else { return Ok(None) };
+    // Deletions that have already started are completed.
+    if resolution.remedy != Remedy::DisableEviction || ctx.checkpoint().moved.contains_key(&ctx.index) {
+        return Ok(None);
+    }
+    let facts = fetch_facts(ctx).await?;
+    if !is_blocking(&facts) {
+        return Ok(Some(Outcome::not_needed(format!(
+            "{} is no longer blocking, so nothing was deleted; drain the node normally",
+            resolution.budget
+        ))));
+    }
+    deny_data_risk(&facts, resolution.remedy)?;
+    eviction::ensure_health_unchanged(resolution, facts.healthy())?;
+    crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
+    Ok(None)
+}
+
+/// Fails if the remedy would bypass a PDB that may guard data.
+fn deny_data_risk(facts: &BudgetFacts, remedy: Remedy) -> Result<(), Failure> {
+    match data_risk(facts, remedy).filter(|_| is_blocking(facts)) {
+        Some(reason) => Err(failure!(Denied, "refusing to run {remedy}: {reason}")
+            .with_hint("choose another remedy, or move the pod with the application's own tools")),
+        None => Ok(()),
+    }
+}

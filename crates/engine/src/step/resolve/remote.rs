@@ -1,0 +1,127 @@
+//! Coordinates a remedy on this machine with the detached run that it unblocks.
+//!
+//! The remedy runs here, with the user's permissions. The runner only has to cordon the node, so that evicted pods do
+//! not return to it, and to record who intervened.
+
+use crate::context::StepContext;
+use crate::setup::settings::Backends;
+use crate::store::attach::command::{Action, LIFETIME, send, send_action};
+use crate::store::attach::status::Status;
+use pitstop_domain::run::job_of_holder;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    BudgetKey, Failure, FailureKind, NodeName, PodKey, PodRow, Remedy, RunCommand, RunState, RunView, cmd,
+};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a postponed node may wait for the nodes before it.
+const CORDON_TIMEOUT: Duration = Duration::from_mins(30);
+/// How long the published view may still show the stop that the remedy has ended.
+const STOP_GRACE: Duration = Duration::from_secs(30);
+
+/// Returns the view of the unfinished run whose Job holds the lock, if it is published.
+pub(crate) async fn live_view(backends: &Backends) -> Result<Option<RunView>, Failure> {
+    let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
+    let lock = lock.filter(|lock| job_of_holder(&lock.holder).is_some() && lock.failure_note.is_none());
+    let Some(run) = lock.and_then(|lock| lock.run) else { return Ok(None) };
+    let status = Status::of_run(&backends.cluster.fetch_run_status().await?, &run)?;
+    Ok(status.map(|status| status.view).filter(|view| view.ended.is_none()))
+}
+
+/// Like [`live_view`], for a step. A user who may not read the lock or the status finds no run.
+async fn blocked_run(ctx: &StepContext) -> Result<Option<RunView>, Failure> {
+    let deadline = Instant::now() + LIFETIME;
+    loop {
+        match live_view(ctx.backends()).await {
+            Err(failure) if failure.kind == FailureKind::Forbidden => return Ok(None),
+            Err(failure) if failure.kind.is_transient() && Instant::now() < deadline => {
+                ctx.sleep_poll_interval().await;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Returns the names of the pods under `budget` that keep a detached run from cordoning their node.
+///
+/// A diagnosis finds only the pods of cordoned nodes unless it is given these.
+pub async fn pods_awaiting_drain(backends: &Backends, budget: &BudgetKey) -> Vec<String> {
+    let find = async {
+        let (view, cluster) = (live_view(backends).await.ok()??, &backends.cluster);
+        let row = cluster.fetch_budget(budget).await.ok()?.row;
+        let mut pods: Vec<PodRow> = cluster.list_pods_in_namespace(&budget.namespace).await.ok()?;
+        pods.retain(|pod| row.covers(pod) && pod.needs_eviction() && pod.deleting.is_none());
+        let has_pods = |node: &&NodeName| pods.iter().any(|pod| pod.node.as_ref() == Some(*node));
+        let node = view.nodes_awaiting_drain().into_iter().find(has_pods)?;
+        let is_cordoned = cluster.fetch_node_object(node).await.ok()?.cordoned;
+        pods.retain(|pod| !is_cordoned && pod.node.as_ref() == Some(node));
+        Some(pods.iter().map(|pod| pod.key.name.to_string()).collect::<Vec<_>>())
+    };
+    Box::pin(find).await.unwrap_or_default()
+}
+
+/// Announces the planned remedy to the detached run that it unblocks, if any, and waits until that run has cordoned the
+/// nodes of its pods.
+pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
+    let plan = &ctx.shared.plan;
+    let Some(resolution) = plan.resolve.as_ref().filter(|it| it.remedy != Remedy::Wait) else {
+        return Ok(());
+    };
+    let Some(view) = blocked_run(ctx).await? else { return Ok(()) };
+    for node in view.nodes_awaiting_drain().into_iter().filter(|node| plan.nodes.contains(node)) {
+        ctx.set_status(format!("notifying run {}", view.id));
+        ctx.extend(LIFETIME);
+        let reason = format!("{} for PDB {}", resolution.remedy, resolution.budget);
+        let command = RunCommand::Unblock { node: node.clone(), reason };
+        send(ctx.backends(), &view.id, view.position(), command, ctx.permit()).await?;
+        wait_for_cordon(ctx, node).await?;
+    }
+    Ok(())
+}
+
+async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
+    let (started, mut last_running) = (Instant::now(), Instant::now());
+    while !ctx.fetch_node(node).await?.cordoned {
+        let round = Instant::now();
+        ctx.set_status(format!("waiting for the detached run to cordon {node}"));
+        // There is no view while the run changes its runner.
+        match blocked_run(ctx).await?.filter(|view| view.state != RunState::Running) {
+            Some(view) if last_running.elapsed() > STOP_GRACE => {
+                let reason = view.decision_target().0.held.as_ref().or(view.held.as_ref());
+                let failure =
+                    failure!(Denied, "run {} is waiting for a decision before it cordons {node}", view.id);
+                let hint = format!(
+                    "resolve that first, then retry; for details, run {}",
+                    cmd!("pitstop runs attach {}", view.id)
+                );
+                return Err(failure.with_causes(reason).with_hint(hint));
+            }
+            Some(_) => {}
+            None => last_running = Instant::now(),
+        }
+        if started.elapsed() > CORDON_TIMEOUT {
+            bail!(
+                Timeout,
+                "the detached run did not cordon {node} within {}",
+                format_duration(CORDON_TIMEOUT)
+            );
+        }
+        ctx.sleep_poll_interval().await;
+        ctx.extend(round.elapsed());
+    }
+    Ok(())
+}
+
+/// Asks the drain that waits for `pod`, in this process or in a Job, to skip it. Returns whether one does.
+pub(crate) async fn request_skip(
+    ctx: &StepContext,
+    pod: &PodKey,
+    timeout: Duration,
+) -> Result<bool, Failure> {
+    let Some(view) = blocked_run(ctx).await? else {
+        return Ok(ctx.backends().reserved.request_skip(pod, timeout).await);
+    };
+    let action = Action::SkipPod(pod.clone());
+    send_action(ctx.backends(), &view.id, view.position(), action, ctx.permit()).await.map(|()| true)
+}

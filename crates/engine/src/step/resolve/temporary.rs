@@ -1,0 +1,194 @@
+//! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
+
+use crate::context::{StepContext, StepResult};
+use pitstop_backend::Error;
+use pitstop_backend::kube::BudgetDetail;
+use pitstop_domain::{BudgetSpec, Change, Failure, FailureKind, Outcome, TemporaryChange};
+use std::time::Duration;
+
+const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The result of reverting a temporary change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum RevertOutcome {
+    Reverted(String),
+    /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the explanation.
+    Superseded(String),
+}
+
+/// Temporarily changes a PDB's spec.
+///
+/// After a conflict the PDB is fetched again, and its spec must still be the recorded original.
+pub(super) async fn change_budget(
+    ctx: &StepContext,
+    original: &BudgetDetail,
+    ours: BudgetSpec,
+    reason: &str,
+) -> Result<(), Failure> {
+    let before = original.spec;
+    let temporary = TemporaryChange::BudgetChanged {
+        budget: original.row.key.clone(),
+        uid: original.row.uid.clone(),
+        before,
+        ours,
+        why: reason.to_owned(),
+    };
+    let change = Change::Borrow(temporary);
+    let cluster = ctx.cluster();
+    ctx.retry("updating the PDB", || async {
+        let current = cluster.fetch_budget(&original.row.key).await?;
+        if current.row.uid != original.row.uid {
+            let message = format!("PDB {} was deleted and recreated", original.row.key);
+            return Err(conflicting_change_error(&message));
+        }
+        if current.spec == ours {
+            return Ok(());
+        }
+        if current.spec != before {
+            let message =
+                format!("another user or tool changed PDB {} to {}", original.row.key, current.spec);
+            return Err(conflicting_change_error(&message));
+        }
+        let request = cluster.patch_budget(&current, &ours, &change, ctx.permit());
+        ctx.apply_change(&change, request).await.map(drop)
+    })
+    .await
+}
+
+/// Builds a permanent error for a conflicting change by someone else, which a retry cannot fix.
+fn conflicting_change_error(message: &str) -> Error {
+    let hint = "find out who changed it, then diagnose the PDB again";
+    Error::from(Failure::new(FailureKind::Refused, message).with_hint(hint))
+}
+
+/// Reverts all pending temporary changes in reverse order, and merges what happened into the step's `result`.
+pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepResult {
+    let mut messages = Vec::new();
+    for change in ctx.checkpoint().pending_reverts.into_iter().rev() {
+        match tokio::time::timeout(REVERT_TIMEOUT, revert(ctx, &change)).await {
+            Ok(Ok(text)) => messages.push(text),
+            Ok(Err(failure)) => return Err(revert_failure(result, &change, &failure.to_string())),
+            Err(_) => return Err(revert_failure(result, &change, "no response within 1m")),
+        }
+    }
+    if messages.is_empty() {
+        return result;
+    }
+    let messages = messages.join("; ");
+    match result {
+        Ok(Outcome::Done(text)) => Ok(Outcome::Done(format!("{text}; {messages}"))),
+        Ok(Outcome::Warned(text)) => Ok(Outcome::Warned(format!("{text}; {messages}"))),
+        Err(failure) => Err(failure.with_cause(messages)),
+        other => other,
+    }
+}
+
+fn revert_failure(result: StepResult, change: &TemporaryChange, reason: &str) -> Failure {
+    let failure = match result {
+        Err(failure) => failure,
+        Ok(_) => failure!(Refused, "the pods were evicted"),
+    };
+    let cause = format!("{}: not reverted yet ({reason})", change.describe());
+    failure.with_cause(cause).with_hint(change.revert_command())
+}
+
+/// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
+pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
+    let outcome = ctx.retry("reverting", || try_revert(ctx, change)).await;
+    let message = match outcome {
+        Ok(RevertOutcome::Reverted(message)) => message,
+        Ok(RevertOutcome::Superseded(message)) => {
+            ctx.warn(message.clone()).await;
+            message
+        }
+        Err(failure) if failure.kind == FailureKind::NotFound => {
+            format!("{}: no longer exists", change.summary())
+        }
+        Err(failure) => return Err(failure.with_hint(change.revert_command())),
+    };
+    ctx.mark_reverted(change).await?;
+    Ok(message)
+}
+
+async fn try_revert(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    match change {
+        TemporaryChange::BudgetChanged { .. } => revert_budget(ctx, change).await,
+        TemporaryChange::OwnerScaled { .. } => revert_scale(ctx, change).await,
+        TemporaryChange::HpaRaised { .. } => revert_autoscaler(ctx, change).await,
+        // Remedies never make these changes.
+        TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => Ok(nothing_to_revert()),
+    }
+}
+
+async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    let TemporaryChange::BudgetChanged { budget: key, uid, before, ours, .. } = change else {
+        return Ok(nothing_to_revert());
+    };
+    let cluster = ctx.cluster();
+    let current = cluster.fetch_budget(key).await?;
+    if current.row.uid != *uid {
+        return Ok(RevertOutcome::Superseded(format!("PDB {key} was deleted and recreated; not reverted")));
+    }
+    if current.spec == *before {
+        return Ok(RevertOutcome::Reverted(format!("PDB {key} is already at {before}")));
+    }
+    if current.spec != *ours {
+        return Ok(RevertOutcome::Superseded(format!(
+            "PDB {key} was changed externally to {} (pitstop set {ours}, originally {before}); not reverted",
+            current.spec
+        )));
+    }
+    let undo = Change::Return(change.clone());
+    ctx.revert_change(&undo, cluster.patch_budget(&current, before, &undo, ctx.permit())).await?;
+    Ok(RevertOutcome::Reverted(format!("PDB {key} reverted to {before}")))
+}
+
+async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    let TemporaryChange::OwnerScaled { owner, before, ours } = change else { return Ok(nothing_to_revert()) };
+    let cluster = ctx.cluster();
+    let current = cluster.fetch_scale(owner).await?;
+    if current.uid != owner.uid {
+        return Ok(RevertOutcome::Superseded(format!("{owner} was deleted and recreated; not reverted")));
+    }
+    if current.replicas == *before {
+        return Ok(RevertOutcome::Reverted(format!("{owner} is already scaled to {before}")));
+    }
+    if current.replicas != *ours {
+        return Ok(RevertOutcome::Superseded(format!(
+            "{owner} was scaled externally to {} (pitstop set {ours}, originally {before}); not reverted",
+            current.replicas
+        )));
+    }
+    let undo = Change::Return(change.clone());
+    ctx.revert_change(&undo, cluster.set_scale(owner, &current, *before, &undo, ctx.permit())).await?;
+    Ok(RevertOutcome::Reverted(format!("{owner} scaled back to {before}")))
+}
+
+async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
+    let TemporaryChange::HpaRaised { autoscaler: key, before, ours } = change else {
+        return Ok(nothing_to_revert());
+    };
+    let cluster = ctx.cluster();
+    let current = cluster.fetch_min_replicas(key).await?;
+    let original_min = before.map_or_else(|| "the default".to_owned(), |count| count.to_string());
+    if current.uid != key.uid {
+        return Ok(RevertOutcome::Superseded(format!("{key} was deleted and recreated; not reverted")));
+    }
+    if current.min == *before {
+        return Ok(RevertOutcome::Reverted(format!("{key} minReplicas is already {original_min}")));
+    }
+    if current.min != Some(*ours) {
+        return Ok(RevertOutcome::Superseded(format!(
+            "{key} minReplicas was changed externally to {} (pitstop set {ours}, originally {original_min}); not \
+             reverted",
+            current.min.unwrap_or(1)
+        )));
+    }
+    let undo = Change::Return(change.clone());
+    ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, *before, &undo, ctx.permit())).await?;
+    Ok(RevertOutcome::Reverted(format!("{key} minReplicas reverted to {original_min}")))
+}
+
+fn nothing_to_revert() -> RevertOutcome {
+    RevertOutcome::Reverted(String::new())
+}

@@ -1,0 +1,198 @@
+//! State that a run carries from one step to the next. Every update is written to the journal.
+
+use pitstop_domain::apps::AppBefore;
+use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::node::baseline::NodeBaseline;
+use pitstop_domain::state_diff::StateSnapshot;
+use pitstop_domain::{
+    Baseline, Change, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+/// The node's etcd member as it was before the run changed anything.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberBefore {
+    pub id: u64,
+    pub cluster_id: Option<u64>,
+    /// The highest commit index of any member.
+    pub index: u64,
+    #[serde(default)]
+    pub revision: i64,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
+}
+
+/// A node that is being replaced, as it was before any part of it was removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostNode {
+    pub row: NodeRow,
+    /// The node's etcd members, one per etcd cluster. Empty if it had none.
+    pub members: Vec<MemberBefore>,
+    #[serde(default, rename = "is_asked")]
+    pub is_requested: bool,
+    #[serde(default)]
+    pub is_made: bool,
+}
+
+/// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RemoteBackup {
+    Store { destination: String, file: String },
+    Host { node: NodeName, directory: String, file: String },
+}
+
+/// The state that later steps, or a resumed run, need from earlier steps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    pub found: Option<StateSnapshot>,
+    /// The node's UID. A different UID means a different node.
+    pub node_uid: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<LostNode>,
+    /// The node as last seen before the reboot. Its address is needed while the API server is unavailable.
+    pub node: Option<NodeRow>,
+    /// What the node offered before any change. A roll keeps this for its nodes that ended with a warning.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub nodes_before: BTreeMap<NodeName, NodeBaseline>,
+    /// When the run excluded each node from load balancers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded_at: BTreeMap<NodeName, Stamp>,
+    pub took_over: Option<RunId>,
+    /// When the process that wrote this checkpoint acquired the maintenance lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locked: Option<Stamp>,
+    pub(crate) has_cordoned: bool,
+    #[serde(default)]
+    pub(crate) cordoned: BTreeSet<NodeName>,
+    /// The runner pod that handed the run over in order to leave the node, or because another pod had begun the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vacated_by: Option<String>,
+    pub rechecked: Option<Stamp>,
+    /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run requests
+    /// a reboot, someone else rebooted the node.
+    pub boot_at_start: Option<String>,
+    pub boot_before: Option<String>,
+    pub heartbeat_before: Option<Stamp>,
+    /// When the reboot was requested. This is saved first, so the request may never have been sent.
+    pub reboot_requested: Option<Stamp>,
+    /// When a roll's command was started for the node, if its result is not yet known.
+    pub command_started: Option<Stamp>,
+    /// The roll's command that ran for the node instead of a reboot.
+    pub serviced: Option<String>,
+    pub changed: Option<String>,
+    pub member_before: Option<MemberBefore>,
+    /// Whether the step that transfers etcd leadership has run. If so, the node must not be the leader when it goes
+    /// down.
+    #[serde(default)]
+    pub leads_elsewhere: bool,
+    pub snapshot_taken: Option<Stamp>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "members_beside")]
+    pub other_members: Vec<MemberBefore>,
+    /// The node's Ready transition time when it came back. A different time means that it went down again.
+    pub returned: Option<Stamp>,
+    /// When the containers on the node started, as read before the reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub containers_before: Option<pitstop_domain::boot::ContainerStarts>,
+    /// Findings accepted with `runs resume --accept`, as name and reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted_on_resume: BTreeMap<String, String>,
+    pub baseline: Baseline,
+    #[serde(default)]
+    pub manifests: BTreeMap<String, String>,
+    /// The components before any change, or `None` if they were not counted.
+    pub components: Option<Vec<ExpectedComponent>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apps: Vec<AppBefore>,
+    /// Ready endpoint counts of the affected Services before the drain, keyed by `namespace/name`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub endpoints: BTreeMap<String, usize>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub excused: BTreeSet<PodKey>,
+    /// The step that last waited for pods to finish, and when its timeout expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_wait_deadline: Option<(usize, Stamp)>,
+    /// The VolumeAttachments that were already failing to detach before the drain.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stuck_attachments: BTreeSet<String>,
+    /// UIDs of the owners whose pods the forecast reported as unable to start again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unstartable: BTreeSet<pitstop_domain::Text>,
+    /// Nodes with pods that the user may not evict, which the run's last drain step retries.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub undrained: BTreeSet<pitstop_domain::NodeName>,
+    /// UIDs of pods that were evicted or disappeared, keyed by drain step. Rebuilt from the results in the journal.
+    #[serde(skip)]
+    pub moved: BTreeMap<usize, BTreeSet<String>>,
+    /// Pod termination times in milliseconds, keyed by owner, such as `ReplicaSet/shop/web-5d9`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stops: BTreeMap<String, Vec<u64>>,
+    /// The API servers and leader leases that were healthy before a defragmentation; `None` if not recorded yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy_before_defrag: Option<BTreeSet<ControlPlanePart>>,
+    pub snapshot: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", rename = "snapshots_beside")]
+    pub other_snapshots: BTreeMap<String, PathBuf>,
+    pub archive: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_backup: Option<RemoteBackup>,
+    /// Temporary changes that still have to be reverted, in the order they were made.
+    #[serde(default, rename = "debts")]
+    pub pending_reverts: Vec<TemporaryChange>,
+    /// Every temporary change, including reverted ones, each with the value from before the first change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "borrowed")]
+    pub temporary_changes: Vec<TemporaryChange>,
+}
+impl Checkpoint {
+    /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
+    /// this run or by a roll's command.
+    pub fn is_replacement(&self, row: &NodeRow) -> bool {
+        let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
+        before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
+    }
+
+    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track cordons.
+    pub fn sync_cordons(&mut self, changes: &RecordedChanges) {
+        let confirmed = changes.in_undo_order().filter(|change| changes.is_confirmed(change));
+        let node =
+            |change: &Change| if let Change::Cordon(node) = change { Some(node.clone()) } else { None };
+        self.cordoned = confirmed.filter_map(node).collect();
+        self.has_cordoned = !self.cordoned.is_empty();
+    }
+
+    /// Records a temporary change. Only the first change to an object is kept, since it holds the original value.
+    pub fn record_temporary_change(&mut self, change: TemporaryChange) {
+        // A host pod replaces no value that the end of the run could compare.
+        let history = (!change.is_host_pod()).then_some(&mut self.temporary_changes);
+        for list in history.into_iter().chain([&mut self.pending_reverts]) {
+            if !list.iter().any(|existing| existing.has_same_target(&change)) {
+                list.push(change.clone());
+            }
+        }
+    }
+
+    /// Returns every temporary change, reverted or not, once per object.
+    pub fn all_temporary_changes(&self) -> Vec<TemporaryChange> {
+        let mut all = self.temporary_changes.clone();
+        for change in &self.pending_reverts {
+            if !all.iter().any(|existing| existing.has_same_target(change)) {
+                all.push(change.clone());
+            }
+        }
+        all
+    }
+}
+
+/// A part of the control plane whose health depends on etcd.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ControlPlanePart {
+    /// The API as a whole: at least one server is ready.
+    Api,
+    /// The API server at this address of the `kubernetes` Service.
+    Server(String),
+    /// The leader lease of this component.
+    Leader(String),
+}
