@@ -52,10 +52,13 @@ impl Driver {
         let caveat = ctx.caveat.lock().take();
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms, caveat };
         self.shared.events.emit(change).await;
-        // A resume repeats a step that only reads or waits, so its success can go with the next write.
+        // A resume repeats a step that only reads or waits, so nothing has to wait until its success is stored.
         let is_repeatable = !ctx.step.kind.is_mutating() && ctx.step.kind != StepKind::Verify;
-        if !(is_repeatable && matches!(outcome, Outcome::Done(_)) && self.shared.has_large_copy()) {
+        if !(is_repeatable && matches!(outcome, Outcome::Done(_))) {
             self.shared.sync_journal_copy(index, false).await;
+        } else if !self.shared.has_large_copy() {
+            let shared = self.shared.clone();
+            tokio::spawn(async move { shared.sync_journal_copy(index, false).await });
         }
         stop.unwrap_or(Attempt::Ended(outcome))
     }
