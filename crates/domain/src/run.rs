@@ -2,6 +2,8 @@
 
 mod caveat;
 mod estimate;
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod hold;
 mod monitoring;
 pub mod phase;

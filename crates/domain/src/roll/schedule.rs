@@ -313,3 +313,7 @@ fn start_if_safe(node_run: &NodeRunView, cluster: &ClusterState, accepts_outage:
         Err(failure) => NextNode::Wait(Wait::External(failure.to_line())),
     }
 }
+
+#[cfg(test)]
+#[path = "schedule_tests.rs"]
+mod tests;
