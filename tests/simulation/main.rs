@@ -6,6 +6,7 @@
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
 mod case;
+mod compare;
 mod coverage;
 mod front_end;
 mod generate;
@@ -33,6 +34,8 @@ use test_env::{history, invariants};
 const DEFAULT_SEEDS: u64 = 150;
 /// How many of those it plays twice.
 const REPEATED_SEEDS: u64 = 20;
+/// How many cases it plays through both `--yes` and a Job.
+const COMPARED_CASES: usize = 20;
 
 /// Reads an option of `tests/simulate`.
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
@@ -139,6 +142,22 @@ fn random_cases_violate_only_open_findings() {
         missed.retain(|item| !reached.contains_key(item.as_str()));
         assert!(missed.is_empty(), "no case reached {missed:?}; adjust the generator");
     }
+}
+
+#[test]
+fn yes_and_job_have_the_same_result() {
+    let cases = (option("SEED").unwrap_or(0)..).filter_map(|seed| compare::comparable(&generate(seed)));
+    let cases: Vec<Case> = cases.take(option("SEEDS").unwrap_or(COMPARED_CASES)).collect();
+    let results = in_parallel(&cases, |case| {
+        compare::compare(case).inspect_err(|difference| println!("{difference}\n{}", case.to_toml()))
+    });
+    let count = |code: u8| results.iter().filter(|result| **result == Ok(code)).count();
+    println!("{} cases compared; --yes exited 0 in {}, and 2 in {}", cases.len(), count(0), count(2));
+    assert!(results.iter().all(Result::is_ok), "the front ends differ");
+    assert!(
+        option::<usize>("SEEDS").is_some() || count(0) > 0 && count(2) > 0,
+        "adjust the comparable cases"
+    );
 }
 
 #[test]
