@@ -85,7 +85,7 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
         .then(|| format!("{} {is} still on {place} ({names}{more})", pluralize(remaining.len(), "pod")))
 }
 
-/// Lists the steps that ended with a warning, including those that the user has passed. A forecast that was passed is
+/// Lists the steps that ended with a warning, including those that the user has passed. A forecast is
 /// obsolete by now, and drain warnings are skipped if the evicted pods are known, because those are re-evaluated.
 fn step_warnings(run: &RunView, result: &RunResult, is_drain_known: bool) -> Option<String> {
     let is_relevant = |kind: StepKind| match kind {

@@ -248,6 +248,8 @@ fn step_warnings(view: &RunView) -> Vec<RunWarning> {
         let kind = step.step.kind;
         let is_open = match kind {
             _ if kind.is_final_check() => true,
+            // The drain has shown what the forecast only predicted.
+            StepKind::Predict if view.has_completed(StepKind::Drain) => false,
             StepKind::NodeRun => !is_node_settled(view, index),
             _ => view.unanswered.warnings.contains(&index),
         };
