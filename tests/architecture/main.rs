@@ -461,13 +461,14 @@ fn detects_branching_on_kind_outside_kinds_modules() {
     ] {
         let source = format!("//! X.\n{line}\n");
         assert!(
-            violations_in("crates/engine/src/x.rs", &source).contains("crates/engine/src/x.rs:2: chooses by"),
+            violations_in("crates/engine/src/step/x.rs", &source)
+                .contains("crates/engine/src/step/x.rs:2: chooses by"),
             "{line}"
         );
         assert_eq!(violations_in("crates/domain/src/kinds/x.rs", &source), "");
     }
     let allowed = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind.rules().reboots }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
-    assert_eq!(violations_in("crates/engine/src/x.rs", allowed), "");
+    assert_eq!(violations_in("crates/engine/src/step/x.rs", allowed), "");
 }
 
 #[test]
@@ -478,19 +479,19 @@ fn detects_missing_docs_suppressions_and_size_violations() {
             .contains("tests/x.rs:2: #[ignore")
     );
     assert!(
-        violations_in("crates/engine/src/x.rs", "//! X.\n#[allow(dead_code)]\nfn f() {}\n")
+        violations_in("crates/engine/src/step/x.rs", "//! X.\n#[allow(dead_code)]\nfn f() {}\n")
             .contains("#[allow(")
     );
     assert!(
-        violations_in("crates/engine/src/x.rs", &format!("//! X.\n{}", "\n".repeat(501)))
+        violations_in("crates/engine/src/step/x.rs", &format!("//! X.\n{}", "\n".repeat(501)))
             .contains("501 lines")
     );
-    let long = format!("//! X.\nfn f(a: [u8; 3]) -> u8 {{\n{}}}\n", "    a();\n".repeat(74));
+    let long = format!("//! X.\nfn f(a: [u8; 3]) -> u8 {{\n{}}}\n", "    a();\n".repeat(119));
     assert!(
-        violations_in("crates/engine/src/x.rs", &long)
-            .contains("crates/engine/src/x.rs:2: fn f has 76 lines")
+        violations_in("crates/engine/src/step/x.rs", &long)
+            .contains("crates/engine/src/step/x.rs:2: fn f has 121 lines")
     );
-    assert_eq!(violations_in("crates/engine/src/x.rs", &long.replacen("    a();\n", "", 1)), "");
+    assert_eq!(violations_in("crates/engine/src/step/x.rs", &long.replacen("    a();\n", "", 1)), "");
 }
 
 #[test]

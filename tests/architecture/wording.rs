@@ -45,7 +45,7 @@ const EXEMPT_PATHS: [&str; 4] = [
     "crates/domain/src/change.rs",
     "crates/domain/src/change",
     "crates/domain/src/plan.rs",
-    "crates/engine/src/journal/legacy.rs",
+    "crates/engine/src/store/journal/legacy.rs",
 ];
 
 /// Returns whether `text` contains `phrase` as whole words.

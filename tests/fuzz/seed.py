@@ -86,10 +86,11 @@ def main(target: str, directory: Path) -> None:
     for index, seed in enumerate(seeds):
         (directory / "corpus" / f"seed-{index}").write_bytes(seed)
     # Field and variant names that no sample has are taken from the types.
-    sources = [*TESTS.glob("../crates/engine/src/spec/*.rs"), *TESTS.glob("../crates/domain/src/run*/*.rs")]
+    sources = list(TESTS.glob("../crates/engine/src/store/spec/*.rs"))
+    sources += TESTS.glob("../crates/domain/src/run*/*.rs")
     sources += [TESTS / "../crates/domain/src" / name for name in ["run.rs", "change.rs", "roll/view.rs"]]
     code = "".join(path.read_text() for path in sources)
-    names = re.findall(r"^ +(?:pub )?(\w+)(?::| \{|\(|,)", code, re.MULTILINE)
+    names = re.findall(r"^ +(?:pub\S* )?(\w+)(?::| \{|\(|,)", code, re.MULTILINE)
     names = [re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower() for name in names]
     words = MATCHER_WORDS if target == "matchers" else WORDS + [f'"{name}"' for name in sorted(set(names))]
     escaped = ("".join(f"\\x{byte:02x}" for byte in word.encode()) for word in words)

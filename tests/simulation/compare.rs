@@ -29,6 +29,10 @@ impl Ending {
 ///
 /// A Job sends more requests, so faults of the process itself would hit it at other points.
 pub fn comparable(case: &Case) -> Option<Case> {
+    // A Job refuses to reboot the only node unless its successor tolerates the cordon.
+    if case.cluster.control_planes + case.cluster.workers == 1 {
+        return None;
+    }
     let mut process = case.processes.first().filter(|it| it.front_end == FrontEnd::Job)?.clone();
     process.faults.retain(|it| {
         let is_external = matches!(

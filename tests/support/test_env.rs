@@ -20,7 +20,7 @@ use pitstop::backend::host::{Hosts, SshOptions, Via};
 use pitstop::backend::kube::Cluster;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::StepKind;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
 use pitstop::domain::time::parse_duration;
@@ -225,12 +225,8 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     let stop = CancellationToken::new();
     let checker = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
     let prediction = forecast::predict(&env, &request).await;
-    let run = session::begin(
-        env.backends.clone(),
-        plan(&request, &plan_input),
-        permit,
-        Launch::new(OpId(1)).automatic(!case.step_by_step),
-    );
+    let launch = Launch::default().automatic(!case.step_by_step);
+    let run = session::begin(env.backends.clone(), plan(&request, &plan_input), permit, launch);
     let view = drive_run(name, case, &env, run).await;
     stop.cancel();
     checker.await.expect("the checker").verify(name, &case.nodes, false);
