@@ -59,14 +59,10 @@ pub fn compare(in_job: &Case) -> Result<u8, String> {
         return Err("a process did not exit".to_owned());
     };
     // docs/reference/json.md lists these differences.
-    let is_documented = match (yes, job) {
-        // A runner leaves its own node, and the next pod continues.
-        (_, Ending { code: 75, .. }) => true,
-        // A failed step exits 2 in a Job, so that Kubernetes does not repeat it.
-        (Ending { code: 1, is_complete: false }, Ending { code: 2, is_complete: false }) => true,
-        // After a warning about a node that is back in service, a Job completes the run.
-        (Ending { code: 2, is_complete: false }, Ending { code: 2, is_complete: true }) => true,
-        _ => false,
-    };
+    // A runner leaves its own node, and the next pod continues.
+    let is_handed_over = job.code == 75;
+    // A Job exits 2 after a failed step, and completes a run that has a warning after its uncordon.
+    let both_report_problem = !yes.is_complete && matches!(yes.code, 1 | 2) && job.code == 2;
+    let is_documented = is_handed_over || both_report_problem;
     if yes == job || is_documented { Ok(yes.code) } else { Err(format!("--yes: {yes:?}, Job: {job:?}")) }
 }

@@ -184,7 +184,7 @@ pub(super) async fn confirm(
         PermitPurpose::Undo => "undo ".to_owned(),
     };
     if !prompt::is_interactive() {
-        return Err(Failure::new(FailureKind::Local, format!("{verb}{} requires confirmation", kind))
+        return Err(Failure::new(FailureKind::Local, format!("{verb}{kind} requires confirmation"))
             .with_hint("cannot prompt without a terminal; use --yes"));
     }
     // The summary above the prompt names the action and the context.
@@ -195,7 +195,7 @@ pub(super) async fn confirm(
     };
     let response = prompt.read_line(&question).await?.unwrap_or_default();
     if level == ConfirmLevel::Key && response != "y" {
-        return Err(Failure::new(FailureKind::Cancelled, format!("{} was not confirmed", kind)));
+        return Err(Failure::new(FailureKind::Cancelled, format!("{kind} was not confirmed")));
     }
     proposal.grant(policy, Confirmation::Typed(response)).map_err(|mut failure| {
         // A wrong response means that the user declined, not that a check failed.

@@ -201,15 +201,16 @@ impl RunResult {
     /// Kubernetes acts on a Job's exit code: 0 and 2 end the Job, and any other starts a new pod. So a run that a person or
     /// the window has stopped exits 0, and a failure that a new pod would only repeat exits 2.
     fn exit_of_job(&self, departure: Departure) -> Exit {
-        match (self.conclusion, departure) {
-            (Conclusion::Stopped | Conclusion::Failed(_), Departure::Signal) => Exit::HandedOver,
-            (_, Departure::Unanswered(StopCause::Problem | StopCause::Refusal)) => Exit::Findings,
-            (_, Departure::Unanswered(_)) if self.problem().is_some() => Exit::Findings,
-            (_, Departure::Unanswered(_)) => Exit::Done,
-            (Conclusion::Failed(_), Departure::TakeoverFailed) => Exit::Error,
-            (Conclusion::Failed(_) | Conclusion::AbortFailed, _) => Exit::Findings,
-            (Conclusion::Completed | Conclusion::Stopped | Conclusion::Aborted, _) => Exit::Done,
-        }
+        let has_problem = match (self.conclusion, departure) {
+            (Conclusion::Stopped | Conclusion::Failed(_), Departure::Signal) => return Exit::HandedOver,
+            (Conclusion::Failed(_), Departure::TakeoverFailed) => return Exit::Error,
+            (_, Departure::Unanswered(cause)) => {
+                matches!(cause, StopCause::Problem | StopCause::Refusal) || self.problem().is_some()
+            }
+            (Conclusion::Failed(_) | Conclusion::AbortFailed, _) => true,
+            (Conclusion::Completed | Conclusion::Stopped | Conclusion::Aborted, _) => false,
+        };
+        if has_problem { Exit::Findings } else { Exit::Done }
     }
 }
 

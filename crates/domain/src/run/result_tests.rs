@@ -50,7 +50,7 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
         || workers(false, Vec::new()).ran_at(1, 0, done()).ran_at(2, 1, warned()).with(resumed());
     let first_warned = |keep_going| workers(keep_going, Vec::new()).ran_at(1, 0, warned());
     // The columns are the codes for a user and for an unattended run, and whether the result is clean.
-    let table = [
+    let table = vec![
         (reboot(), 0, 0, true),
         (reboot().ran(3, warned()), 0, 2, false),
         (reboot().ran(0, warned()).decided(RunCommand::Confirm(1)), 0, 0, false),

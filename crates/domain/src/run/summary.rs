@@ -26,7 +26,7 @@ pub(super) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     let nodes = serviced_nodes(run);
     let cordoned: Vec<Option<bool>> = nodes.iter().map(is_cordoned).collect();
     let is_tainted = run.steps.iter().any(|step| matches!(step.caveat, Some(Caveat::Tainted { .. })));
-    let outcome = NodesOutcome { suffix, is_tainted, ..nodes_outcome(&nodes, &cordoned) };
+    let outcome = NodesOutcome { is_tainted, suffix, ..nodes_outcome(&nodes, &cordoned) };
     let message = (kind.rules().result)(&outcome) + &describe_persistent_needs(run);
     match run.nodes.len() - nodes.len() {
         0 => message,

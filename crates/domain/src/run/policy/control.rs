@@ -130,7 +130,12 @@ impl Control {
         // No one stays to confirm the later steps of a Job.
         let after_decision = if self.who.is_job() { Mode::Automatic } else { Mode::Stepwise };
         self.mode = match (trigger, self.mode) {
-            (Trigger::Automatic | Trigger::Abandoned, _) => Mode::Automatic,
+            // Neither an end of the pause nor a skip passes the warning that stopped the run.
+            (Trigger::Unpaused, Mode::Paused) if self.has_warning => Mode::Stepwise,
+            (Trigger::Skipped, Mode::Stepwise) if !self.has_warning => after_decision,
+            (Trigger::Automatic | Trigger::Abandoned, _) | (Trigger::Unpaused, Mode::Paused) => {
+                Mode::Automatic
+            }
             (Trigger::Paused, _) => Mode::Paused,
             (Trigger::Held, _) if !self.confirms_each_step() => Mode::Paused,
             (Trigger::Aborted, _)
@@ -139,10 +144,6 @@ impl Control {
             (Trigger::Confirmed, Mode::Stepwise | Mode::Paused) | (Trigger::Decided, Mode::Stepwise) => {
                 after_decision
             }
-            // Neither of these passes the warning that stopped the run.
-            (Trigger::Skipped, Mode::Stepwise) if !self.has_warning => after_decision,
-            (Trigger::Unpaused, Mode::Paused) if self.has_warning => Mode::Stepwise,
-            (Trigger::Unpaused, Mode::Paused) => Mode::Automatic,
             (_, unchanged) => unchanged,
         };
         if matches!(trigger, Trigger::Automatic | Trigger::Confirmed) {
@@ -177,7 +178,7 @@ impl Control {
         }
     }
 
-    fn has_prompt(&self, step: StepKind, is_held: bool) -> bool {
+    fn has_prompt(self, step: StepKind, is_held: bool) -> bool {
         // With `--yes`, even checks wait, so that the JSON events show a confirmation for each step.
         let prompts_at_every_step = match self.who {
             Attendance::User => self.confirm == ConfirmMode::Steps,

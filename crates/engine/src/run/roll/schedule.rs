@@ -55,7 +55,7 @@ impl Roll<'_> {
             }
             NextNode::Wait(wait) => return self.wait_for_next_node(wait).await,
             NextNode::ConfirmCanary(_, step) if self.runs.confirmed == Some(step) => {
-                self.runs.is_past_canary = true
+                self.runs.is_past_canary = true;
             }
             NextNode::ConfirmCanary(hold, step) => {
                 self.hold_once(hold.clone(), Wait::Held(hold), Some(step)).await;
