@@ -304,7 +304,10 @@ fn caveats(view: &RunView) -> impl Iterator<Item = RunWarning> {
             Caveat::Tainted { .. } => view.kind.rules().lifts_any_cordon,
         };
         let text = match caveat {
-            Caveat::ReplacementsNotReady { .. } => format!("there is {caveat}"),
+            Caveat::ReplacementsNotReady { count: 1, .. } => "1 pod has no Ready replacement yet".to_owned(),
+            Caveat::ReplacementsNotReady { count, .. } => {
+                format!("{count} pods have no Ready replacement yet")
+            }
             Caveat::Tainted { .. } => caveat.to_string(),
         };
         applies.then_some(RunWarning { source: WarningSource::Caveat(step.step.kind), text })

@@ -153,7 +153,7 @@ fn the_headline_has_the_first_warning() {
         (skipping(Exclusion::Windows), "2 nodes are Ready, but w3 was skipped: because"),
         (
             with_caveat(run(Kind::Drain, &[S::Drain]), not_ready()),
-            "w1 is drained and remains cordoned, but there is no Ready replacement yet for shop/web",
+            "w1 is drained and remains cordoned, but 1 pod has no Ready replacement yet",
         ),
         (
             with_caveat(run(Kind::Uncordon, &[S::Uncordon]), tainted()),

@@ -285,7 +285,12 @@ fn success_rows(run: &RunView, view: &StepView, message: &str) -> Vec<String> {
     let first = |separator: &str, text: &str| text.split(separator).next().unwrap_or_default().to_owned();
     match (view.step.kind, &view.step.node, &run.roll) {
         (StepKind::Backup, ..) if run.kind != Kind::Snapshot => vec![first(": ", &first("; ", message))],
-        (StepKind::Cordon | StepKind::Drain, ..) => vec![first("; ", message)],
+        (StepKind::Drain, ..) => {
+            // Other runs wait for the replacements in a later step.
+            let caveat = view.caveat.iter().filter(|_| run.kind.rules().leaves_cordoned);
+            std::iter::once(first("; ", message)).chain(caveat.map(ToString::to_string)).collect()
+        }
+        (StepKind::Cordon, ..) => vec![first("; ", message)],
         (StepKind::Back, Some(node), _) => vec![format!("{node} is Ready with a new boot ID")],
         (StepKind::NodeRun, _, Some(roll)) if !view.is_undo => {
             let (done, total) = roll.progress(run, None);
