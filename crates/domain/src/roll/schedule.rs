@@ -238,9 +238,12 @@ impl<'a> Scheduler<'a> {
             .iter()
             .map(NodeRunView::to_roll_node)
             .partition(|it| it.group == RollGroup::ControlPlane);
+        // A node whose role is unknown counts as a worker. Otherwise, on a cluster without role labels, a failed read of the
+        // API server addresses would exempt every node from the quota.
         let is_control_plane = |node: &NodeName| {
             control_plane.iter().any(|other| other.node == *node)
-                || readings.cluster.hosts_control_plane_or_etcd(node)
+                || readings.cluster.runs_control_plane(node) == Some(true)
+                || readings.cluster.hosts_etcd(node)
         };
         let ignored = self.out_of_service_on_purpose(readings.baseline, &in_progress);
         let unavailable =

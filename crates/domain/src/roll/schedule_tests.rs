@@ -105,6 +105,7 @@ fn groups_follow_each_other_with_their_pauses() {
 
 #[test]
 fn a_slot_is_taken_by_a_run_a_pause_or_any_unavailable_worker() {
+    // Nothing in this cluster shows which nodes run the control plane.
     let mut roll = Situation::new(&THREE_WORKERS, "1");
     roll.start(0);
     assert!(matches!(roll.next(), NextNode::Wait(Wait::Slot { until: None, .. })));
