@@ -252,7 +252,7 @@ pub(super) async fn follow(
                 super::print_notice("interrupted; stopping the run");
                 follower.attendant.interrupt();
             }
-            answer = follower.ask(step) => match answer {
+            answer = follower.prompt_for(step) => match answer {
                 Ok(Some(command)) => follower.attendant.send(command),
                 Ok(None) => follower.attendant.quit(),
                 Err(error) => return Err(follower.shut_down(error).await),

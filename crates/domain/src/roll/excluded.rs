@@ -30,7 +30,7 @@ enum_table! {
         Other => true,
     }
 
-    /// Returns whether work that the user asked for is left undone.
+    /// Returns whether requested work is left undone.
     pub fn needs_attention(self) -> bool;
 }
 

@@ -132,7 +132,7 @@ impl RunView {
 /// What happens to a run that waits for a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// The user is asked about the step with this index.
+    /// The user is prompted for the step with this index.
     Ask(usize),
     /// The step with this index is confirmed.
     Confirm(usize),

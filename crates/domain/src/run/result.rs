@@ -73,7 +73,7 @@ pub struct RunWarning {
 /// Why a process has stopped driving or following a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
-    /// The run ended by itself or on a user's command.
+    /// The run ended normally or on a user's command.
     Ended,
     /// The process aborted a run that another one had left.
     EndedAbort,

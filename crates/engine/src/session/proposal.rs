@@ -37,7 +37,7 @@ impl Proposal {
         })
     }
 
-    /// Proposes to resume the run in `record`, accepting the findings in `accept` as well. `notify` is told if that has to
+    /// Proposes to resume the run in `record`, accepting the findings in `accept` as well. `notify` is called if that has to
     /// wait for the API server.
     pub async fn resume(
         backends: &Backends,

@@ -148,7 +148,7 @@ impl RunFollower {
     }
 
     /// Asks the user about step `index`. Returns `None` if the user quits.
-    pub(super) async fn ask(&mut self, index: usize) -> Result<Option<RunCommand>, Failure> {
+    pub(super) async fn prompt_for(&mut self, index: usize) -> Result<Option<RunCommand>, Failure> {
         if self.view().is_some_and(|view| view.state == RunState::Failed) {
             self.prompt_after_failure(index).await
         } else {

@@ -1,4 +1,4 @@
-//! The state machine that decides whether the next step of a run starts by itself.
+//! The state machine that decides whether the next step of a run starts automatically.
 
 use super::{Attendance, Role, WarningRule, warning_rule};
 use crate::config::ConfirmMode;

@@ -98,7 +98,7 @@ pub enum RollPhase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RollEnding {
     Completed,
-    /// Every node has had its turn, and some have failed. The roll's remaining steps still run.
+    /// Every node run has ended, and some have failed. The roll's remaining steps still run.
     CompletedWithFailures,
     /// The roll must be undone. Its node runs have already undone their changes.
     Aborted,
@@ -122,7 +122,7 @@ pub struct RollStatus {
 }
 
 impl RollStatus {
-    /// Returns whether a Job has stopped waiting for a command. With `--yes`, the nodes that need no decision go on.
+    /// Returns whether a Job has stopped waiting for a command. With `--yes`, the nodes that need no decision continue.
     pub fn is_winding_down(self) -> bool {
         self.who.is_job() && self.is_abandoned
     }

@@ -44,7 +44,7 @@ impl Driver {
             let step = view.steps.get(index)?;
             Some(self.control.needs_confirmation(step.step.kind, view.held.is_some()))
         };
-        // A step that cannot be found never starts by itself.
+        // A step that cannot be found never starts automatically.
         let waits = is_held || self.shared.events.with_view(needs_confirmation).flatten().unwrap_or(true);
         if self.cancel.is_cancelled() || self.shared.hand_over.is_cancelled() {
             return Decision::Interrupt;
