@@ -120,6 +120,7 @@ impl Driver {
         let uncleared = self.status.finish(shared, end).await;
         let unrecorded = audit.find_unrecorded(&leftovers, end, &uncleared).boxed().await;
         leftovers.extend(unrecorded);
+        leftovers.extend(audit.release_lost_cordons(end).boxed().await);
         compare_with_initial_state(shared, end).await;
         self.finish_probes().await;
         report_remaining_nodes(shared, end).await;

@@ -6,7 +6,7 @@ use super::leftovers::Leftovers;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::{
-    Change, FailureKind, Leftover, NodeName, NodeRow, RollView, RunChange, RunState, RunView, StepKind,
+    Change, FailureKind, Kind, Leftover, NodeName, NodeRow, RollView, RunChange, RunState, RunView, StepKind,
     TemporaryChange, cmd,
 };
 use std::collections::BTreeSet;
@@ -112,6 +112,27 @@ impl Leftovers<'_> {
         for row in rows.iter().filter(|row| has_begun && row.has_stale_marks && !has_cordon(&row.name, known))
         {
             found.extend(self.remove_or_report_marks(&row.name, deadline).await);
+        }
+        found
+    }
+
+    /// Removes the marks of a completed drain from the nodes whose cordon another user has removed or replaced meanwhile.
+    /// Returns those that remain.
+    pub(super) async fn release_lost_cordons(&self, end: RunState) -> Vec<Leftover> {
+        let (shared, mut found) = (self.shared, Vec::new());
+        if end != RunState::Done || shared.plan.kind != Kind::Drain {
+            return found;
+        }
+        let changes = shared.events.with_view(RunView::changes).unwrap_or_default();
+        let deadline = Instant::now() + READ_TIMEOUT;
+        for node in shared.plan.nodes.iter().filter(|node| changes.contains(&Change::Cordon((*node).clone())))
+        {
+            let fetch = shared.backends.cluster.fetch_node_object(node);
+            // The result says that the node remains cordoned, and how to remove all of this run's marks.
+            let Ok(Ok(row)) = tokio::time::timeout_at(deadline, fetch).await else { continue };
+            if row.cordon.is_none_or(|note| note.run.is_none()) {
+                found.extend(self.remove_or_report_marks(node, deadline).await);
+            }
         }
         found
     }
