@@ -7,7 +7,7 @@
 //! | What happens once the run has stopped? | [`next`], and [`Stop`] in a Job |
 //! | What happens if no decision comes? | [`Control::when_abandoned`], [`when_node_abandoned`] |
 //! | What does a roll do about a node that stops, and when does it end? | [`NodeStop`], [`RollStatus`] |
-//! | What will a command do? | [`effect`] |
+//! | What will a command do? | [`effect()`] |
 //!
 //! The exit code follows from [`RunResult`](super::RunResult).
 
