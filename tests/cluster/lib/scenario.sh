@@ -50,7 +50,7 @@ renew() {
 }
 trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
 [ ! -f "$CHANGED" ] || renew
-[ -f "$LAB_HOME/made" ] && ip netns list | grep -qw "$NS" || "$HERE/lab" up
+[ -f "$LAB_HOME/made" ] && [ -e "/run/netns/$NS" ] || "$HERE/lab" up
 touch "$CHANGED"; keep_changed=
 workloads; wait_for 240 all_ready || { kube get nodes; kube get pods -A | grep -v Running; fail "the cluster is not ready"; }
 . "$HERE/scenarios/$1"
