@@ -9,11 +9,11 @@ use crate::domain::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
 use crate::domain::remedy::Met;
 use crate::domain::time::format_duration;
 use crate::domain::{
-    BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, Outcome, Policy, Remedy, Request,
-    RunChange, RunCommand, RunEvent, RunState, RunView, StepState,
+    Attendance, BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, Outcome, Policy, Remedy,
+    Request, RunCommand, RunEvent, RunState, StepState,
 };
-use crate::engine::session::{self, Launch};
-use crate::engine::{Backends, PlanInput, Run};
+use crate::engine::session::{self, Attendant, Launch};
+use crate::engine::{Backends, PlanInput};
 use crate::engine::{plan, resolve};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,8 +42,7 @@ const PREVENTIVE_REMEDIES: [Remedy; 6] = [
 /// Responds to a simulated run in place of a user.
 struct AutoOperator<'a> {
     backends: &'a Backends,
-    run: Run,
-    view: Option<RunView>,
+    attendant: Attendant,
     listener: Listener,
     remedies: BTreeMap<BudgetKey, Vec<String>>,
     decisions: usize,
@@ -67,8 +66,7 @@ pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> R
         session::begin(backends.clone(), plan(request, &input), permit, Launch::default().automatic(true));
     let operator = AutoOperator {
         backends,
-        run,
-        view: None,
+        attendant: Attendant::new(run, Attendance::User),
         listener: Listener::default(),
         remedies: BTreeMap::new(),
         decisions: 0,
@@ -117,8 +115,8 @@ impl AutoOperator<'_> {
         loop {
             tokio::select! {
                 biased;
-                event = self.run.events.recv() => match event {
-                    Some(event) => self.handle_event(&event).await,
+                event = self.attendant.next_event() => match event {
+                    Some(event) => self.handle_event(&event),
                     None => break,
                 },
                 () = sleep_until(next_poll) => {
@@ -127,32 +125,27 @@ impl AutoOperator<'_> {
                 }
             }
             if Instant::now() > deadline {
-                self.run.cancel.cancel();
+                self.attendant.quit();
             }
         }
         (self.listener, self.remedies)
     }
 
-    async fn handle_event(&mut self, event: &RunEvent) {
+    fn handle_event(&mut self, event: &RunEvent) {
         self.listener.handle_event(event);
-        RunView::observe(&mut self.view, event);
-        if let RunChange::State {
-            state: state @ (RunState::Waiting | RunState::Paused | RunState::Failed),
-            ..
-        } = &event.change
-            && let Some(command) = self.decide(*state, event)
-        {
-            // The send fails only if the run has already ended.
-            let _ = self.run.commands.send(command).await;
+        let Some(step) = self.attendant.question() else { return };
+        match self.decide(step, event) {
+            Some(command) => self.attendant.send(command),
+            None => self.attendant.abandon(),
         }
     }
 
-    /// Chooses the command that continues a waiting or failed run, and records any intervention that a person would
-    /// have made.
-    fn decide(&mut self, state: RunState, event: &RunEvent) -> Option<RunCommand> {
-        let view = self.view.as_ref()?;
+    /// Chooses the command that continues a run from the step at `outer_index`, or `None` if none does. Records any
+    /// intervention that a person would have made.
+    fn decide(&mut self, outer_index: usize, event: &RunEvent) -> Option<RunCommand> {
+        let view = self.attendant.view()?;
         let (inner, current) = view.decision_target();
-        let (outer_index, step) = (view.current()?, inner.steps.get(current?)?);
+        let step = inner.steps.get(current?)?;
         self.decisions += 1;
         if step.is_undo {
             return Some(RunCommand::Confirm(outer_index));
@@ -163,7 +156,7 @@ impl AutoOperator<'_> {
         };
         let (node, kind) = (step.step.node.clone(), step.step.kind);
         let is_exhausted = self.decisions > MAX_DECISIONS;
-        let command = match state {
+        let command = match view.state {
             _ if is_exhausted => None,
             // Skip the failed node and continue with the others.
             RunState::Failed if view.kind == Kind::Roll && inner.id != view.id => Some(RunCommand::Skip),
@@ -178,10 +171,6 @@ impl AutoOperator<'_> {
                 reason,
                 suggestions.into_iter().collect(),
             );
-        }
-        if command.is_none() {
-            // Close the command channel so that the run ends in its failed state.
-            self.run.commands = tokio::sync::mpsc::channel(1).0;
         }
         command
     }

@@ -71,7 +71,7 @@ impl Attendant {
     pub async fn next_event(&mut self) -> Option<RunEvent> {
         match self.next.take() {
             Some(Next::Confirm(step)) => self.send(RunCommand::Confirm(step)),
-            Some(Next::Leave) => self.commands = None,
+            Some(Next::Leave) => self.abandon(),
             Some(Next::Ask(_) | Next::Wait) | None => {}
         }
         loop {
@@ -84,7 +84,7 @@ impl Attendant {
                 }
                 () = sleep_until(self.interrupt_at), if !self.cancel.is_cancelled() => self.cancel.cancel(),
                 () = sleep_until(give_up_at) => {
-                    self.commands = None;
+                    self.abandon();
                     self.unanswered = self.stop.clone();
                 }
             }
@@ -124,6 +124,11 @@ impl Attendant {
             // This fails only if the run has ended. Commands answer events, so they cannot fill the channel.
             let _ = commands.try_send(command);
         }
+    }
+
+    /// Tells the run that no decision will come. The policy decides how it ends.
+    pub fn abandon(&mut self) {
+        self.commands = None;
     }
 
     /// Ends the run as it is, because the user has quit or the front end has failed.
