@@ -455,5 +455,9 @@ fn unlock_step(view: &RunView) -> Step {
 }
 
 #[cfg(test)]
+mod node_tests;
+#[cfg(test)]
+mod roll_tests;
+#[cfg(test)]
 #[path = "undo_tests.rs"]
 mod tests;

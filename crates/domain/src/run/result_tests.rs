@@ -70,6 +70,7 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
         (last_warned(), 0, 2, false),
         (last_warned().with(passed(GateId::Applications)), 0, 2, false),
         (last_warned().with(passed(GateId::Applications)).with(passed(GateId::LastCheck)), 0, 0, false),
+        (last_warned().with(passed(GateId::LastCheck)).with(passed(GateId::Steady)), 0, 2, false),
         (run(Kind::Drain, &[S::Predict, S::Drain]).ran(0, warned()), 0, 2, false),
         (run(Kind::Drain, &[S::Predict, S::Drain]).ran(0, warned()).ran(1, done()), 0, 0, false),
         (run(Kind::Drain, &[S::Drain]).ran(0, warned()), 0, 0, false),

@@ -412,6 +412,7 @@ fn why_a_job_has_stopped() {
         (reboot().decided(RunCommand::Pause).in_state(RunState::Paused), Some((C::Person, "paused by ann"))),
         (braked(Brake::Approval, RunState::Waiting), Some((C::Person, "braked"))),
         (braked(Brake::Paused, RunState::Running), Some((C::Brake, "braked"))),
+        (braked(Brake::Paused, RunState::Waiting).with(alarm()), Some((C::Brake, "braked"))),
     ]
     .map(|(view, expected)| (view, expected.map(|(cause, reason)| (cause, reason.to_owned()))));
     for (view, expected) in table {
