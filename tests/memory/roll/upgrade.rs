@@ -335,3 +335,31 @@ async fn pulls_images_on_host_without_crictl() {
         RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
 }
+
+/// A kubelet of a new minor version restarts its etcd member, which would cost the quorum here.
+#[tokio::test(start_paused = true)]
+async fn kubelet_restart_waits_for_another_control_plane_node() {
+    for returns in [true, false] {
+        let env = TestEnv::new("default");
+        let mut roll =
+            RollDriver::start(&env, &["cp-1"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+        let has_run_kubeadm = |view: &RunView| {
+            let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
+            node_runs.any(|it| it.child.as_ref().is_some_and(|child| child.has_completed(StepKind::Kubeadm)))
+        };
+        while roll.next_event().await.is_some() && !has_run_kubeadm(roll.view()) {}
+        env.sim.act(Action::MachineOff { node: "cp-3".to_owned() }).await;
+        let has_failed =
+            |change: &RunChange| matches!(change, RunChange::State { state: RunState::Failed, .. });
+        let waited = tokio::time::timeout(Duration::from_mins(2), roll.wait_until(has_failed)).await;
+        assert!(waited.is_err(), "{}", describe_roll(roll.view()));
+        if returns {
+            env.sim.act(Action::MachineOn { node: "cp-3".to_owned() }).await;
+            roll.finish().await;
+        } else {
+            let limit = env.backends.settings.timing.ready_timeout;
+            tokio::time::timeout(limit, roll.wait_until(has_failed)).await.expect("the wait has a limit");
+        }
+        assert_eq!(component_versions(&env).0[0], if returns { "v1.35.1" } else { "v1.34.2" });
+    }
+}

@@ -43,6 +43,33 @@ impl<'a> Disruption<'a> {
     }
 }
 
+/// The times of one round of checks that has passed.
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    /// When the checks of the cluster started.
+    started: Stamp,
+    /// When the reading of the node started, which follows them.
+    read: Stamp,
+}
+
+impl Round {
+    /// Returns whether a second round is due.
+    fn is_stale(self, now: Stamp) -> bool {
+        now.since(self.started) > MAX_AGE
+    }
+
+    /// Returns whether not even a second round counts. The checks of a large cluster can exceed the limit by themselves, and
+    /// a third round would be no fresher. A wait after them is not excused.
+    fn has_expired(self, now: Stamp) -> bool {
+        now.since(self.read) > MAX_AGE
+    }
+}
+
+/// Returns whether a request that was checked at `checked` needs another check before it leaves.
+fn is_delayed(checked: Stamp, now: Stamp) -> bool {
+    now.since(checked) > MAX_DELAY
+}
+
 /// The result of [`check`].
 #[must_use]
 pub(super) struct Checked<'a> {
@@ -57,12 +84,11 @@ pub(super) fn check<'a>(
     disruption: Disruption<'a>,
 ) -> BoxFuture<'a, Result<Checked<'a>, Failure>> {
     async move {
-        let (mut started, mut read) = check_once(ctx, disruption).await?;
-        if now().since(started) > MAX_AGE {
-            (started, read) = check_once(ctx, disruption).await?;
+        let mut round = check_once(ctx, disruption).await?;
+        if round.is_stale(now()) {
+            round = check_once(ctx, disruption).await?;
         }
-        // One round can exceed the limit in a large cluster, and a third would be no fresher. A wait after it is not excused.
-        if now().since(started) > MAX_AGE && now().since(read) > MAX_AGE {
+        if round.has_expired(now()) {
             return Err(failure!(
                 Timeout,
                 "the final checks of {} expired twice before they finished",
@@ -75,8 +101,8 @@ pub(super) fn check<'a>(
     .boxed()
 }
 
-/// Returns when the cluster's checks started, and when the reading of the node did.
-async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<(Stamp, Stamp), Failure> {
+/// Runs every check for `disruption` once.
+async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Round, Failure> {
     let mut started = now();
     match disruption {
         Disruption::Service | Disruption::Removal => {
@@ -96,7 +122,7 @@ async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<(St
         node_check::recheck_node(ctx).await?;
         empty?;
     }
-    Ok((started, read))
+    Ok(Round { started, read })
 }
 
 /// Waits until the control plane and etcd can spare the node, whatever its own state. Returns when that round started.
@@ -123,7 +149,7 @@ impl Checked<'_> {
     /// Returns the token for the request, which must be sent next.
     pub(super) async fn confirm(self) -> Result<Clearance, Failure> {
         let ctx = self.ctx;
-        if now().since(self.at) > MAX_DELAY {
+        if is_delayed(self.at, now()) {
             drop(check(ctx, self.disruption).await?);
             ctx.ensure_lock().await?;
         }
@@ -131,5 +157,19 @@ impl Checked<'_> {
             bail!(Cancelled, "stopped before the request was sent");
         }
         Ok(Clearance::issue(self.disruption.node(ctx)?.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_expire_just_after_their_limits() {
+        let round = Round { started: Stamp(0), read: Stamp(10_000) };
+        let times = [25_000, 25_001, 35_000, 35_001].map(Stamp);
+        assert_eq!(times.map(|now| round.is_stale(now)), [false, true, true, true]);
+        assert_eq!(times.map(|now| round.has_expired(now)), [false, false, false, true]);
+        assert_eq!([0, 2_000, 2_001].map(|now| is_delayed(Stamp(0), Stamp(now))), [false, false, true]);
     }
 }
