@@ -167,11 +167,19 @@ fn kernel_flavor(name: &str) -> Vec<&str> {
     parts.filter(|part| !part.is_empty() && !RELEASE_TAGS.contains(part)).collect()
 }
 
+/// Orders two kernel releases of one flavor. Each word starts a new group of numbers, so that the digits of `el8` or `amd64`
+/// are never compared with those of a version.
 fn compare_releases(a: &str, b: &str) -> Ordering {
-    let numbers = |name: &str| -> Vec<u64> {
-        name.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse().ok()).collect()
+    let key = |name: &str| {
+        let numbers = |group: &str| -> Vec<u64> {
+            group.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse().ok()).collect()
+        };
+        let mut groups =
+            name.split(|c: char| c.is_ascii_alphabetic()).map(numbers).filter(|it| !it.is_empty());
+        let is_final = !name.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word == "rc");
+        (groups.next(), is_final, groups.collect::<Vec<_>>())
     };
-    numbers(a).cmp(&numbers(b)).then_with(|| a.cmp(b))
+    key(a).cmp(&key(b)).then_with(|| a.cmp(b))
 }
 
 #[cfg(test)]
@@ -234,6 +242,10 @@ mod tests {
             ("4.18.0-553.el8_10.x86_64", "5.14.0-503.16.1.el9_5.x86_64"),
             ("6.11.4-301.fc41.x86_64", "6.14.0-63.fc42.x86_64"),
             ("6.1.0-40-amd64", "6.12.43+deb13-amd64"),
+            ("4.18.0-553.el8_10.x86_64", "4.18.0-553.5.1.el8_10.x86_64"),
+            ("6.12.74+deb13-amd64", "6.12.74+deb13+1-amd64"),
+            ("6.12.74+deb13+1-arm64", "6.12.74+deb13+2-arm64"),
+            ("6.9.0-060900rc3-generic", "6.9.0-060900-generic"),
             ("5.15.0-91-generic", "6.8.0-41-generic"),
             ("5.14.21-150500.55.7-default", "6.4.0-150600.23.25-default"),
             ("6.1.115-126.197.amzn2023.x86_64", "6.1.119-129.201.amzn2023.x86_64"),
