@@ -3,7 +3,7 @@
 
 use super::server::Server;
 use super::test_node;
-use pitstop::domain::host::HostFinding;
+use pitstop::domain::host::{HostFinding, RebootRequirement};
 use pitstop::domain::node::NodeRow;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -50,6 +50,28 @@ impl StubHost {
 impl Drop for StubHost {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.programs);
+    }
+}
+
+/// Returns whether a host without a kernel of its own, and with these stubs, needs a reboot.
+async fn needs_reboot(programs: &[(&str, &str)]) -> RebootRequirement {
+    let defaults = [("ls", "true"), ("needs-restarting", "exit 127"), ("dnf", "exit 127")];
+    let host = StubHost::new(&[&defaults[..], programs].concat());
+    host.server.hosts().check_reboot_required(&test_node()).await.expect("a result").need
+}
+
+#[tokio::test]
+async fn locked_ostree_deployment_is_no_reason_to_reboot() {
+    let staged = "echo '5 5 /run/ostree/staged-deployment'";
+    let with_lock_file = format!("{staged}; echo '5 5 /run/ostree/staged-deployment-locked'");
+    for (files, status, is_needed) in [
+        (staged, "echo '  default 1f.0 (staged)'", true),
+        (staged, "exit 127", true),
+        (staged, "echo '  default 1f.0 (finalization locked)'", false),
+        (&with_lock_file, "echo '  default 1f.0 (staged)'", false),
+    ] {
+        let need = needs_reboot(&[("stat", files), ("ostree", status)]).await;
+        assert_eq!(need != RebootRequirement::NotNeeded, is_needed, "{files}; {status}: {need:?}");
     }
 }
 

@@ -16,6 +16,8 @@ use std::collections::BTreeSet;
 
 const DEBIAN_MARKER: &str = "/run/reboot-required";
 const OSTREE_MARKER: &str = "/run/ostree/staged-deployment";
+/// While this exists, a reboot discards the staged deployment.
+const OSTREE_LOCK: &str = "/run/ostree/staged-deployment-locked";
 const MARKERS: [&str; 4] =
     [DEBIAN_MARKER, "/run/reboot-needed", OSTREE_MARKER, "/run/smart-restart/reboot-hint-marker"];
 /// Prints the birth time, modification time and name of each file that exists.
@@ -45,7 +47,7 @@ impl Hosts {
     pub async fn check_reboot_required(&self, node: &NodeRow) -> Result<RebootNeed> {
         let target = self.target(node);
         let run = |argv: &'static [&'static str]| self.run_on(&target, argv);
-        let stat = [&STAT[..], &MARKERS[..]].concat();
+        let stat = [&STAT[..], &MARKERS[..], &[OSTREE_LOCK]].concat();
         let (stat, packages, restarting, dnf, running, on_disk) = tokio::join!(
             self.run_on(&target, &stat),
             run(&["cat", "/run/reboot-required.pkgs"]),
@@ -59,8 +61,11 @@ impl Hosts {
         let (running, on_disk) = (running?, on_disk?);
         let (mut reasons, mut evidence, mut times) = (Vec::new(), BTreeSet::new(), Vec::new());
         let mut packages: Vec<&str> = packages.stdout.split_whitespace().collect();
-        let files = stat.stdout.lines().filter_map(parse_file_times);
-        for file in files.filter(|file| MARKERS.contains(&file.path)) {
+        let files: Vec<FileTimes<'_>> = stat.stdout.lines().filter_map(parse_file_times).collect();
+        for file in files.iter().filter(|file| MARKERS.contains(&file.path)) {
+            if file.path == OSTREE_MARKER && self.is_deployment_locked(&target, &files).await? {
+                continue;
+            }
             reasons.push(describe_marker(file.path, packages.len()));
             evidence.insert(format!("{} modified at {}", file.path, file.modified));
             times.push(file.since);
@@ -100,6 +105,16 @@ impl Hosts {
             None => self.read_boot_time(&target).await,
         };
         Ok(RebootNeed { since, evidence, ..result(RebootRequirement::Needed(reasons)) })
+    }
+
+    /// Returns whether the staged ostree deployment awaits its tool, such as Zincati, so that a reboot would not apply it.
+    async fn is_deployment_locked(&self, target: &HostTarget, files: &[FileTimes<'_>]) -> Result<bool> {
+        if files.iter().any(|file| file.path == OSTREE_LOCK) {
+            return Ok(true);
+        }
+        // Newer versions keep the lock inside the staged deployment's own file.
+        let status = self.run_in_c_locale(target, &["ostree", "admin", "status"]).await?;
+        Ok(status.completed_stdout()?.contains("(finalization locked)"))
     }
 
     async fn read_install_time(&self, target: &HostTarget, kernel: &str) -> Option<Stamp> {
