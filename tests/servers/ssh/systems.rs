@@ -76,6 +76,15 @@ async fn locked_ostree_deployment_is_no_reason_to_reboot() {
 }
 
 #[tokio::test]
+async fn slow_needs_restarting_hides_no_marker_and_is_not_taken_for_a_no() {
+    let slow = ("dnf", "exec sleep 35");
+    let (with_marker, without) = ([slow, ("stat", "echo '5 5 /run/reboot-needed'")], [slow]);
+    let (with_marker, without) = tokio::join!(needs_reboot(&with_marker), needs_reboot(&without));
+    assert!(matches!(with_marker, RebootRequirement::Needed(_)), "{with_marker:?}");
+    assert!(matches!(without, RebootRequirement::Unknown(_)), "{without:?}");
+}
+
+#[tokio::test]
 async fn mutating_kubeadm_command_blocks_reboot() {
     for (line, verb) in [
         ("/usr/bin/kubeadm upgrade apply v1.34.3 --yes", Some("upgrade apply")),

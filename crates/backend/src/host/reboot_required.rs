@@ -10,7 +10,7 @@ use crate::Result;
 use crate::clock;
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::text::{pluralize, sanitize};
-use pitstop_domain::{NodeRow, Stamp};
+use pitstop_domain::{FailureKind, NodeRow, Stamp};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ impl Hosts {
             run(&["ls", "-1", "/lib/modules"]),
         );
         let (stat, packages) = (stat?.completed()?, packages?.completed()?);
-        let (restarting, dnf) = (restarting?.completed()?, dnf?.completed()?);
+        let (restarting, dnf) = (unless_slow(restarting)?, unless_slow(dnf)?);
         let (running, on_disk) = (running?, on_disk?);
         let (mut reasons, mut evidence, mut times) = (Vec::new(), BTreeSet::new(), Vec::new());
         let mut packages: Vec<&str> = packages.stdout.split_whitespace().collect();
@@ -139,6 +139,17 @@ fn describe_marker(path: &str, packages: usize) -> String {
     }
 }
 
+/// Replaces a timeout with output that has no exit status. dnf can take minutes to load its repositories, and that must not
+/// hide a marker or a newer kernel.
+fn unless_slow(result: Result<CommandOutput>) -> Result<CommandOutput> {
+    match result {
+        Err(error) if error.kind == FailureKind::Timeout => {
+            Ok(CommandOutput { stdout: String::new(), stderr: String::new(), status: None, signal: None })
+        }
+        result => result?.completed(),
+    }
+}
+
 /// Returns whether system libraries or services were updated since boot, according to the first `needs-restarting`
 /// variant with recognizable output. Returns `false` if neither is installed.
 fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Result<bool, String> {
@@ -150,6 +161,9 @@ fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Re
     match parse(restarting).or_else(|| parse(dnf)) {
         Some(is_needed) => Ok(is_needed),
         None if restarting.status == Some(127) && dnf.status == Some(127) => Ok(false),
+        None if restarting.status.is_none() || dnf.status.is_none() => {
+            Err("needs-restarting timed out; run dnf makecache on the host, then retry".to_owned())
+        }
         None => Err("needs-restarting is unavailable; install dnf-utils (dnf5-plugins)".to_owned()),
     }
 }
