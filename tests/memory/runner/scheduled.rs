@@ -13,7 +13,7 @@ use pitstop::domain::guard::grant;
 use pitstop::domain::window::Windows;
 use pitstop::domain::{Confirmation, GuardInput, Kind, OpId, Policy, Request, RunChange, RunState};
 use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop::engine::{CommandSpec, PlanInput, plan};
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NAMESPACES;
 use serde_json::json;
@@ -137,6 +137,25 @@ async fn next_job_continues_only_a_roll_with_its_arguments_that_no_one_aborted()
     set_paused(&env, false);
     TestJob::scheduled(&env, "other", "roll worker-3").expect_on("cp-1", Exit::Done).await;
     assert_eq!(reboots(&env, WORKERS), [1, 0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_job_applies_safeguards_that_were_added_during_a_pause() {
+    let failing = || CommandSpec { argv: vec!["false".to_owned()], timeout: Duration::from_mins(1) };
+    let mut env = TestEnv::new(CLUSTER);
+    pause_after_first_worker(&env).await;
+    set_paused(&env, false);
+    env.backends.settings.service.health.before_node = Some(failing());
+    TestJob::scheduled(&env, "tuesday", ROLL_WORKERS).expect_on("cp-1", Exit::Findings).await;
+    assert_eq!(reboots(&env, WORKERS), [1, 0, 0], "the hook fails");
+
+    let mut env = TestEnv::new(CLUSTER);
+    pause_after_first_worker(&env).await;
+    set_paused(&env, false);
+    env.backends.settings.timing.settle = Duration::from_mins(20);
+    let began = now();
+    TestJob::scheduled(&env, "tuesday", ROLL_WORKERS).expect_on("cp-1", Exit::Done).await;
+    assert!(now().since(began) > Duration::from_mins(40));
 }
 
 #[tokio::test(start_paused = true)]

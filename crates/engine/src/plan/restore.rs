@@ -28,6 +28,8 @@ pub(crate) struct RestoredSettings {
     pub review: TakeoverReview,
     /// Digests of the values that are trusted once the review is approved.
     pub trusted: BTreeSet<String>,
+    /// Whether the run would go without a hook, a check or a wait that is configured here.
+    pub ignores_local: bool,
 }
 
 /// Describes what resuming (or, with `aborts`, aborting) `record` on this machine would do. Changes nothing.
@@ -76,6 +78,7 @@ pub(crate) fn restore(
             settings: backends.settings.clone(),
             probes: Vec::new(),
             review: TakeoverReview::default(),
+            ignores_local: false,
             trusted,
         },
     };
@@ -220,6 +223,7 @@ impl SpecMerge<'_> {
         if let Some(value) = value.filter(|_| is_pending && chosen.is_some()) {
             self.require(slot_item(slot, value), is_local);
         }
+        self.out.ignores_local |= local.is_some() && !is_local;
         if let Some(local) = local.filter(|_| is_pending && !is_local) {
             let local = SpecValue::new(slot, local).line();
             self.note(format!("ignoring the local {label}, which the run was not started with: {local}"));
@@ -228,6 +232,7 @@ impl SpecMerge<'_> {
     }
 
     fn options(&mut self, spec: &RunSpec) {
+        self.out.ignores_local |= !spec.has_options_of(&self.out.settings);
         spec.apply_options(&mut self.out.settings);
         let settings = &mut self.out.settings;
         // A copy must not choose where this machine writes or deletes files.
@@ -277,6 +282,7 @@ impl SpecMerge<'_> {
         for (item, is_local) in merged.required {
             self.require(item, is_local);
         }
+        self.out.ignores_local |= !merged.ignored.is_empty();
         for item in merged.ignored {
             self.note(format!("ignoring a local setting that the run was not started with: {item}"));
         }

@@ -13,6 +13,7 @@ use pitstop_domain::{
     Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, RunResult, RunState, RunView, StepKind,
     StepView,
 };
+use std::collections::BTreeSet;
 
 impl Pod<'_> {
     /// Begins a scheduled Job that has no run yet. `records` are the runs in the cluster.
@@ -67,8 +68,9 @@ impl Pod<'_> {
             if !can_continue(record) {
                 break;
             }
-            if restore::review(self.backends, record, false).is_ok_and(|review| review.unapproved.is_empty())
-            {
+            // The comparison goes both ways: a hook that was added since must not be omitted.
+            let restored = restore::restore(self.backends, record, false, BTreeSet::new());
+            if restored.is_ok_and(|it| it.review.unapproved.is_empty() && !it.ignores_local) {
                 return Ok(Some(record));
             }
             let id = &record.header.run;

@@ -127,6 +127,15 @@ impl RunSpec {
         record.header.spec.as_deref().cloned().unwrap_or_else(|| legacy::infer(record, plan, backends))
     }
 
+    /// Returns whether [`Self::apply_options`] would keep the components and waits of `settings`.
+    pub(crate) fn has_options_of(&self, settings: &Settings) -> bool {
+        let timing = &settings.timing;
+        self.components == settings.components
+            && self.settle == timing.settle
+            && self.settle_control_plane == timing.settle_control_plane
+            && self.load_balancer_delay.is_none_or(|delay| delay == timing.load_balancer_delay)
+    }
+
     /// Applies the settings that run no command and send no data.
     pub(crate) fn apply_options(&self, settings: &mut Settings) {
         if self.manual_reboot {
