@@ -61,3 +61,35 @@ async fn a_window_that_closes_during_the_query_is_no_failure() {
     assert!(env.host_pods().is_empty());
     assert_cluster_is_free(&env).await;
 }
+
+/// A pod on worker-1 that its PDB never lets go.
+const UNDRAINABLE: &str = r#"
+[[workload]]
+kind = "Deployment"
+namespace = "shop"
+name = "ledger"
+replicas = 1
+node_selector = { "kubernetes.io/hostname" = "worker-1" }
+budget = { min_available = 1 }
+"#;
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_be_drained_does_not_hold_the_others() {
+    let env = TestEnv::new(&format!("{CLUSTER}{UNDRAINABLE}"));
+    let mark = |node| env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
+    mark("worker-1");
+    for (night, due, expected) in [
+        ("monday", Some("worker-2"), [0, 1, 0]),
+        ("tuesday", None, [0, 1, 0]),
+        ("wednesday", Some("worker-3"), [0, 1, 1]),
+        ("thursday", Some("worker-2"), [0, 2, 1]),
+    ] {
+        due.into_iter().for_each(mark);
+        let mut job = TestJob::scheduled(&env, night, NIGHTLY);
+        let summary = job.expect_on("cp-1", Exit::Findings).await;
+        job.fail();
+        assert_eq!(reboots(&env, WORKERS), expected, "{night}: {summary}");
+        assert!(summary.contains("worker-1"), "{night}: {summary}");
+        assert_cluster_is_free(&env).await;
+    }
+}

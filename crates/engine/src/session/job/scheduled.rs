@@ -9,6 +9,7 @@ use crate::session::job::admission::{LockState, ensure_no_changed_nodes, ensure_
 use crate::store::journal::Record;
 use pitstop_backend::clock::now;
 use pitstop_domain::resume::resume_blocker;
+use pitstop_domain::undo::plan_undo;
 use pitstop_domain::{
     Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, RunResult, RunState, RunView, StepKind,
     StepView,
@@ -42,7 +43,11 @@ impl Pod<'_> {
             ensure_left_by_job(lock, records)?;
         }
         let is_unlocked = |record: &&Record| abandoned.as_ref().is_none_or(|lock| is_for(lock, record));
-        let previous = self.find_unfinished_roll(records).await?.filter(is_unlocked);
+        let mut previous = self.find_unfinished_roll(records).await?.filter(is_unlocked);
+        // Continuing would retry the same nodes night after night, and never look at the others again.
+        if previous.is_some_and(has_only_postponed_nodes) && find_obstacle(records, None).is_none() {
+            previous = None;
+        }
         if let Some(ending) = find_obstacle(records, previous) {
             return Ok(Beginning::End(ending));
         }
@@ -143,6 +148,20 @@ fn can_continue(record: &Record) -> bool {
         && record.last_header().job.is_some()
         && resume_blocker(view).is_none()
         && !has_abort(record)
+}
+
+/// Returns whether a roll of the nodes that needed a reboot has postponed all that remain, and left no change
+/// and no hook that is due.
+fn has_only_postponed_nodes(record: &Record) -> bool {
+    let Some(view) = &record.view else { return false };
+    let Some(roll) = &view.roll else { return false };
+    let is_open = |step: usize| view.steps.get(step).is_some_and(|step| !step.state.is_done_or_skipped());
+    let open: Vec<_> = roll.node_runs.iter().filter(|node_run| is_open(node_run.step)).collect();
+    roll.options.if_needed
+        && !open.is_empty()
+        && open.iter().all(|node_run| node_run.postponed > 0)
+        && record.leftovers().iter().all(|left| left.change.is_none())
+        && !plan_undo(view).steps.iter().any(|step| step.kind == StepKind::After)
 }
 
 fn is_for(lock: &LeaseRow, record: &Record) -> bool {
