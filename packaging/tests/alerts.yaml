@@ -108,3 +108,32 @@ tests:
             exp_annotations:
               summary: A node has been in maintenance for three hours
               description: A stopped run may have left a cordoned. Run pitstop runs list
+
+  - name: a runner whose node has failed is reported, but not a released lock or a finished Job
+    interval: 1m
+    input_series:
+      - {series: 'kube_lease_owner{lease="pitstop", namespace="kube-system", lease_holder="job/pitstop/pitstop-1"}', values: 1x30 stale}
+      - {series: 'kube_lease_owner{lease="pitstop", namespace="kube-system", lease_holder=""}', values: _x31 1x30}
+      - {series: 'kube_lease_renew_time{lease="pitstop", namespace="kube-system"}', values: 0+60x15 900x45}
+      - {series: 'kube_job_status_start_time{namespace="pitstop", job_name="pitstop-1"}', values: 0x730}
+      - {series: 'kube_job_status_active{namespace="pitstop", job_name="pitstop-1"}', values: 1x730}
+      - {series: 'kube_job_status_start_time{namespace="pitstop", job_name="pitstop-2"}', values: 0x730}
+      - {series: 'kube_job_status_active{namespace="pitstop", job_name="pitstop-2"}', values: 0x730}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: PitstopLockStale}
+      - eval_time: 27m
+        alertname: PitstopLockStale
+        exp_alerts:
+          - exp_labels: {lease: pitstop, lease_holder: job/pitstop/pitstop-1, severity: warning}
+            exp_annotations:
+              summary: The maintenance lock is not being renewed
+              description: The run of job/pitstop/pitstop-1 has stopped, and may have left a node cordoned. Run pitstop runs list
+      - {eval_time: 50m, alertname: PitstopLockStale}
+      - {eval_time: 11h, alertname: PitstopJobActive}
+      - eval_time: 725m
+        alertname: PitstopJobActive
+        exp_alerts:
+          - exp_labels: {namespace: pitstop, job_name: pitstop-1, severity: warning}
+            exp_annotations:
+              summary: A Job has been active for 12 hours
+              description: No later run starts until it ends. Run kubectl -n pitstop describe job pitstop-1

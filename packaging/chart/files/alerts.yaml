@@ -47,6 +47,26 @@ groups:
         annotations:
           summary: A run failed or was refused
           description: For the result, run kubectl -n {{ $labels.namespace }} logs job/{{ $labels.job_name }} --tail=1
+      - alert: PitstopJobActive
+        expr: |
+          time() - max by (namespace, job_name) (kube_job_status_start_time{namespace="pitstop", job_name=~"pitstop-.+"}) > 12 * 3600
+          and on (namespace, job_name) (kube_job_status_active > 0)
+        labels:
+          severity: warning
+        annotations:
+          summary: A Job has been active for 12 hours
+          description: No later run starts until it ends. Run kubectl -n {{ $labels.namespace }} describe job {{ $labels.job_name }}
+      # Older versions of kube-state-metrics omit the namespace from kube_lease_renew_time.
+      - alert: PitstopLockStale
+        expr: |
+          max by (lease, lease_holder) (kube_lease_owner{lease="pitstop", lease_holder!=""})
+          and on (lease) (time() - kube_lease_renew_time{lease="pitstop"} > 300)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The maintenance lock is not being renewed
+          description: The run of {{ $labels.lease_holder }} has stopped, and may have left a node cordoned. Run pitstop runs list
       - alert: PitstopScheduleFailing
         expr: |
           max by (namespace, cronjob) (kube_cronjob_status_last_schedule_time{namespace="pitstop", cronjob="pitstop"})
