@@ -213,7 +213,7 @@ async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
 pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let is_standalone = ctx.shared.plan.kind.rules().lifts_any_cordon;
-    let row = match ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await {
+    let mut row = match ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await {
         Err(failure) if failure.kind == FailureKind::NotFound && !is_standalone => {
             return Ok(Outcome::not_needed(format!("Node {node} was deleted")));
         }
@@ -221,9 +221,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     };
     let (uid, change) = (row.uid.clone(), Change::Uncordon(node.clone()));
     let cluster = ctx.cluster();
-    if row.cordoned {
-        super::patch::deny_uncordon_while_running(ctx)?;
-    } else {
+    if !row.cordoned {
         let has_pending_cordon =
             ctx.changes().contains(&Change::Cordon(node.clone())) && !ctx.checkpoint().is_replacement(&row);
         if is_standalone || has_pending_cordon || row.is_excluded_by_pitstop() {
@@ -234,12 +232,20 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
                     row => ctx.apply_change(&change, cluster.uncordon(&row, ctx.permit(), &ctx.cancel)).await,
                 }
             };
-            ctx.retry("removing annotations", remove_annotations).await.map_err(add_rbac_hint)?;
+            row = ctx.retry("removing annotations", remove_annotations).await.map_err(add_rbac_hint)?;
+            if row.cordoned && is_standalone {
+                return Err(failure!(Conflict, "{node} was just cordoned {}", describe_cordon_owner(&row))
+                    .with_hint("find out why; then retry to uncordon it"));
+            }
         }
+    }
+    // The node may have been cordoned again while its annotations were being removed.
+    if !row.cordoned {
         ctx.set_caveat(Caveat::for_uncordoned(&row));
         let already = if row.blocking_taints().next().is_none() { " already" } else { "" };
         return Ok(Outcome::not_needed(format!("{node} is{already} {}", row.describe_scheduling())));
     }
+    super::patch::deny_uncordon_while_running(ctx)?;
     if !is_standalone {
         ensure_same_node(ctx, &row)?;
         if !owns_cordon(ctx, &row) {
