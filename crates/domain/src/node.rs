@@ -118,6 +118,9 @@ pub struct NodeRow {
     /// Whether the node is schedulable, but still has a label, annotation or condition that came with pitstop's cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stale_marks: bool,
+    /// Whether another user's cordon has replaced pitstop's, and the annotations that came with pitstop's remain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stale_annotations: bool,
 }
 
 const MANAGED_GROUP_LABELS: [(&str, &str); 4] = [

@@ -112,8 +112,8 @@ impl Wire for NodeWire {
 
     fn into_row(self) -> Option<NodeRow> {
         let cordon = if self.spec.unschedulable { self.cordon_note() } else { None };
-        let has_own_metadata =
-            self.has_cordon_annotations() || self.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
+        let has_own_annotations = self.has_cordon_annotations();
+        let has_own_metadata = has_own_annotations || self.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
         let is_reboot_pending = self.is_reboot_pending();
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
@@ -128,6 +128,7 @@ impl Wire for NodeWire {
         Some(NodeRow {
             has_stale_marks: !spec.unschedulable
                 && (has_own_metadata || conditions.iter().any(NodeCondition::is_own)),
+            has_stale_annotations: is_foreign_cordon && has_own_annotations,
             conditions,
             roles: roles(&metadata.labels, &status.conditions),
             readiness: readiness(ready),

@@ -120,7 +120,9 @@ async fn evaluate_change(
         Change::Exclude(node) => evaluate_node(cluster, node, exclusion_state).await?,
         Change::Tidy(node) => {
             let state = |row: &NodeRow| {
-                let is_marked = row.has_stale_marks || row.conditions.iter().any(NodeCondition::is_own);
+                let is_marked = row.has_stale_marks
+                    || row.has_stale_annotations
+                    || row.conditions.iter().any(NodeCondition::is_own);
                 if is_marked { LeftoverState::Still } else { LeftoverState::PutBack }
             };
             evaluate_node(cluster, node, state).await?

@@ -107,7 +107,7 @@ impl Leftovers<'_> {
     /// Returns whether the node has, or may have, marks that came with a cordon which is gone.
     async fn may_have_marks(&self, node: &NodeName) -> bool {
         match tokio::time::timeout(READ_TIMEOUT, self.shared.backends.cluster.fetch_node_object(node)).await {
-            Ok(Ok(row)) => row.has_stale_marks,
+            Ok(Ok(row)) => row.has_stale_marks || row.has_stale_annotations,
             Ok(Err(error)) => error.kind != FailureKind::NotFound,
             Err(_) => true,
         }

@@ -109,8 +109,8 @@ impl Leftovers<'_> {
             || has_cordoned(&view)
             || view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node_run| node_run.run.is_some());
         let deadline = Instant::now() + READ_TIMEOUT;
-        for row in rows.iter().filter(|row| has_begun && row.has_stale_marks && !has_cordon(&row.name, known))
-        {
+        let marked = rows.iter().filter(|row| row.has_stale_marks || row.has_stale_annotations);
+        for row in marked.filter(|row| has_begun && !has_cordon(&row.name, known)) {
             found.extend(self.remove_or_report_marks(&row.name, deadline).await);
         }
         found
@@ -130,7 +130,7 @@ impl Leftovers<'_> {
             let fetch = shared.backends.cluster.fetch_node_object(node);
             // The result says that the node remains cordoned, and how to remove all of this run's marks.
             let Ok(Ok(row)) = tokio::time::timeout_at(deadline, fetch).await else { continue };
-            if row.cordon.is_none_or(|note| note.run.is_none()) {
+            if row.has_stale_marks || row.has_stale_annotations {
                 found.extend(self.remove_or_report_marks(node, deadline).await);
             }
         }
