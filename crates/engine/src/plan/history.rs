@@ -6,8 +6,8 @@ use crate::setup::settings::Backends;
 use crate::store::journal::{self, Record};
 use crate::store::spec::invalid_copy;
 use pitstop_domain::{
-    Change, ClusterState, Failure, Kind, NodeName, Outcome, Plan, RollAction, RunChange, RunCommand, RunId,
-    RunState, RunView, SkipReason, StepKind, StepState, TemporaryChange,
+    Change, ClusterState, Failure, Kind, NodeName, Outcome, Plan, RollAction, RunChange, RunCommand,
+    RunEvent, RunId, RunState, RunView, SkipReason, StepKind, StepState, TemporaryChange,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -127,7 +127,12 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
         };
         // Undo steps follow the plan's steps and are never resumed.
         let Some(step) = plan.steps.get(index) else { continue };
-        let has_change = || record.changes.iter().any(|announced| announced.step == index);
+        // A run that finds its patch command on the host records that, and announces no change.
+        let has_reattached = |event: &RunEvent| matches!(event.change, RunChange::Recorded { step, patch: Some(_), .. } if step == index);
+        let has_change = || {
+            record.changes.iter().any(|announced| announced.step == index)
+                || record.events.iter().any(has_reattached)
+        };
         let is_possible = match outcome {
             None => (0..index).all(|at| passed.contains(&at) || plan.steps[at].kind == StepKind::NodeRun),
             Some(Outcome::Done(_) | Outcome::Warned(_)) if step.kind == StepKind::Patch => {
