@@ -198,7 +198,14 @@ async fn set_conditions(ctx: &StepContext, node: &NodeName, state: MaintenanceSt
     ctx.begin_changes(std::slice::from_ref(&change), Direction::Revert).await?;
     let mut tries = 0;
     let result = loop {
-        match ctx.cluster().set_maintenance_conditions(node, state, &message, ctx.permit()).await {
+        let attempt = async {
+            // After a stall, another process may have ended the run, and nothing would remove the conditions.
+            if state != MaintenanceState::Ended {
+                ctx.ensure_lock().await?;
+            }
+            ctx.cluster().set_maintenance_conditions(node, state, &message, ctx.permit()).await
+        };
+        match attempt.await {
             Err(error) if error.kind == FailureKind::NotFound => break Ok(()),
             Err(error) if error.kind.is_transient() && tries < MAX_RETRIES => {}
             result => break result,
