@@ -2,7 +2,7 @@
 
 use crate::case::{Case, FrontEnd, Invocation, Trigger, User};
 use crate::front_end::{self, job_run_id};
-use crate::history::{Entry, Fact, Goal, RunNumber};
+use crate::history::{Entry, Fact, Goal, RunNumber, Write};
 use crate::invariants::{self, Violation};
 use crate::process::Process;
 use crate::world::World;
@@ -198,16 +198,31 @@ impl Stage<'_> {
         }
     }
 
+    /// Returns the process that drove the run last: the one whose lock remains, or else the newest.
+    fn last_driver(&self, run: RunNumber) -> Option<&Arc<Process>> {
+        let (mut is_locked, mut writer) = (false, None);
+        for entry in self.world.history.entries() {
+            match entry.fact {
+                Fact::Lock { is_held, .. } => is_locked = is_held,
+                Fact::Wrote { process, write: Write::Lock, .. } => writer = Some(process),
+                _ => {}
+            }
+        }
+        let newest = self.processes_of(run).rfind(|process| process.with_view(|_| ()).is_some());
+        let is_final = newest.and_then(|process| process.report()).is_some_and(|report| report.is_final);
+        // An older process can acquire the lock after a newer one has ended the run.
+        let holder = self.processes_of(run).find(|process| is_locked && Some(process.number) == writer);
+        holder.filter(|_| is_final).or(newest)
+    }
+
     fn is_over(&self, run: RunNumber) -> bool {
-        let last = self.processes_of(run).rfind(|process| process.with_view(|_| ()).is_some());
-        last.and_then(|process| process.report()).is_some_and(|report| report.is_final)
+        self.last_driver(run).and_then(|process| process.report()).is_some_and(|report| report.is_final)
     }
 
     /// Does what the manual advises: resume or abort, first on the machine that drove the run last.
     async fn recover(&mut self) {
         for run in (0..self.commands.len()).rev() {
-            let last = self.processes_of(run).rfind(|process| process.with_view(|_| ()).is_some());
-            let user = last.map_or(User::First, |process| process.invocation.user);
+            let user = self.last_driver(run).map_or(User::First, |process| process.invocation.user);
             let other = if user == User::First { User::Second } else { User::First };
             let mut attempts = vec![("abort", user), ("abort", user), ("abort", other)];
             if self.case.resumes {

@@ -2,7 +2,7 @@
 
 use super::network::Network;
 use super::spec::{SMALL, request};
-use super::{bobs_backends, modify_journal_copies, start_run};
+use super::{assert_final_state, bobs_backends, find_record, modify_journal_copies, start_run, take_over};
 use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
@@ -93,4 +93,30 @@ async fn handover_fails_for_a_run_that_continues_without_a_lock() {
     let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
     let refused = hand_over(&stage.backends, &record).await.expect_err("it cannot be signaled");
     assert!(refused.message.contains("without the maintenance lock"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_does_not_continue_a_run_that_was_aborted_since_it_read_the_journal() {
+    // A run that stops before its cordon releases the lock.
+    for kind in [StepKind::Predict, StepKind::Drain] {
+        let (stage, mut network) = (TestEnv::new(SMALL), Network::default());
+        network.latency = Some(Duration::from_millis(1));
+        let holder = Backends { cluster: network.cluster(&stage.sim), ..stage.backends.clone() };
+        let mut run = start_run(&holder, &request(Kind::Reboot, &["worker-1"])).await;
+        run.wait_for_step(kind).await;
+        run.run.cancel.cancel();
+        let id = run.run.id.to_string();
+        run.finish().await;
+
+        let colleague = bobs_backends(&stage);
+        let outdated = find_record(&colleague, &id).await.expect("a copy");
+        let own = find_record(&holder, &id).await.expect("a journal");
+        let (aborted, _) = take_over(&holder, &own, true).await.expect("an abort").finish().await;
+        assert_eq!(aborted.state, RunState::Aborted);
+
+        let (resumed, _) = take_over(&colleague, &outdated, false).await.expect("a resume").finish().await;
+        assert_eq!(resumed.state, RunState::Failed, "{kind:?}");
+        assert_final_state(&stage, "worker-1", 0, kind.label()).await;
+        assert_eq!(copy(&colleague).await.state(), RunState::Aborted, "{kind:?}");
+    }
 }

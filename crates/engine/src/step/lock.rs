@@ -148,6 +148,13 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         };
         claim.adopt = true;
     }
+    // A lock that is free does not show that another process has held it since this one read the journal.
+    if claim.observed.is_none()
+        && let Some(holder) = Box::pin(copier.find_ended_elsewhere()).await
+    {
+        let failure = failure!(Refused, "{holder} has completed or aborted run {} meanwhile", claim.run);
+        return Err(failure.with_hint(format!("run {}", cmd!("pitstop runs show {}", claim.run))).into());
+    }
     let request = async {
         let held = cluster.acquire_lease(&claim, ctx.permit()).await.map_err(refusal_to_error)?;
         // Save this before the response is journaled, so that a resumed run recognizes its lock.

@@ -11,6 +11,7 @@ use crate::store::lock::{LeaseRenewer, taken_over_failure};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::text::{abbreviate, sanitize};
 use pitstop_domain::{Failure, FailureKind, Permit, RunId, RunState};
 use std::collections::BTreeMap;
@@ -182,6 +183,17 @@ impl Copier {
         remote
             .is_ahead_of(&local)
             .then(|| format!("{} resumed run {} (now {state})", header.holder, header.run))
+    }
+
+    /// If the cluster's copy shows that a process which this journal does not know has completed the run or begun to undo it,
+    /// returns who did.
+    pub(crate) async fn find_ended_elsewhere(&self) -> Option<String> {
+        let local = journal::read(&self.path).ok().filter(|local| !local.later_headers.is_empty())?;
+        let copies = self.cluster.fetch_journal_copies().await.ok()?;
+        let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?;
+        let last = remote.later_headers.last()?;
+        let is_known = local.later_headers.iter().any(|it| it.at == last.at && it.holder == last.holder);
+        (!is_known && resume_blocker(remote.view.as_ref()?).is_some()).then(|| last.holder.clone())
     }
 
     /// Returns whether the cluster's copy is that of another process, which has begun a run with the same ID.

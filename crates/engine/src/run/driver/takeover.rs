@@ -153,8 +153,8 @@ fn take_over(
         driver.shared.events.emit(resumed).await;
         let locked = driver.reacquire_lock().await;
         let owns_run = locked.is_ok();
-        if owns_run && aborts && record.is_imported() {
-            // The run may have released its lock, and a Job would continue a copy that does not show the abort.
+        if owns_run && aborts && (record.is_imported() || record.checkpoint.locked.is_some()) {
+            // The run may have released its lock, and others would continue a copy that does not show the abort.
             driver.shared.copier();
         }
         let end = match locked {
