@@ -74,3 +74,26 @@ async fn marks_are_reported_if_the_run_stops_after_an_external_uncordon() {
     take_over(&env.backends, &view, None).await;
     assert_eq!(marks(&env), Vec::<String>::new());
 }
+
+#[tokio::test(start_paused = true)]
+async fn uncordon_never_succeeds_on_a_node_that_stays_cordoned() {
+    let mut states = Vec::new();
+    // Each read takes 100ms, so the other user's cordon arrives between each pair of them in turn.
+    for delay in (50..600).step_by(100) {
+        let env = cluster();
+        let (verbs, resource) = (vec!["get".into()], Some("nodes".into()));
+        let reads = RequestFilter { verbs, resource, ..RequestFilter::default() };
+        env.sim.faults().add(Rule::always(reads, Effect::DelayMs(100)));
+        let run = begin(&env, &request(Kind::Uncordon, &[NODE])).await;
+        let cordon = async {
+            tokio::time::sleep(Duration::from_millis(delay)).await;
+            set_cordon(&env, true);
+        };
+        let ((view, _), ()) = tokio::join!(follow(run, |_| false), cordon);
+        states.push((view.state, is_cordoned(&env, NODE)));
+    }
+    // Only a cordon that comes after the last read can follow a success.
+    let refused = states.iter().position(|(state, _)| *state == RunState::Failed).expect("a refusal");
+    assert!(states[refused].1, "{states:?}");
+    assert!(states[..refused].iter().all(|state| *state == (RunState::Done, false)), "{states:?}");
+}
