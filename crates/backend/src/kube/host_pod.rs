@@ -6,7 +6,7 @@ use crate::error::ignore_not_found;
 use crate::{Error, Result};
 use pitstop_domain::host::{HOST_POD_LABEL, HOST_POD_PREFIX};
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{Change, FailureKind, NodeName, Permit, PodKey, RunId, TemporaryChange, cmd};
+use pitstop_domain::{Change, FailureKind, NodeName, Permit, PodKey, TemporaryChange, cmd};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -55,6 +55,21 @@ pub struct HostPodStatus {
     pub detail: String,
 }
 
+/// Identifies a host pod and the run that uses it.
+#[derive(Debug, Clone, Copy)]
+pub struct HostPodIdentity<'a> {
+    pub node: &'a NodeName,
+    pub name: &'a str,
+    pub run: &'a str,
+    /// The value of [`Self::OWNER_LABEL`].
+    pub owner: &'a str,
+}
+
+impl HostPodIdentity<'_> {
+    /// The label that is the same on all pods of a run, including those of a roll's node runs.
+    pub const OWNER_LABEL: &'static str = "pitstop.dev/owner";
+}
+
 impl HostPodStatus {
     fn parse(pod: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -85,14 +100,19 @@ impl HostPodStatus {
 impl HostPodOptions {
     /// Builds a pod that only sleeps, so that restarting it, as the kubelet does after a reboot, has no effect. The
     /// kubelet ends it after `lifetime`, even if pitstop was killed.
-    fn manifest(&self, node: &NodeName, name: &str, run: &str, lifetime: Duration) -> Value {
+    fn manifest(&self, identity: HostPodIdentity<'_>, lifetime: Duration) -> Value {
+        let HostPodIdentity { node, name, run, owner } = identity;
         json!({
             "apiVersion": "v1",
             "kind": "Pod",
             "metadata": {
                 "name": name,
                 "namespace": self.namespace,
-                "labels": {HOST_POD_LABEL: "true", "app.kubernetes.io/managed-by": "pitstop"},
+                "labels": {
+                    HOST_POD_LABEL: "true",
+                    HostPodIdentity::OWNER_LABEL: owner,
+                    "app.kubernetes.io/managed-by": "pitstop",
+                },
                 "annotations": {"pitstop.dev/run": run},
             },
             "spec": {
@@ -169,7 +189,8 @@ impl Cluster {
     /// Checks with a dry run and access reviews that a host pod could be created and used on `node`. Changes nothing.
     pub async fn dry_run_host_pod(&self, options: &HostPodOptions, node: &NodeName) -> Result<()> {
         let name = format!("{HOST_POD_PREFIX}dry-run");
-        let manifest = options.manifest(node, &name, "", Duration::from_hours(1));
+        let identity = HostPodIdentity { node, name: &name, run: "", owner: "" };
+        let manifest = options.manifest(identity, Duration::from_hours(1));
         self.submit_host_pod(options, manifest, true).await?;
         let reviews = PERMISSIONS
             .map(|(verb, subresource)| self.review_access(verb, "", "pods", subresource, &options.namespace));
@@ -183,21 +204,20 @@ impl Cluster {
             .hint(options.role_hint()))
     }
 
-    /// Creates the host pod `name` on `node`. A pod of that name from an earlier attempt is replaced, because someone
+    /// Creates a host pod. A pod of the same name from an earlier attempt is replaced, because someone
     /// else could have created or modified it.
     pub async fn create_host_pod(
         &self,
         options: &HostPodOptions,
-        (node, name): (&NodeName, &str),
-        run: &RunId,
+        identity: HostPodIdentity<'_>,
         lifetime: Duration,
         permit: &Permit,
     ) -> Result<HostPodStatus> {
-        let namespace = options.namespace.clone();
-        let change = TemporaryChange::HostPod { node: node.clone(), namespace, name: name.to_owned() };
+        let (namespace, name) = (options.namespace.clone(), identity.name.to_owned());
+        let change = TemporaryChange::HostPod { node: identity.node.clone(), namespace, name };
         permit.check(&Change::Borrow(change.clone()))?;
         self.delete_host_pod(&change, permit).await?;
-        let manifest = options.manifest(node, name, run.as_str(), lifetime);
+        let manifest = options.manifest(identity, lifetime);
         Ok(HostPodStatus::parse(&self.submit_host_pod(options, manifest, false).await?))
     }
 

@@ -81,7 +81,7 @@ pub use connect::{
 pub use endpoints::ServerReadiness;
 pub(crate) use exec::{ExecFrame, ExecStream};
 pub use hazards::MAX_INSPECTED_OWNERS;
-pub use host_pod::{HostPodOptions, HostPodStatus};
+pub use host_pod::{HostPodIdentity, HostPodOptions, HostPodStatus};
 pub use inspect::LogRequest;
 pub use jobs::{JobKey, NodeImage};
 pub use journal_copies::JournalCopies;

@@ -10,7 +10,7 @@ mod steps;
 
 pub(crate) use commands::adapt_commands;
 pub use pods::with_host;
-pub(crate) use pods::{hold, release, release_all, release_inherited};
+pub(crate) use pods::{hold, list_all, release, release_all, release_inherited};
 pub(crate) use steps::{hold_if_ready, prepare_step, reach_etcd};
 
 use pitstop_domain::{Failure, NodeName, Plan, StepKind};

@@ -1,10 +1,11 @@
 //! Starts and deletes the host pods of a run.
 
-use crate::context::StepContext;
+use crate::context::{RunContext, StepContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use pitstop_backend::Error;
 use pitstop_backend::host::HostPods;
-use pitstop_backend::kube::HostPodStatus;
+use pitstop_backend::kube::{HostPodIdentity, HostPodStatus};
 use pitstop_domain::host::HOST_POD_PREFIX;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, RunId, TemporaryChange, cmd};
@@ -22,10 +23,14 @@ const MAX_AGE: Duration = Duration::from_hours(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const IMAGE_HINT: &str = "the image needs sleep and nsenter; set image in [cluster.CONTEXT.hosts]";
 
+/// Returns a digest of `text` for names and labels, which are too short for a run's ID.
+fn short_digest(text: &str) -> String {
+    Sha256::digest(text)[..4].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Returns the name of a run's pod on `node`.
 fn pod_name(run: &RunId, node: &NodeName) -> String {
-    let digest = Sha256::digest(format!("{run}/{node}"));
-    let hash: String = digest[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = short_digest(&format!("{run}/{node}"));
     let label = node.as_str().split('.').next().unwrap_or_default();
     format!("{HOST_POD_PREFIX}{label:.40}-{hash}")
 }
@@ -104,8 +109,9 @@ async fn start(ctx: &StepContext, pods: &HostPods, node: &NodeName, name: &str) 
     let create = || async {
         // A user who aborts the run from another machine must be able to find the pod.
         ctx.shared.sync_journal_copy(ctx.index, false).await;
-        let (options, run) = (&service.hosts.pod, &ctx.shared.run);
-        ctx.cluster().create_host_pod(options, (node, name), run, lifetime, ctx.permit()).await
+        let owner = short_digest(ctx.shared.lock_owner().as_str());
+        let identity = HostPodIdentity { node, name, run: ctx.shared.run.as_str(), owner: &owner };
+        ctx.cluster().create_host_pod(&service.hosts.pod, identity, lifetime, ctx.permit()).await
     };
     let created = ctx.retry("creating the host pod", || ctx.apply_change(&change, create())).await?;
     let key = created.key.clone();
@@ -178,6 +184,22 @@ pub(crate) async fn release_all(ctx: &StepContext, limit: Duration) {
         pending.iter().filter(|change| change.is_host_pod()).map(|change| release(ctx, change).boxed());
     let releases: Vec<_> = releases.collect();
     let _ = timeout(limit, futures::future::join_all(releases)).await;
+}
+
+/// Lists the host pods that any process of the run has created, whether or not its journal has them.
+pub(crate) async fn list_all(shared: &RunContext) -> Result<Vec<TemporaryChange>, Error> {
+    let namespace = &shared.backends.settings.service.hosts.pod.namespace;
+    let owner = short_digest(shared.lock_owner().as_str());
+    let mut found = Vec::new();
+    for pod in shared.backends.cluster.list_pods_in_namespace(namespace).await? {
+        let is_own =
+            pod.is_host_pod() && pod.labels.get(HostPodIdentity::OWNER_LABEL) == Some(owner.as_str());
+        if let Some(node) = pod.node.clone().filter(|_| is_own) {
+            let name = pod.key.name.to_string();
+            found.push(TemporaryChange::HostPod { node, namespace: namespace.clone(), name });
+        }
+    }
+    Ok(found)
 }
 
 /// Deletes the host pods of the run whose lock this run took over, which is no longer expected to do so itself.

@@ -126,8 +126,8 @@ impl Driver {
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
         // Read last, so that the result is as recent as possible.
-        let lock = audit.find_unrecorded_lock(&leftovers, end).boxed().await;
-        leftovers.extend(lock);
+        let of_others = audit.find_other_processes(&leftovers, end).boxed().await;
+        leftovers.extend(of_others);
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         shared.events.emit(RunChange::Finished { state: end, left, open }).await;

@@ -3,11 +3,14 @@
 //! A resumed run may know only an outdated journal, so its record alone cannot show that nothing remains.
 
 use super::leftovers::Leftovers;
+use crate::context::host_access;
 use pitstop_domain::change::SCHEDULED_TAINT;
+use pitstop_domain::host::HOST_POD_LABEL;
 use pitstop_domain::node::condition::NodeCondition;
+use pitstop_domain::node::load_balancer::EXCLUDE_LABEL;
 use pitstop_domain::{
     Change, FailureKind, Kind, Leftover, NodeName, NodeRow, RollView, RunChange, RunState, RunView, StepKind,
-    TemporaryChange, cmd,
+    StepView, TemporaryChange, cmd,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -97,6 +100,7 @@ impl Leftovers<'_> {
         if view.roll.is_some() {
             found.extend(unrecorded_taints(&rows, known));
         }
+        unfinished.extend(uncleared.iter().filter(|node| !has_cordon(node, known)).cloned());
         for row in rows.iter().filter(|row| row.cordoned && unfinished.contains(&row.name)) {
             if row.conditions.iter().any(NodeCondition::is_own) && !has_cordon(&row.name, &found) {
                 found.push(leftover_conditions(&row.name));
@@ -112,6 +116,10 @@ impl Leftovers<'_> {
         let marked = rows.iter().filter(|row| row.has_stale_marks || row.has_stale_annotations);
         for row in marked.filter(|row| has_begun && !has_cordon(&row.name, known)) {
             found.extend(self.remove_or_report_marks(&row.name, deadline).await);
+        }
+        if has_begun && !(end == RunState::Done && keeps_cordons) {
+            let labels: Vec<Leftover> = rows.iter().filter_map(|row| orphaned_label(row)).collect();
+            found.extend(labels.into_iter().filter(|label| known.iter().all(|it| it.change != label.change)));
         }
         found
     }
@@ -148,13 +156,46 @@ impl Leftovers<'_> {
         Some(leftover_marks(node))
     }
 
+    /// Reports what other processes of this run have in the cluster.
+    pub(super) async fn find_other_processes(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
+        let (lock, mut found) =
+            futures::join!(self.find_unrecorded_lock(known, end), self.find_unrecorded_host_pods(known));
+        found.extend(lock);
+        found
+    }
+
+    /// Returns whether this is the pod of a Job that has not acquired the lock, so that another pod may drive the run.
+    fn may_be_second_pod(&self) -> bool {
+        let is_missing = |step: &StepView| !step.state.is_done_or_skipped();
+        self.shared.attendance.is_job() && self.shared.events.any_step(StepKind::Lock, is_missing)
+    }
+
+    /// A process creates its first host pod before it has the lock, and its journal may never reach the cluster.
+    async fn find_unrecorded_host_pods(&self, known: &[Leftover]) -> Vec<Leftover> {
+        let shared = self.shared;
+        let has_doubts = self.is_resumed || self.may_be_second_pod();
+        if !has_doubts || shared.plan.parent.is_some() || shared.backends.host_pods().is_none() {
+            return Vec::new();
+        }
+        let Ok(Ok(pods)) = tokio::time::timeout(READ_TIMEOUT, host_access::list_all(shared)).await else {
+            // Otherwise the result already shows that the run needs attention.
+            let list = cmd!("kubectl get pods -A -l {}", HOST_POD_LABEL);
+            let text = format!("unknown, because the host pods could not be listed; run {list}");
+            return known.is_empty().then(|| Leftover::from_description(text)).into_iter().collect();
+        };
+        let leftover = |pod: TemporaryChange| Leftover {
+            description: pod.describe_with_command(),
+            change: Some(Change::Borrow(pod)),
+        };
+        pods.into_iter().map(leftover).filter(|pod| known.iter().all(|it| it.change != pod.change)).collect()
+    }
+
     /// Reports another process that holds the lock under this run's ID. Two pods of a Job can start the same run, and two
     /// users can take up a run that has released its lock.
-    pub(super) async fn find_unrecorded_lock(&self, known: &[Leftover], end: RunState) -> Option<Leftover> {
+    async fn find_unrecorded_lock(&self, known: &[Leftover], end: RunState) -> Option<Leftover> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
-        let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
         let is_known = known.iter().any(|leftover| leftover.change == change);
-        let may_be_second_pod = shared.attendance.is_job() && is_missing;
+        let may_be_second_pod = self.may_be_second_pod();
         let may_be_second_user =
             self.is_resumed && end != RunState::Done && shared.events.any_step(StepKind::Lock, |_| true);
         if !(may_be_second_pod || may_be_second_user) || shared.plan.parent.is_some() || is_known {
@@ -234,6 +275,17 @@ fn leftover_marks(node: &NodeName) -> Leftover {
     let uncordon = cmd!("pitstop uncordon {}", node);
     let description = format!("{node} may still have pitstop's label, annotations or conditions: {uncordon}");
     Leftover { description, change: Some(Change::Tidy(node.clone())) }
+}
+
+/// Reports pitstop's load balancer label on a node that someone else has cordoned, because their uncordon will not remove it.
+fn orphaned_label(row: &NodeRow) -> Option<Leftover> {
+    let is_foreign_cordon = row.cordoned && row.cordon.as_ref().is_none_or(|note| note.run.is_none());
+    if !is_foreign_cordon || !row.is_excluded_by_pitstop() {
+        return None;
+    }
+    let remove = cmd!("kubectl label node {} {}", row.name, format!("{EXCLUDE_LABEL}-"));
+    let description = format!("{} is still excluded from load balancers: {remove}", row.name);
+    Some(Leftover { description, change: Some(Change::Exclude(row.name.clone())) })
 }
 
 fn unrecorded_taints(rows: &[&NodeRow], known: &[Leftover]) -> Option<Leftover> {
