@@ -1,0 +1,109 @@
+{{/* The pod template of a runner. */}}
+{{- define "pitstop.pod" -}}
+{{- $name := include "pitstop.fullname" . -}}
+{{- $claim := include "pitstop.snapshotClaim" . -}}
+metadata:
+  labels:
+    {{- include "pitstop.labels" (list . .Values.podLabels) | nindent 4 }}
+  {{- with .Values.podAnnotations }}
+  annotations:
+    {{- include "pitstop.strings" . | nindent 4 }}
+  {{- end }}
+spec:
+  restartPolicy: Never
+  serviceAccountName: {{ include "pitstop.serviceAccountName" . | toYaml }}
+  automountServiceAccountToken: true
+  enableServiceLinks: false
+  terminationGracePeriodSeconds: {{ int64 .Values.terminationGracePeriodSeconds }}
+  {{- with .Values.priorityClassName }}
+  priorityClassName: {{ quote . }}
+  {{- end }}
+  {{- with .Values.image.pullSecrets }}
+  imagePullSecrets:
+    {{- range . }}
+    - name: {{ if kindIs "string" . }}{{ quote . }}{{ else }}{{ quote .name }}{{ end }}
+    {{- end }}
+  {{- end }}
+  {{- with .Values.nodeSelector }}
+  nodeSelector:
+    {{- include "pitstop.strings" . | nindent 4 }}
+  {{- end }}
+  {{- range $key, $value := dict "affinity" .Values.affinity "securityContext" .Values.podSecurityContext "tolerations" .Values.tolerations }}
+  {{- with $value }}
+  {{ $key }}:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- end }}
+  containers:
+    - name: runner
+      image: {{ include "pitstop.image" . | quote }}
+      imagePullPolicy: {{ .Values.image.pullPolicy | default "IfNotPresent" }}
+      args: {{ include "pitstop.args" . }}
+      terminationMessagePolicy: FallbackToLogsOnError
+      env:
+        - {name: PITSTOP_CONFIG, value: /etc/pitstop/config.toml}
+        - {name: XDG_STATE_HOME, value: /state}
+        # Without these, glibc keeps about 100 MB of freed memory on a large cluster.
+        - {name: MALLOC_ARENA_MAX, value: "1"}
+        - {name: MALLOC_MMAP_THRESHOLD_, value: "262144"}
+        - name: PITSTOP_POD_NAME
+          valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        - name: PITSTOP_POD_NAMESPACE
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: PITSTOP_NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        - name: PITSTOP_JOB_NAME
+          valueFrom: {fieldRef: {fieldPath: "metadata.labels['batch.kubernetes.io/job-name']"}}
+        - name: PITSTOP_JOB_UID
+          valueFrom: {fieldRef: {fieldPath: "metadata.labels['batch.kubernetes.io/controller-uid']"}}
+        {{- with .Values.clusterName }}
+        - {name: PITSTOP_CLUSTER_NAME, value: {{ quote . }}}
+        {{- end }}
+        {{- if .Values.metrics.enabled }}
+        - {name: PITSTOP_METRICS_ADDRESS, value: ":{{ int64 .Values.metrics.port }}"}
+        {{- end }}
+        {{- if $claim }}
+        - {name: PITSTOP_SNAPSHOT_VOLUME, value: /snapshots}
+        {{- end }}
+        {{- if or .Values.webhook.existingSecret (include "pitstop.webhookUrl" .) }}
+        - name: PITSTOP_WEBHOOK
+          valueFrom:
+            secretKeyRef:
+              name: {{ .Values.webhook.existingSecret | default (printf "%s-webhook" $name) | quote }}
+              key: {{ quote .Values.webhook.key }}
+        {{- end }}
+        {{- with .Values.extraEnvVars }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- if .Values.metrics.enabled }}
+      ports:
+        - {name: metrics, containerPort: {{ int64 .Values.metrics.port }}}
+      {{- end }}
+      {{- range $key, $value := dict "envFrom" .Values.extraEnvFrom "resources" .Values.resources "securityContext" .Values.securityContext }}
+      {{- with $value }}
+      {{ $key }}:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- end }}
+      volumeMounts:
+        - {name: config, mountPath: /etc/pitstop, readOnly: true}
+        - {name: state, mountPath: /state}
+        - {name: tmp, mountPath: /tmp}
+        {{- if $claim }}
+        - {name: snapshots, mountPath: /snapshots}
+        {{- end }}
+        {{- with .Values.volumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumes:
+    - {name: config, configMap: {name: {{ $name }}-config}}
+    # holds an etcd snapshot until it is copied, so it has no size limit
+    - {name: state, emptyDir: {}}
+    - {name: tmp, emptyDir: {}}
+    {{- with $claim }}
+    - {name: snapshots, persistentVolumeClaim: {claimName: {{ quote . }}}}
+    {{- end }}
+    {{- with .Values.volumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
