@@ -5,7 +5,7 @@ use super::{Action, RunArgs, ShorthandArgs};
 use crate::domain::Kind;
 use clap::Subcommand;
 
-/// The runs that a Job can drive
+/// What the pod of a Job can do
 #[derive(Debug, Clone, Subcommand)]
 pub enum RunnerCommand {
     /// Start or resume a roll
@@ -17,15 +17,18 @@ pub enum RunnerCommand {
     /// Start or resume a reboot
     #[command(mut_args = hide_others(Action::Run(Kind::Reboot)))]
     Reboot(ShorthandArgs),
+    /// Replace a runner whose node has failed, and report a run without one
+    Watchdog,
 }
 
 impl RunnerCommand {
-    /// Returns the arguments of the equivalent `run` command.
-    pub fn into_run_args(self) -> RunArgs {
+    /// Returns the arguments of the equivalent `run` command, or `None` for the watchdog, which drives no run.
+    pub fn into_run_args(self) -> Option<RunArgs> {
         match self {
-            Self::Roll(args) => args.expand(Action::Run(Kind::Roll)),
-            Self::Upgrade(args) => args.expand(Action::Upgrade),
-            Self::Reboot(args) => args.expand(Action::Run(Kind::Reboot)),
+            Self::Roll(args) => Some(args.expand(Action::Run(Kind::Roll))),
+            Self::Upgrade(args) => Some(args.expand(Action::Upgrade)),
+            Self::Reboot(args) => Some(args.expand(Action::Run(Kind::Reboot))),
+            Self::Watchdog => None,
         }
     }
 }

@@ -111,7 +111,9 @@ impl Bench {
         }
         Some(match cli.command.expect("a command") {
             CliCommand::Run(args) => self.describe_run(args).await,
-            CliCommand::Runner { command } => self.describe_run(command.into_run_args()).await,
+            CliCommand::Runner { command } => {
+                self.describe_run(command.into_run_args().expect("a run")).await
+            }
             CliCommand::Plan(args) => {
                 let own = format!("{:?} {:?} {:?}", args.own, args.pods, args.restore);
                 self.describe(args.target, args.how, LockChoice::Take, &own).await

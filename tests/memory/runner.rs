@@ -9,6 +9,7 @@ mod own_node;
 mod roles;
 mod scheduled;
 mod snapshots;
+mod watchdog;
 
 use crate::test_env::TestEnv;
 use job::{TestJob, WAIT};

@@ -17,15 +17,7 @@ impl Job {
     /// Reads the variables through `lookup`. An empty value counts as unset.
     pub fn from_variables(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let optional = |name: &str| lookup(name).filter(|value| !value.is_empty());
-        let required = |name: &str| {
-            optional(name).ok_or_else(|| {
-                Failure::new(
-                    FailureKind::Local,
-                    format!("{name} is not set; this command works only inside a Job"),
-                )
-                .with_hint("install the chart, then start a run with --detach")
-            })
-        };
+        let required = |name: &str| required_variable(lookup, name);
         Ok(Self {
             identity: RunnerIdentity {
                 pod: required("PITSTOP_POD_NAME")?,
@@ -46,4 +38,15 @@ impl Job {
     pub fn is_scheduled(&self) -> bool {
         self.identity.is_scheduled
     }
+}
+
+/// Reads a variable that the chart sets in every pod.
+pub(super) fn required_variable(
+    lookup: &dyn Fn(&str) -> Option<String>,
+    name: &str,
+) -> Result<String, Failure> {
+    lookup(name).filter(|value| !value.is_empty()).ok_or_else(|| {
+        Failure::new(FailureKind::Local, format!("{name} is not set; this command works only inside a Job"))
+            .with_hint("install the chart, then start a run with --detach")
+    })
 }

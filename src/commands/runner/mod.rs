@@ -2,6 +2,7 @@
 
 mod job;
 pub mod observe;
+mod watchdog;
 
 pub use crate::engine::session::job::Ending;
 pub use job::Job;
@@ -36,7 +37,8 @@ pub struct Runner {
 
 /// Implements `pitstop runner`.
 pub(super) async fn run(global: &GlobalFlags, command: RunnerCommand) -> Result<Exit, Failure> {
-    let runner = Box::pin(Runner::connect(global, command)).await;
+    let Some(args) = command.into_run_args() else { return Box::pin(watchdog::run(global)).await };
+    let runner = Box::pin(Runner::connect(global, args)).await;
     let mut observer = observe::Observer::start(runner.as_ref().ok(), global);
     let ending = match runner {
         Ok(runner) => Box::pin(runner.execute(&mut |event| observer.event(event))).await,
@@ -47,7 +49,7 @@ pub(super) async fn run(global: &GlobalFlags, command: RunnerCommand) -> Result<
 }
 
 impl Runner {
-    async fn connect(global: &GlobalFlags, command: RunnerCommand) -> Result<Self, Failure> {
+    async fn connect(global: &GlobalFlags, args: RunArgs) -> Result<Self, Failure> {
         // The first process of a container ignores SIGTERM until it has a handler.
         let (mut signals, terminate) = (Signals::new()?, CancellationToken::new());
         let on_signal = terminate.clone();
@@ -56,7 +58,7 @@ impl Runner {
             on_signal.cancel();
         });
         let job = Job::from_variables(&|name| std::env::var(name).ok())?;
-        let RunArgs { target, start, how, .. } = command.into_run_args();
+        let RunArgs { target, start, how, .. } = args;
         if start.unlocked || start.dry_run != DryRun::None {
             return Err(Failure::new(
                 FailureKind::Denied,

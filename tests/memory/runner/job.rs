@@ -132,6 +132,12 @@ impl Pod<'_> {
 
     /// Runs the pod until an event matches, and then cuts it off from the API server as a force deletion would.
     pub async fn kill_at(&self, is_due: impl Fn(&RunEvent) -> bool + Send + Sync) {
+        self.cut_off_at(is_due).await;
+        self.env.sim.store().remove(&PODS, "default", &self.runner.job.identity.pod);
+    }
+
+    /// Like [`Self::kill_at`], but the Pod object stays as it is.
+    pub async fn cut_off_at(&self, is_due: impl Fn(&RunEvent) -> bool + Send + Sync) {
         let (killed, network) = (CancellationToken::new(), &self.network);
         let run = self.run(|event| {
             if is_due(event) {
@@ -140,7 +146,6 @@ impl Pod<'_> {
             }
         });
         assert_eq!(killed.run_until_cancelled(Box::pin(run)).await, None, "the pod ended first");
-        self.env.sim.store().remove(&PODS, "default", &self.runner.job.identity.pod);
     }
 }
 

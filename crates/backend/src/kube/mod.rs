@@ -70,6 +70,7 @@ mod transport;
 mod usage;
 mod versions;
 mod watch;
+mod watchdog;
 
 #[cfg(test)]
 mod testing;

@@ -7,6 +7,7 @@ mod begin;
 mod ending;
 mod follow;
 mod scheduled;
+pub mod watchdog;
 
 pub use ending::Ending;
 

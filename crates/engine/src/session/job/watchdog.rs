@@ -1,0 +1,185 @@
+//! Notices a run that has lost its runner. The watchdog is a pod of its own, which a second CronJob starts every few minutes.
+//!
+//! It never drives a run, because only a pod of the run's Job has the arguments against which a journal is verified. It makes
+//! that Job start a successor instead. A wrong verdict is harmless, because the lock fences a runner that is still alive.
+
+use crate::setup::settings::Backends;
+use crate::store::lock::watch_idle;
+use pitstop_backend::clock::now;
+use pitstop_domain::guard::grant_for;
+use pitstop_domain::node::Readiness;
+use pitstop_domain::notice::Cause;
+use pitstop_domain::run::job_of_holder;
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{
+    Confirmation, Failure, FailureKind, GuardInput, Kind, LeaseRow, NodeName, NodeRow, Notice, Permit,
+    PermitPurpose, PodKey, Policy, Request, cmd,
+};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Tells the watchdog's pods from other runners. They have a runner's labels, so that drains and checks ignore them.
+const WATCHDOG_LABEL: &str = "pitstop.dev/watchdog";
+/// How long the Ready condition of a runner's node must have been Unknown.
+const LOST_AFTER: Duration = Duration::from_mins(1);
+/// How long a Job may take to replace its runner before a person is told.
+const OVERDUE_AFTER: Duration = Duration::from_mins(5);
+
+/// Watches the Jobs of one namespace.
+pub struct Watchdog<'a> {
+    pub backends: &'a Backends,
+    pub policy: &'a Policy,
+    pub namespace: &'a str,
+}
+
+/// Something that people must be told.
+#[derive(Debug)]
+pub struct Alarm {
+    pub notice: Notice,
+    /// The lock that stays abandoned, and would be found again by the next inspection.
+    lock: Option<LeaseRow>,
+}
+
+/// The pod of an unfinished Job, on a node that does not respond.
+struct LostRunner {
+    pod: PodKey,
+    job: String,
+    node: NodeName,
+}
+
+impl Watchdog<'_> {
+    /// Replaces the runners that were lost with their nodes. If there are none, reports a lock that no runner has taken up.
+    pub async fn inspect(&self) -> Result<Vec<Alarm>, Failure> {
+        let cluster = &self.backends.cluster;
+        let _ = cluster.discover_endpoints().await;
+        let lock = cluster.fetch_lease(&self.backends.settings.lease_namespace).await?;
+        let (mut alarms, mut obstacle) = (Vec::new(), None);
+        for runner in self.find_lost_runners().await? {
+            let held = lock.as_ref().filter(|lock| self.job_of(lock) == Some(runner.job.as_str()));
+            // A runner outlives its kubelet.
+            if let Some(lock) = held
+                && !self.is_abandoned(lock).await?
+            {
+                continue;
+            }
+            match self.replace(&runner, held).await {
+                Ok(alarm) => alarms.push(alarm),
+                Err(failure) => obstacle = Some(failure),
+            }
+        }
+        if let Some(lock) = lock.filter(|_| alarms.is_empty()) {
+            alarms.extend(self.find_overdue(lock, obstacle.as_ref()).await?);
+        }
+        match obstacle {
+            Some(failure) if alarms.is_empty() => Err(failure),
+            _ => Ok(alarms),
+        }
+    }
+
+    /// Records that `alarm` was delivered, so that it is not raised again.
+    pub async fn acknowledge(&self, alarm: &Alarm) -> Result<(), Failure> {
+        let Some(lock) = &alarm.lock else { return Ok(()) };
+        Ok(self.backends.cluster.mark_lock_reported(lock, &self.permit()?).await?)
+    }
+
+    /// Returns the name of the Job that holds `lock`, if it is one of this namespace.
+    fn job_of<'l>(&self, lock: &'l LeaseRow) -> Option<&'l str> {
+        job_of_holder(&lock.holder).filter(|(namespace, _)| *namespace == self.namespace).map(|(_, job)| job)
+    }
+
+    async fn find_lost_runners(&self) -> Result<Vec<LostRunner>, Failure> {
+        let (cluster, mut lost) = (&self.backends.cluster, Vec::new());
+        for pod in cluster.list_pods_in_namespace(self.namespace).await? {
+            if !pod.is_runner() || pod.is_finished() || pod.labels.get(WATCHDOG_LABEL).is_some() {
+                continue;
+            }
+            let (Some(node), Some(job)) = (&pod.node, &pod.owner) else { continue };
+            let is_lost = match cluster.fetch_node_object(node).await {
+                // Kubernetes itself ends the pods of a Node that was deleted.
+                Err(error) if error.kind == FailureKind::NotFound => false,
+                row => is_silent(&row?),
+            };
+            if is_lost && cluster.is_job_finished(self.namespace, &job.name).await? == Some(false) {
+                lost.push(LostRunner { pod: pod.key.clone(), job: job.name.to_string(), node: node.clone() });
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Returns whether the holder has left `lock` behind, or does not renew it while it is watched.
+    async fn is_abandoned(&self, lock: &LeaseRow) -> Result<bool, Failure> {
+        if lock.failure_note.is_some() {
+            return Ok(true);
+        }
+        let (cluster, settings) = (&self.backends.cluster, &self.backends.settings);
+        let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+        match watch_idle(cluster, lock, namespace, poll, &CancellationToken::new()).await {
+            Ok(idle) => Ok(idle.is_some()),
+            Err(error) if error.kind == FailureKind::Denied => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn replace(&self, runner: &LostRunner, lock: Option<&LeaseRow>) -> Result<Alarm, Failure> {
+        let LostRunner { pod, job, node } = runner;
+        let reason = format!("{node} stopped responding, and took the runner of Job {job} with it");
+        self.backends.cluster.fail_runner_pod(pod, &reason, &self.permit()?).await?;
+        let follow = match lock.and_then(|lock| lock.run.as_ref()) {
+            Some(run) => cmd!("pitstop runs attach {}", run),
+            None => cmd!("pitstop runs list"),
+        };
+        let text = format!("{reason}. A new runner takes over by itself, but {node} needs you. Run {follow}");
+        Ok(Alarm { notice: Notice { cause: Cause::Failed, text }, lock: None })
+    }
+
+    /// Reports the lock of a Job whose runner has been gone for too long. `obstacle` is why it could not be replaced.
+    async fn find_overdue(
+        &self,
+        lock: LeaseRow,
+        obstacle: Option<&Failure>,
+    ) -> Result<Option<Alarm>, Failure> {
+        let (Some(job), Some(run), Some(renewed)) = (self.job_of(&lock), &lock.run, lock.renewed) else {
+            return Ok(None);
+        };
+        let cluster = &self.backends.cluster;
+        if now().since(renewed) < OVERDUE_AFTER || cluster.is_lock_reported(&lock).await? {
+            return Ok(None);
+        }
+        let is_finished = cluster.is_job_finished(self.namespace, job).await?;
+        // A runner that has marked the lock and ended its Job has also sent its result.
+        if is_finished == Some(true) && lock.failure_note.is_some() || !self.is_abandoned(&lock).await? {
+            return Ok(None);
+        }
+        let advice = match (obstacle, is_finished) {
+            (Some(failure), _) => format!("Its runner could not be replaced: {}", failure.to_line()),
+            (None, Some(false)) => {
+                let selector = format!("job-name={job}");
+                let describe = cmd!("kubectl -n {} describe pods -l {}", self.namespace, selector);
+                format!("Its next runner has not started. To see why, run {describe}")
+            }
+            (None, _) => {
+                let (resume, abort) =
+                    (cmd!("pitstop runs resume {}", run), cmd!("pitstop runs abort {}", run));
+                format!("Its Job has ended. Resume it with {resume}, or undo it with {abort}")
+            }
+        };
+        let age = format_duration(now().since(renewed));
+        let node = lock.node.as_ref().map_or("a node", NodeName::as_str);
+        let text = format!(
+            "run {run} needs you: it has had no runner for {age}, and {node} may be out of service. {advice}"
+        );
+        Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock: Some(lock) }))
+    }
+
+    /// As for a handover, no confirmation is needed, because the watchdog only changes which pod continues a run.
+    fn permit(&self) -> Result<Permit, Failure> {
+        let confirmation = Confirmation::Flag { context: Some(self.policy.context.clone()) };
+        let request = Request::new(Kind::Unlock, Vec::new());
+        grant_for(PermitPurpose::Begin, self.policy, &request, GuardInput::default(), confirmation)
+    }
+}
+
+fn is_silent(node: &NodeRow) -> bool {
+    node.readiness == Readiness::Unknown
+        && node.ready_since.is_some_and(|since| now().since(since) >= LOST_AFTER)
+}

@@ -1,0 +1,34 @@
+//! Implements `pitstop runner watchdog`, which inspects the Jobs of its namespace once and sends what it finds.
+
+use super::job::required_variable;
+use crate::cli::GlobalFlags;
+use crate::commands::connect;
+use crate::commands::headless::{Exit, print_notice};
+use crate::domain::secret::redact;
+use crate::domain::text::sanitize;
+use crate::domain::{Failure, Notice};
+use crate::engine::session::job::watchdog::Watchdog;
+use crate::setup::Environment;
+
+/// Fails if a notification cannot be delivered. The next inspection repeats it if the run still has no runner.
+pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
+    let namespace = required_variable(&|name| std::env::var(name).ok(), "PITSTOP_POD_NAMESPACE")?;
+    let environment = Environment::new(global)?;
+    let (backends, notifier) = (connect(&environment).await?, environment.notifier(true)?);
+    let policy = environment.policy(backends.cluster.context());
+    let watchdog = Watchdog { backends: &backends, policy: &policy, namespace: &namespace };
+    let alarms = Box::pin(watchdog.inspect()).await?;
+    if alarms.is_empty() {
+        print_notice("nothing to report");
+    }
+    for alarm in alarms {
+        let text = redact(&sanitize(&format!("{}: {}", policy.context, alarm.notice.text)));
+        print_notice(&text);
+        let notice = Notice { cause: alarm.notice.cause, text };
+        if notifier.is_enabled_for(&notice) {
+            notifier.post(&notice).await?;
+        }
+        watchdog.acknowledge(&alarm).await?;
+    }
+    Ok(Exit::Done)
+}
