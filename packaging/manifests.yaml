@@ -1,6 +1,6 @@
 # The objects that the chart installs with its default values. Generated from packaging/chart by packaging/generate.
 #
-# The image appears in the CronJob and in the ConfigMap. To set both, run:
+# The image appears in the CronJobs and in the ConfigMap. To set it everywhere, run:
 #
 #   sed 's,"pitstop:,"registry.example.org/pitstop:,' packaging/manifests.yaml | kubectl apply -f -
 apiVersion: v1
@@ -260,6 +260,22 @@ rules:
     verbs: ["get", "create"]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: pitstop-runner-watchdog
+  namespace: pitstop
+  labels:
+    app.kubernetes.io/component: runner
+    app.kubernetes.io/instance: pitstop
+    app.kubernetes.io/name: pitstop
+    app.kubernetes.io/version: 0.3.0
+rules:
+  # marks the pod of a lost runner as failed
+  - apiGroups: [""]
+    resources: ["pods/status"]
+    verbs: ["patch"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: pitstop-runner-lock
@@ -311,6 +327,25 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: pitstop-runner-hosts
+subjects:
+  - kind: ServiceAccount
+    name: pitstop
+    namespace: pitstop
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: pitstop-runner-watchdog
+  namespace: pitstop
+  labels:
+    app.kubernetes.io/component: runner
+    app.kubernetes.io/instance: pitstop
+    app.kubernetes.io/name: pitstop
+    app.kubernetes.io/version: 0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: pitstop-runner-watchdog
 subjects:
   - kind: ServiceAccount
     name: pitstop
@@ -417,6 +452,113 @@ spec:
                 - {name: PITSTOP_METRICS_ADDRESS, value: ":8080"}
               ports:
                 - {name: metrics, containerPort: 8080}
+              resources:
+                limits:
+                  memory: 512Mi
+                requests:
+                  cpu: 50m
+                  memory: 128Mi
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop:
+                  - ALL
+                readOnlyRootFilesystem: true
+              volumeMounts:
+                - {name: config, mountPath: /etc/pitstop, readOnly: true}
+                - {name: state, mountPath: /state}
+                - {name: tmp, mountPath: /tmp}
+          volumes:
+            - {name: config, configMap: {name: pitstop-config}}
+            # holds an etcd snapshot until it is copied, so it has no size limit
+            - {name: state, emptyDir: {}}
+            - {name: tmp, emptyDir: {}}
+---
+# Replaces a runner that was lost with its node, and reports a run that has no runner.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: pitstop-watchdog
+  namespace: pitstop
+  labels:
+    app.kubernetes.io/component: watchdog
+    app.kubernetes.io/instance: pitstop
+    app.kubernetes.io/name: pitstop-watchdog
+    app.kubernetes.io/version: 0.3.0
+spec:
+  schedule: "*/5 * * * *"
+  # Its own pod can be lost with a node, too.
+  concurrencyPolicy: Replace
+  startingDeadlineSeconds: 240
+  successfulJobsHistoryLimit: 1
+  failedJobsHistoryLimit: 1
+  jobTemplate:
+    metadata:
+      labels:
+        app.kubernetes.io/component: watchdog
+        app.kubernetes.io/instance: pitstop
+        app.kubernetes.io/name: pitstop-watchdog
+        app.kubernetes.io/version: 0.3.0
+    spec:
+      backoffLimit: 0
+      # One failure, such as during an API outage, must not raise an alert for failed Jobs.
+      ttlSecondsAfterFinished: 600
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/component: runner
+            app.kubernetes.io/instance: pitstop
+            app.kubernetes.io/name: pitstop
+            app.kubernetes.io/version: 0.3.0
+            pitstop.dev/watchdog: "true"
+          annotations:
+            cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+            karpenter.sh/do-not-disrupt: "true"
+        spec:
+          restartPolicy: Never
+          serviceAccountName: pitstop
+          automountServiceAccountToken: true
+          enableServiceLinks: false
+          terminationGracePeriodSeconds: 120
+          nodeSelector:
+            kubernetes.io/os: linux
+          securityContext:
+            fsGroup: 65532
+            fsGroupChangePolicy: OnRootMismatch
+            runAsGroup: 65532
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile:
+              type: RuntimeDefault
+          tolerations:
+            - effect: NoSchedule
+              key: node-role.kubernetes.io/control-plane
+              operator: Exists
+            - effect: NoSchedule
+              key: node-role.kubernetes.io/master
+              operator: Exists
+          containers:
+            - name: watchdog
+              image: "pitstop:0.3.0"
+              imagePullPolicy: IfNotPresent
+              args: ["runner","watchdog"]
+              terminationMessagePolicy: FallbackToLogsOnError
+              env:
+                - {name: PITSTOP_CONFIG, value: /etc/pitstop/config.toml}
+                - {name: XDG_STATE_HOME, value: /state}
+                # Without these, glibc keeps about 100 MB of freed memory on a large cluster.
+                - {name: MALLOC_ARENA_MAX, value: "1"}
+                - {name: MALLOC_MMAP_THRESHOLD_, value: "262144"}
+                - name: PITSTOP_POD_NAME
+                  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+                - name: PITSTOP_POD_NAMESPACE
+                  valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+                - name: PITSTOP_NODE_NAME
+                  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+                - name: PITSTOP_JOB_NAME
+                  valueFrom: {fieldRef: {fieldPath: "metadata.labels['batch.kubernetes.io/job-name']"}}
+                - name: PITSTOP_JOB_UID
+                  valueFrom: {fieldRef: {fieldPath: "metadata.labels['batch.kubernetes.io/controller-uid']"}}
               resources:
                 limits:
                   memory: 512Mi

@@ -91,6 +91,10 @@ ttlSecondsAfterFinished: 259200
 # Time for a runner to hand over when its pod is evicted.
 terminationGracePeriodSeconds: 120
 
+watchdog:
+  # A second CronJob that replaces a runner whose node has failed. suspend does not affect it.
+  enabled: true
+
 resources:
   requests:
     cpu: 50m

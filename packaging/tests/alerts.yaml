@@ -137,3 +137,20 @@ tests:
             exp_annotations:
               summary: A Job has been active for 12 hours
               description: No later run starts until it ends. Run kubectl -n pitstop describe job pitstop-1
+
+  - name: a watchdog that keeps failing is reported, but not one failed Job of it
+    interval: 1m
+    input_series:
+      - {series: 'kube_cronjob_created{namespace="pitstop", cronjob="pitstop-watchdog"}', values: 0x60}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="pitstop", cronjob="pitstop-watchdog"}', values: _x10 600x50}
+      - {series: 'kube_job_failed{namespace="pitstop", job_name="pitstop-watchdog-29972835", condition="true"}', values: 1x60}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: PitstopWatchdogFailing}
+      - {eval_time: 35m, alertname: PitstopJobFailed}
+      - eval_time: 45m
+        alertname: PitstopWatchdogFailing
+        exp_alerts:
+          - exp_labels: {namespace: pitstop, cronjob: pitstop-watchdog, severity: warning}
+            exp_annotations:
+              summary: The watchdog has not succeeded for 30 minutes
+              description: A lost runner would not be replaced. Run kubectl -n pitstop logs -l pitstop.dev/watchdog

@@ -117,7 +117,9 @@ def check_null(path: KeyPath) -> None:
     elif path[0] in REMOVABLE and path in DEFAULT_AT and name_of(path) == path[-1]:
         key = "securityContext" if path[-1] == "podSecurityContext" else "annotations" if path[-1] == "podAnnotations" else path[-1]
         count = lambda rendering: rendering.text.count(f" {key}:")
-        assert count(result) == count(render(yaml.safe_dump(VALUES))) - 1, "not removed"
+        # The watchdog's pod has the same settings as the runner's.
+        copies = 1 if path[0] in ("timeZone", "ttlSecondsAfterFinished") else 2
+        assert count(result) == count(render(yaml.safe_dump(VALUES))) - copies, "not removed"
     elif path[0] in ("affinity", "extraEnvVars") and path not in DEFAULT_AT:
         assert len(path) == 2 or path[-1] == "value", "accepted, although it removes a constraint"
     else:

@@ -41,7 +41,10 @@ groups:
           summary: A runner or a host pod cannot start
           description: A node may stay cordoned until it starts. Run kubectl -n {{ $labels.namespace }} describe pod {{ $labels.pod }}
       - alert: PitstopJobFailed
-        expr: max by (namespace, job_name) (kube_job_failed{namespace="pitstop", job_name=~"pitstop-.+", condition="true"}) == 1
+        expr: |
+          max by (namespace, job_name) (
+            kube_job_failed{namespace="pitstop", job_name=~"pitstop-.+", job_name!~".+-watchdog-[0-9]+", condition="true"}
+          ) == 1
         labels:
           severity: warning
         annotations:
@@ -78,6 +81,17 @@ groups:
         annotations:
           summary: Scheduled runs keep failing
           description: No scheduled run has succeeded for over two days. Run kubectl -n {{ $labels.namespace }} get jobs
+      - alert: PitstopWatchdogFailing
+        expr: |
+          time() - max by (namespace, cronjob) (
+            kube_cronjob_status_last_successful_time{namespace="pitstop", cronjob="pitstop-watchdog"}
+            or kube_cronjob_created{namespace="pitstop", cronjob="pitstop-watchdog"}
+          ) > 1800
+        labels:
+          severity: warning
+        annotations:
+          summary: The watchdog has not succeeded for 30 minutes
+          description: A lost runner would not be replaced. Run kubectl -n {{ $labels.namespace }} logs -l pitstop.dev/watchdog
       - alert: PitstopNodeInMaintenance
         expr: max by (node) (kube_node_status_condition{condition="MaintenanceInProgress", status="true"}) == 1
         for: 3h

@@ -5,6 +5,15 @@
 {{- .Values.fullnameOverride | default $default | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
+{{- define "pitstop.watchdogName" -}}
+{{- include "pitstop.fullname" . | trunc 43 | trimSuffix "-" }}-watchdog
+{{- end }}
+
+{{/* Prints "true" unless the watchdog is disabled. With --reuse-values, the values of an older release have no such key. */}}
+{{- define "pitstop.hasWatchdog" -}}
+{{- if ne (.Values.watchdog | default dict | dig "enabled" true | toString) "false" }}true{{ end -}}
+{{- end }}
+
 {{- define "pitstop.serviceAccountName" -}}
 {{- if .Values.serviceAccount.create -}}
 {{- .Values.serviceAccount.name | default (include "pitstop.fullname" .) -}}

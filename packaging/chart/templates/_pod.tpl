@@ -1,10 +1,28 @@
-{{/* The pod template of a runner. */}}
+{{/*
+The pod template of a runner, or with isWatchdog that of the watchdog. The watchdog has a runner's labels, so that drains and
+checks ignore it. It mounts no claim, because a lost runner may still hold that volume.
+*/}}
 {{- define "pitstop.pod" -}}
+{{- $isWatchdog := .isWatchdog -}}
+{{- with .root -}}
 {{- $name := include "pitstop.fullname" . -}}
-{{- $claim := include "pitstop.snapshotClaim" . -}}
+{{- $claim := ternary "" (include "pitstop.snapshotClaim" .) $isWatchdog -}}
+{{- $hasMetrics := and .Values.metrics.enabled (not $isWatchdog) -}}
+{{- $labels := ternary (dict "pitstop.dev/watchdog" "true") dict $isWatchdog -}}
+{{- $volumes := list -}}
+{{- $omitted := list -}}
+{{- range .Values.volumes -}}
+  {{- if and $isWatchdog (or .persistentVolumeClaim .ephemeral) -}}
+    {{- $omitted = append $omitted .name -}}
+  {{- else -}}
+    {{- $volumes = append $volumes . -}}
+  {{- end -}}
+{{- end -}}
+{{- $mounts := list -}}
+{{- range .Values.volumeMounts }}{{ if not (has .name $omitted) }}{{ $mounts = append $mounts . }}{{ end }}{{ end -}}
 metadata:
   labels:
-    {{- include "pitstop.labels" (list . .Values.podLabels) | nindent 4 }}
+    {{- include "pitstop.labels" (list . $labels .Values.podLabels) | nindent 4 }}
   {{- with .Values.podAnnotations }}
   annotations:
     {{- include "pitstop.strings" . | nindent 4 }}
@@ -35,10 +53,10 @@ spec:
   {{- end }}
   {{- end }}
   containers:
-    - name: runner
+    - name: {{ ternary "watchdog" "runner" $isWatchdog }}
       image: {{ include "pitstop.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy | default "IfNotPresent" }}
-      args: {{ include "pitstop.args" . }}
+      args: {{ ternary `["runner","watchdog"]` (include "pitstop.args" .) $isWatchdog }}
       terminationMessagePolicy: FallbackToLogsOnError
       env:
         - {name: PITSTOP_CONFIG, value: /etc/pitstop/config.toml}
@@ -59,7 +77,7 @@ spec:
         {{- with .Values.clusterName }}
         - {name: PITSTOP_CLUSTER_NAME, value: {{ quote . }}}
         {{- end }}
-        {{- if .Values.metrics.enabled }}
+        {{- if $hasMetrics }}
         - {name: PITSTOP_METRICS_ADDRESS, value: ":{{ int64 .Values.metrics.port }}"}
         {{- end }}
         {{- if $claim }}
@@ -75,7 +93,7 @@ spec:
         {{- with .Values.extraEnvVars }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- if .Values.metrics.enabled }}
+      {{- if $hasMetrics }}
       ports:
         - {name: metrics, containerPort: {{ int64 .Values.metrics.port }}}
       {{- end }}
@@ -92,7 +110,7 @@ spec:
         {{- if $claim }}
         - {name: snapshots, mountPath: /snapshots}
         {{- end }}
-        {{- with .Values.volumeMounts }}
+        {{- with $mounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumes:
@@ -103,7 +121,8 @@ spec:
     {{- with $claim }}
     - {name: snapshots, persistentVolumeClaim: {claimName: {{ quote . }}}}
     {{- end }}
-    {{- with .Values.volumes }}
+    {{- with $volumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- end }}
 {{- end }}

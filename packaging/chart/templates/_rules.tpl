@@ -138,6 +138,13 @@
     verbs: ["get", "create"]
 {{- end }}
 
+{{- define "pitstop.rules.watchdog" }}
+  # marks the pod of a lost runner as failed
+  - apiGroups: [""]
+    resources: ["pods/status"]
+    verbs: ["patch"]
+{{- end }}
+
 {{- define "pitstop.rules.detach" }}
   # the Job's template, the Job, and the reason if its pod does not start
   - apiGroups: ["batch"]

@@ -41,4 +41,4 @@ spec:
           - action: FailJob
             onExitCodes: {containerName: runner, operator: In, values: [2, 3]}
       template:
-        {{- include "pitstop.pod" . | nindent 8 }}
+        {{- include "pitstop.pod" (dict "root" . "isWatchdog" false) | nindent 8 }}

@@ -10,6 +10,10 @@
 {{- $rules := print (include "pitstop.rules.hostPods" $) (include "pitstop.rules.etcd" $) }}
 {{- $roles = append $roles (dict "suffix" "runner-hosts" "namespace" . "rules" $rules) }}
 {{- end }}
+{{- if include "pitstop.hasWatchdog" . }}
+{{- $rules := include "pitstop.rules.watchdog" . }}
+{{- $roles = append $roles (dict "suffix" "runner-watchdog" "namespace" .Release.Namespace "rules" $rules) }}
+{{- end }}
 {{- range $roles }}
 {{- $kind := ternary "ClusterRole" "Role" (empty .namespace) }}
 {{- $name := printf "%s-%s" (include "pitstop.fullname" $) .suffix }}

@@ -44,12 +44,13 @@ uninstall_chart() { # a finished pod would keep the next scenario from seeing a 
   kube delete namespace "$CHART_NAMESPACE" --timeout 2m
 }
 
-runner_pods() { in_release get pods -l app.kubernetes.io/component=runner --sort-by .metadata.creationTimestamp -o name "$@"; }
+runner_pods() { in_release get pods -l 'app.kubernetes.io/component=runner,!pitstop.dev/watchdog' --sort-by .metadata.creationTimestamp -o name "$@"; }
 
 describe_runners() {
   local pod
   echo '--- notices'; cat "$NOTICES" || :
   echo '--- objects'; in_release get events --sort-by .metadata.creationTimestamp | tail -n 30 || :
+  in_release logs -l pitstop.dev/watchdog || :
   kube get nodes || :; in_release get jobs,pods -o wide || :
   for pod in $(runner_pods); do
     echo "--- $pod"; in_release logs "$pod" | cut -c1-600 || :
