@@ -71,6 +71,8 @@ pub struct RunContext {
     copier: OnceLock<Arc<Copier>>,
     /// Set once this process has left the run to another pod of its Job.
     has_yielded: AtomicBool,
+    /// The nodes whose conditions could not be removed. A roll shares this with its node runs.
+    pub(crate) uncleared: Arc<Mutex<BTreeSet<NodeName>>>,
 }
 
 impl RunContext {
@@ -107,13 +109,15 @@ impl RunContext {
             renewer: Mutex::default(),
             copier: OnceLock::new(),
             has_yielded: AtomicBool::default(),
+            uncleared: Arc::default(),
         }
     }
 
     /// Makes this a node run of `roll`, sharing the roll's lock, journal copier and set of active nodes.
     #[must_use]
     pub fn with_roll(mut self, roll: Option<RollContext>) -> Self {
-        if let Some(RollContext { siblings, renewer, copier, hand_over }) = roll {
+        if let Some(RollContext { siblings, renewer, copier, hand_over, uncleared }) = roll {
+            self.uncleared = uncleared;
             self.siblings = Some(siblings);
             self.renewer = Mutex::new(renewer);
             self.hand_over = hand_over;
@@ -125,7 +129,8 @@ impl RunContext {
     /// Returns the context that this roll passes to its node runs.
     pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
         let hand_over = self.hand_over.clone();
-        RollContext { siblings, renewer: self.renewer(), copier: self.copier.get().cloned(), hand_over }
+        let (copier, uncleared) = (self.copier.get().cloned(), Arc::clone(&self.uncleared));
+        RollContext { siblings, renewer: self.renewer(), copier, hand_over, uncleared }
     }
 
     /// Returns the journal copier. The first call enables copying the journal to the cluster.

@@ -42,6 +42,7 @@ pub struct RollContext {
     pub copier: Option<Arc<Copier>>,
     /// The roll's handover token, shared with each node run as `RunContext::hand_over`.
     pub hand_over: CancellationToken,
+    pub uncleared: Arc<Mutex<BTreeSet<NodeName>>>,
 }
 
 /// Ready pod counts per application.

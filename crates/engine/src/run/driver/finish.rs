@@ -118,7 +118,8 @@ impl Driver {
         audit.untaint_if_parked(end).boxed().await;
         let mut leftovers = audit.finalize_leftovers(end).await;
         let uncleared = self.status.finish(shared, end).await;
-        let unrecorded = audit.find_unrecorded(&leftovers, end, &uncleared).boxed().await;
+        shared.uncleared.lock().extend(uncleared);
+        let unrecorded = audit.find_unrecorded(&leftovers, end).boxed().await;
         leftovers.extend(unrecorded);
         leftovers.extend(audit.release_lost_cordons(end).boxed().await);
         compare_with_initial_state(shared, end).await;

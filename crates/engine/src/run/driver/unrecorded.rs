@@ -9,8 +9,8 @@ use pitstop_domain::host::HOST_POD_LABEL;
 use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::node::load_balancer::EXCLUDE_LABEL;
 use pitstop_domain::{
-    Change, FailureKind, Kind, Leftover, NodeName, NodeRow, RollView, RunChange, RunState, RunView, StepKind,
-    StepView, TemporaryChange, cmd,
+    Change, FailureKind, Kind, Leftover, NodeName, NodeRow, Outcome, RollView, RunChange, RunState, RunView,
+    SkipReason, StepKind, StepState, StepView, TemporaryChange, cmd,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -55,14 +55,9 @@ impl Leftovers<'_> {
     }
 
     /// Returns what the run has left on its nodes in addition to `known`. Marks that outlived their cordon are removed if
-    /// possible. `uncleared` are the nodes whose conditions the run has failed to remove.
-    pub(super) async fn find_unrecorded(
-        &self,
-        known: &[Leftover],
-        end: RunState,
-        uncleared: &BTreeSet<NodeName>,
-    ) -> Vec<Leftover> {
-        let plan = &self.shared.plan;
+    /// possible.
+    pub(super) async fn find_unrecorded(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
+        let (plan, uncleared) = (&self.shared.plan, self.shared.uncleared.lock().clone());
         let Some(view) = self.shared.events.view() else { return Vec::new() };
         // A roll drops the leftovers of a node run that has ended, which can include the cordon of a node that is down.
         let is_roll = view.roll.is_some() && !plan.is_query();
@@ -72,7 +67,11 @@ impl Leftovers<'_> {
         // Conditions are reported with their cordon, but a run also sets them on a node that someone else has cordoned.
         let mut unfinished = nodes_under_maintenance(&view, end);
         unfinished.retain(|node| !has_cordon(node, known));
-        let has_doubts = self.is_resumed || is_roll || !uncleared.is_empty() || !unfinished.is_empty();
+        let has_doubts = self.is_resumed
+            || is_roll
+            || !uncleared.is_empty()
+            || !unfinished.is_empty()
+            || view.steps.iter().any(is_skipped_by_user);
         if plan.parent.is_some() || !plan.kind.rules().drains || !has_doubts {
             return Vec::new();
         }
@@ -94,16 +93,24 @@ impl Leftovers<'_> {
         let rows: Vec<&NodeRow> = rows.iter().filter(|row| view.nodes.contains(&row.name)).collect();
         let mut found = Vec::new();
         let keeps_cordons = plan.kind.rules().leaves_cordoned || self.shared.leaves_nodes_cordoned();
-        if !(end == RunState::Done && keeps_cordons) {
+        let is_meant_to_stay = end == RunState::Done && keeps_cordons;
+        if !is_meant_to_stay {
             found.extend(rows.iter().filter_map(|row| self.unrecorded_cordon(&view, row, known)));
         }
         if view.roll.is_some() {
             found.extend(unrecorded_taints(&rows, known));
         }
-        unfinished.extend(uncleared.iter().filter(|node| !has_cordon(node, known)).cloned());
-        for row in rows.iter().filter(|row| row.cordoned && unfinished.contains(&row.name)) {
-            if row.conditions.iter().any(NodeCondition::is_own) && !has_cordon(&row.name, &found) {
+        for row in rows.iter().filter(|row| row.cordoned && row.conditions.iter().any(NodeCondition::is_own))
+        {
+            if has_cordon(&row.name, known) || has_cordon(&row.name, &found) {
+                continue;
+            }
+            // The journal of a resumed run may not show that it has begun on the node.
+            let may_be_own = self.is_resumed || has_begun_on(&view, &row.name);
+            if unfinished.contains(&row.name) {
                 found.push(leftover_conditions(&row.name));
+            } else if may_be_own && !is_meant_to_stay && !row.is_cordoned_for_maintenance() {
+                found.push(orphaned_conditions(&row.name));
             }
         }
         let has_cordoned =
@@ -117,7 +124,7 @@ impl Leftovers<'_> {
         for row in marked.filter(|row| has_begun && !has_cordon(&row.name, known)) {
             found.extend(self.remove_or_report_marks(&row.name, deadline).await);
         }
-        if has_begun && !(end == RunState::Done && keeps_cordons) {
+        if has_begun && !is_meant_to_stay {
             let labels: Vec<Leftover> = rows.iter().filter_map(|row| orphaned_label(row)).collect();
             found.extend(labels.into_iter().filter(|label| known.iter().all(|it| it.change != label.change)));
         }
@@ -240,6 +247,18 @@ impl Leftovers<'_> {
     }
 }
 
+fn is_skipped_by_user(step: &StepView) -> bool {
+    matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _))
+}
+
+/// Returns whether the run has reached the step that marks `node`.
+fn has_begun_on(view: &RunView, node: &NodeName) -> bool {
+    let marks_node = |step: &StepView| matches!(step.step.kind, StepKind::Cordon | StepKind::NodeRun);
+    view.steps
+        .iter()
+        .any(|step| marks_node(step) && step.attempts > 0 && step.step.node.as_ref() == Some(node))
+}
+
 /// Returns the nodes whose maintenance a run that has stopped has begun and not ended.
 fn nodes_under_maintenance(view: &RunView, end: RunState) -> BTreeSet<NodeName> {
     if !matches!(end, RunState::Failed | RunState::Interrupted) {
@@ -268,6 +287,14 @@ fn nodes_under_maintenance(view: &RunView, end: RunState) -> BTreeSet<NodeName> 
 fn leftover_conditions(node: &NodeName) -> Leftover {
     let description =
         format!("{node} may have pitstop's maintenance conditions until the run ends or is aborted");
+    Leftover { description, change: Some(Change::Tidy(node.clone())) }
+}
+
+fn orphaned_conditions(node: &NodeName) -> Leftover {
+    let uncordon = cmd!("pitstop uncordon {}", node);
+    let description = format!(
+        "{node} still has pitstop's maintenance conditions; once it may return to service, run {uncordon}"
+    );
     Leftover { description, change: Some(Change::Tidy(node.clone())) }
 }
 
