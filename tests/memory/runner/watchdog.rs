@@ -36,7 +36,7 @@ fn is_replaced(env: &TestEnv) -> bool {
         && pod["status"]["conditions"].as_array().is_some_and(|all| all.iter().any(is_ours))
 }
 
-/// Starts a reboot of worker-1 from worker-2, and powers off worker-2 once that reboot is under way.
+/// Starts a reboot of worker-1 from worker-2, and powers off worker-2 once worker-1 has accepted it.
 async fn lose_runner(env: &TestEnv) -> TestJob<'_> {
     let mut job = TestJob::scheduled(env, "nightly", "reboot worker-1");
     job.pod_on("worker-2").await.cut_off_at(is_reboot_accepted).await;

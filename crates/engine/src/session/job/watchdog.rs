@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 const WATCHDOG_LABEL: &str = "pitstop.dev/watchdog";
 /// How long the Ready condition of a runner's node must have been Unknown.
 const LOST_AFTER: Duration = Duration::from_mins(1);
-/// How long a Job may take to replace its runner before a person is told.
+/// How long a Job may take to replace its runner before the watchdog reports it.
 const OVERDUE_AFTER: Duration = Duration::from_mins(5);
 
 /// Watches the Jobs of one namespace.
@@ -32,7 +32,7 @@ pub struct Watchdog<'a> {
     pub namespace: &'a str,
 }
 
-/// Something that people must be told.
+/// A finding that needs a notification.
 #[derive(Debug)]
 pub struct Alarm {
     pub notice: Notice,
@@ -122,13 +122,15 @@ impl Watchdog<'_> {
 
     async fn replace(&self, runner: &LostRunner, lock: Option<&LeaseRow>) -> Result<Alarm, Failure> {
         let LostRunner { pod, job, node } = runner;
-        let reason = format!("{node} stopped responding, and took the runner of Job {job} with it");
+        let reason = format!("{node} stopped responding while it ran the runner of Job {job}");
         self.backends.cluster.fail_runner_pod(pod, &reason, &self.permit()?).await?;
         let follow = match lock.and_then(|lock| lock.run.as_ref()) {
             Some(run) => cmd!("pitstop runs attach {}", run),
             None => cmd!("pitstop runs list"),
         };
-        let text = format!("{reason}. A new runner takes over by itself, but {node} needs you. Run {follow}");
+        let text = format!(
+            "{reason}. A new runner takes over automatically. Check {node}, and follow the run with {follow}"
+        );
         Ok(Alarm { notice: Notice { cause: Cause::Failed, text }, lock: None })
     }
 
@@ -166,7 +168,7 @@ impl Watchdog<'_> {
         let age = format_duration(now().since(renewed));
         let node = lock.node.as_ref().map_or("a node", NodeName::as_str);
         let text = format!(
-            "run {run} needs you: it has had no runner for {age}, and {node} may be out of service. {advice}"
+            "action needed: run {run} has had no runner for {age}, and {node} may be out of service. {advice}"
         );
         Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock: Some(lock) }))
     }
