@@ -50,8 +50,7 @@ async fn store_with_retry(ctx: &StepContext) -> Result<(), Failure> {
         let started = Instant::now();
         let Err(error) = shared.copier().store(shared.renewer().as_deref()).await else { return Ok(()) };
         if error.kind == FailureKind::Cancelled {
-            // Another process has resumed the run.
-            shared.stop.cancel();
+            shared.yield_run(format!("another process has resumed run {}", shared.run));
             return Err(error.into());
         }
         if !error.kind.is_transient() || ctx.cancel.is_cancelled() || started >= deadline {

@@ -32,7 +32,7 @@ use pitstop_domain::{
     Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange, Verdict,
 };
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -69,8 +69,8 @@ pub struct RunContext {
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
-    /// Set once this process has left the run to another pod of its Job.
-    has_yielded: AtomicBool,
+    /// Describes the process to which this one has left the run, without having held its lock.
+    new_owner: OnceLock<String>,
     /// The nodes whose conditions could not be removed. A roll shares this with its node runs.
     pub(crate) uncleared: Arc<Mutex<BTreeSet<NodeName>>>,
 }
@@ -108,7 +108,7 @@ impl RunContext {
             checkpoint: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),
-            has_yielded: AtomicBool::default(),
+            new_owner: OnceLock::new(),
             uncleared: Arc::default(),
         }
     }
@@ -143,19 +143,16 @@ impl RunContext {
         self.copier.get()
     }
 
-    /// Interrupts the run and leaves its lock, its copy and its changes to the other pod of this Job that has begun it.
-    pub(crate) fn yield_to_other_pod(&self) {
-        self.has_yielded.store(true, Ordering::Relaxed);
+    /// Interrupts the run and leaves its lock, its copy and its changes to the process that `new_owner` describes.
+    pub(crate) fn yield_run(&self, new_owner: String) {
+        self.new_owner.get_or_init(|| new_owner);
         self.stop.cancel();
     }
 
     /// If someone else has resumed or ended this run since its lock expired, returns a message naming them.
     pub async fn find_new_owner(&self) -> Option<String> {
-        if self.has_yielded.load(Ordering::Relaxed) {
-            return Some(format!(
-                "another pod of {} has begun run {}",
-                self.backends.settings.holder, self.run
-            ));
+        if let Some(new_owner) = self.new_owner.get() {
+            return Some(new_owner.clone());
         }
         let (renewer, copier) = (self.renewer()?, self.copier.get()?);
         renewer.find_new_owner(copier).boxed().await
@@ -164,7 +161,7 @@ impl RunContext {
     /// Updates the cluster's copy of the journal, warning once if that fails. Set `is_required` before an irreversible
     /// change.
     pub async fn sync_journal_copy(&self, step: usize, is_required: bool) {
-        let Some(copier) = self.copier.get().filter(|_| !self.has_yielded.load(Ordering::Relaxed)) else {
+        let Some(copier) = self.copier.get().filter(|_| self.new_owner.get().is_none()) else {
             return;
         };
         if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {

@@ -170,7 +170,11 @@ async fn yield_to_other_pod(ctx: &StepContext) -> Failure {
     if let Err(failure) = ctx.save(|checkpoint| checkpoint.vacated_by = pod) {
         return failure;
     }
-    ctx.shared.yield_to_other_pod();
+    ctx.shared.yield_run(format!(
+        "another pod of {} has begun run {}",
+        ctx.settings().holder,
+        ctx.shared.run
+    ));
     // A step that ended before the driver has cancelled it would count as aborted.
     ctx.cancel.cancelled().await;
     failure!(Cancelled, "another pod has begun the run")
