@@ -1,6 +1,7 @@
 //! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through it.
 
 mod change;
+pub(crate) mod doubts;
 pub mod host_access;
 pub(crate) mod journal_copy;
 pub(crate) mod output;
@@ -71,8 +72,7 @@ pub struct RunContext {
     copier: OnceLock<Arc<Copier>>,
     /// Describes the process to which this one has left the run, without having held its lock.
     new_owner: OnceLock<String>,
-    /// The nodes whose conditions could not be removed. A roll shares this with its node runs.
-    pub(crate) uncleared: Arc<Mutex<BTreeSet<NodeName>>>,
+    pub(crate) doubts: Arc<doubts::Doubts>,
 }
 
 impl RunContext {
@@ -109,15 +109,15 @@ impl RunContext {
             renewer: Mutex::default(),
             copier: OnceLock::new(),
             new_owner: OnceLock::new(),
-            uncleared: Arc::default(),
+            doubts: Arc::default(),
         }
     }
 
     /// Makes this a node run of `roll`, sharing the roll's lock, journal copier and set of active nodes.
     #[must_use]
     pub fn with_roll(mut self, roll: Option<RollContext>) -> Self {
-        if let Some(RollContext { siblings, renewer, copier, hand_over, uncleared }) = roll {
-            self.uncleared = uncleared;
+        if let Some(RollContext { siblings, renewer, copier, hand_over, doubts }) = roll {
+            self.doubts = doubts;
             self.siblings = Some(siblings);
             self.renewer = Mutex::new(renewer);
             self.hand_over = hand_over;
@@ -129,8 +129,8 @@ impl RunContext {
     /// Returns the context that this roll passes to its node runs.
     pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
         let hand_over = self.hand_over.clone();
-        let (copier, uncleared) = (self.copier.get().cloned(), Arc::clone(&self.uncleared));
-        RollContext { siblings, renewer: self.renewer(), copier, hand_over, uncleared }
+        let (copier, doubts) = (self.copier.get().cloned(), Arc::clone(&self.doubts));
+        RollContext { siblings, renewer: self.renewer(), copier, hand_over, doubts }
     }
 
     /// Returns the journal copier. The first call enables copying the journal to the cluster.

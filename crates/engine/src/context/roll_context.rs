@@ -1,5 +1,6 @@
 //! State shared between a roll and its node runs.
 
+use crate::context::doubts::Doubts;
 use crate::context::run_state::FirstPass;
 use crate::store::checkpoint::Checkpoint;
 use crate::store::copier::Copier;
@@ -42,7 +43,7 @@ pub struct RollContext {
     pub copier: Option<Arc<Copier>>,
     /// The roll's handover token, shared with each node run as `RunContext::hand_over`.
     pub hand_over: CancellationToken,
-    pub uncleared: Arc<Mutex<BTreeSet<NodeName>>>,
+    pub doubts: Arc<Doubts>,
 }
 
 /// Ready pod counts per application.

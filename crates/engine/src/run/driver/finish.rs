@@ -118,7 +118,7 @@ impl Driver {
         audit.untaint_if_parked(end).boxed().await;
         let mut leftovers = audit.finalize_leftovers(end).await;
         let uncleared = self.status.finish(shared, end).await;
-        shared.uncleared.lock().extend(uncleared);
+        shared.doubts.uncleared.lock().extend(uncleared);
         let unrecorded = audit.find_unrecorded(&leftovers, end).boxed().await;
         leftovers.extend(unrecorded);
         leftovers.extend(audit.release_lost_cordons(end).boxed().await);
@@ -127,8 +127,8 @@ impl Driver {
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
         // Read last, so that the result is as recent as possible.
-        let of_others = audit.find_other_processes(&leftovers, end).boxed().await;
-        leftovers.extend(of_others);
+        let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
+        leftovers.extend(late);
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         shared.events.emit(RunChange::Finished { state: end, left, open }).await;

@@ -57,7 +57,7 @@ impl Leftovers<'_> {
     /// Returns what the run has left on its nodes in addition to `known`. Marks that outlived their cordon are removed if
     /// possible.
     pub(super) async fn find_unrecorded(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
-        let (plan, uncleared) = (&self.shared.plan, self.shared.uncleared.lock().clone());
+        let (plan, uncleared) = (&self.shared.plan, self.shared.doubts.uncleared.lock().clone());
         let Some(view) = self.shared.events.view() else { return Vec::new() };
         // A roll drops the leftovers of a node run that has ended, which can include the cordon of a node that is down.
         let is_roll = view.roll.is_some() && !plan.is_query();
@@ -163,8 +163,8 @@ impl Leftovers<'_> {
         Some(leftover_marks(node))
     }
 
-    /// Reports what other processes of this run have in the cluster.
-    pub(super) async fn find_other_processes(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
+    /// Reports the lock and the host pods that other processes of this run, or its delayed requests, have in the cluster.
+    pub(super) async fn find_late_arrivals(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
         let (lock, mut found) =
             futures::join!(self.find_unrecorded_lock(known, end), self.find_unrecorded_host_pods(known));
         found.extend(lock);
@@ -177,24 +177,37 @@ impl Leftovers<'_> {
         self.shared.attendance.is_job() && self.shared.events.any_step(StepKind::Lock, is_missing)
     }
 
-    /// A process creates its first host pod before it has the lock, and its journal may never reach the cluster.
+    /// A process creates its first host pod before it has the lock, and its journal may never reach the cluster. A request that
+    /// timed out can create a pod after the run has deleted it.
     async fn find_unrecorded_host_pods(&self, known: &[Leftover]) -> Vec<Leftover> {
-        let shared = self.shared;
-        let has_doubts = self.is_resumed || self.may_be_second_pod();
+        let (shared, unanswered) = (self.shared, self.shared.doubts.unanswered_pods());
+        let has_doubts = self.is_resumed || self.may_be_second_pod() || !unanswered.is_empty();
         if !has_doubts || shared.plan.parent.is_some() || shared.backends.host_pods().is_none() {
             return Vec::new();
         }
-        let Ok(Ok(pods)) = tokio::time::timeout(READ_TIMEOUT, host_access::list_all(shared)).await else {
-            // Otherwise the result already shows that the run needs attention.
+        let listed = tokio::time::timeout(READ_TIMEOUT, host_access::list_all(shared)).await;
+        let listed = listed.ok().and_then(Result::ok);
+        let existing = listed.iter().flatten().map(|pod| (pod.clone(), pod.describe_with_command()));
+        let possible = unanswered.into_iter().filter(|(_, is_pending)| *is_pending || listed.is_none());
+        let possible = possible.map(|(pod, _)| {
+            let text =
+                format!("a request without a response may create a privileged pod: {}", pod.revert_command());
+            (pod, text)
+        });
+        let mut found: Vec<Leftover> = Vec::new();
+        for (pod, description) in existing.chain(possible) {
+            let change = Some(Change::Borrow(pod));
+            if known.iter().chain(&found).all(|leftover| leftover.change != change) {
+                found.push(Leftover { description, change });
+            }
+        }
+        // Otherwise the result already shows that the run needs attention.
+        if listed.is_none() && known.is_empty() && found.is_empty() {
             let list = cmd!("kubectl get pods -A -l {}", HOST_POD_LABEL);
             let text = format!("unknown, because the host pods could not be listed; run {list}");
-            return known.is_empty().then(|| Leftover::from_description(text)).into_iter().collect();
-        };
-        let leftover = |pod: TemporaryChange| Leftover {
-            description: pod.describe_with_command(),
-            change: Some(Change::Borrow(pod)),
-        };
-        pods.into_iter().map(leftover).filter(|pod| known.iter().all(|it| it.change != pod.change)).collect()
+            found.push(Leftover::from_description(text));
+        }
+        found
     }
 
     /// Reports another process that holds the lock under this run's ID. Two pods of a Job can start the same run, and two

@@ -1,0 +1,39 @@
+//! What a run may have left in the cluster although its journal does not say so. A roll shares this with its node runs.
+
+use parking_lot::Mutex;
+use pitstop_domain::{NodeName, TemporaryChange};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long an API server works on a request, by default, even if its client has given up.
+const REQUEST_LIFETIME: Duration = Duration::from_mins(1);
+
+#[derive(Default)]
+pub struct Doubts {
+    /// The nodes whose conditions could not be removed.
+    pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
+    /// The requests to create a host pod that have no response, and when each was sent.
+    unanswered: Mutex<Vec<(TemporaryChange, Instant)>>,
+}
+
+impl Doubts {
+    /// Records a request to create `pod`. No precondition can keep it from taking effect after the pod's deletion.
+    pub(crate) fn request_pod(&self, pod: TemporaryChange) {
+        self.unanswered.lock().push((pod, Instant::now()));
+    }
+
+    /// Records the response to the latest request for `pod`.
+    pub(crate) fn answer_pod(&self, pod: &TemporaryChange) {
+        let mut unanswered = self.unanswered.lock();
+        if let Some(latest) = unanswered.iter().rposition(|(requested, _)| requested == pod) {
+            unanswered.remove(latest);
+        }
+    }
+
+    /// Returns the pods that a request without a response may have created, each with whether it still can.
+    pub(crate) fn unanswered_pods(&self) -> Vec<(TemporaryChange, bool)> {
+        let unanswered = self.unanswered.lock();
+        unanswered.iter().map(|(pod, sent)| (pod.clone(), sent.elapsed() < REQUEST_LIFETIME)).collect()
+    }
+}
