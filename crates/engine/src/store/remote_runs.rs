@@ -9,7 +9,7 @@ use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, LeaseRow, RunId};
+use pitstop_domain::{Failure, FailureKind, LeaseRow, RunId, RunState};
 use std::collections::BTreeMap;
 use tokio_util::sync::CancellationToken;
 
@@ -195,6 +195,10 @@ async fn find_stopped(
         Err(failure) if failure.kind == FailureKind::NotFound => (None, Some(failure)),
         Err(failure) => return Err(failure),
     };
+    let remote = match (&local, remote) {
+        (Some(local), Some(remote)) if has_outlived(backends, local, &remote).await => None,
+        (_, remote) => remote,
+    };
     let record = match (newest(local, remote), missing) {
         (Some(record), _) => record,
         (None, Some(failure)) => return Err(failure),
@@ -211,6 +215,19 @@ async fn find_stopped(
         return Ok(record);
     }
     wait_until_idle(backends, record, on_wait).await
+}
+
+/// Returns whether the lock shows that a process with the `local` journal took up the run after `remote` had ended. That happens
+/// if it could not read the copy, and only its journal can then undo what it did.
+async fn has_outlived(backends: &Backends, local: &Record, remote: &Record) -> bool {
+    if !remote.is_ahead_of(local) || !matches!(remote.state(), RunState::Done | RunState::Aborted) {
+        return false;
+    }
+    let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await.ok().flatten();
+    let locked = local.checkpoint.locked;
+    lock.is_some_and(|lock| {
+        lock.run.as_ref() == Some(&local.header.run) && locked.is_some() && lock.since == locked
+    })
 }
 
 /// Watches the lock of a run from the in-cluster copy, and fails if its holder renews it. Returns the latest copy.
