@@ -134,7 +134,9 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         let locked = ctx.checkpoint().locked;
         // Neither holds in a Job, whose pods share one journal.
         let is_own_journal = is_of_run && !ctx.shared.attendance.is_job();
-        let is_idle = is_own_journal && (locked.is_none() || lease.since == locked)
+        // Another user can resume the query of a roll with `--if-needed` before the roll itself has the lock.
+        let follows_query = ctx.shared.plan.roll.as_ref().is_some_and(|roll| roll.options.is_selected);
+        let is_idle = is_own_journal && (locked.is_none() && !follows_query || lease.since == locked)
             || ctx.shared.idle_lock.as_ref().is_some_and(|observed| lease.is_unchanged_since(observed));
         claim.observed = match lease.failure_note {
             None if !is_idle => match confirm_abandoned(ctx, &lease).await {

@@ -216,8 +216,14 @@ impl Leftovers<'_> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
         let is_known = known.iter().any(|leftover| leftover.change == change);
         let may_be_second_pod = self.may_be_second_pod();
-        let may_be_second_user =
-            self.is_resumed && end != RunState::Done && shared.events.any_step(StepKind::Lock, |_| true);
+        // A roll with `--if-needed` releases the lock after its query, and looks stopped to others until it takes it again.
+        let has_released =
+            shared.events.any_step(StepKind::Unlock, |step| !step.is_undo && step.attempts > 0);
+        let is_selected = shared.plan.roll.as_ref().is_some_and(|roll| roll.options.is_selected);
+        let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
+        let may_be_second_user = (self.is_resumed || has_released || is_selected && is_missing)
+            && end != RunState::Done
+            && shared.events.any_step(StepKind::Lock, |_| true);
         if !(may_be_second_pod || may_be_second_user) || shared.plan.parent.is_some() || is_known {
             return None;
         }
