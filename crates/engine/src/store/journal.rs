@@ -127,6 +127,13 @@ pub struct Journal {
     writer: Mutex<LineWriter<File>>,
 }
 
+impl Drop for Journal {
+    /// Closing the file is not enough: a child process that is just starting has a copy of the descriptor, and with it the lock.
+    fn drop(&mut self) {
+        drop(self.writer.get_mut().disk.unlock());
+    }
+}
+
 /// Maximum number of lines buffered while the disk is full.
 const MAX_PENDING_LINES: usize = 10_000;
 

@@ -333,3 +333,12 @@ fn explains_empty_and_invalid_journals() {
     let newer = error_for(b"{\"line\":\"header\",\"version\":99,\"what\":1}\n");
     assert!(newer.contains("newer pitstop (format 99"), "{newer}");
 }
+
+#[test]
+fn closed_journal_is_not_alive_although_a_child_process_has_its_descriptor() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = started_journal(dir.path());
+    let (path, _inherited) = (journal.path().to_owned(), journal.writer.lock().disk.try_clone().unwrap());
+    drop(journal);
+    assert!(!read(&path).unwrap().is_alive);
+}
