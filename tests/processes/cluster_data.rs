@@ -131,7 +131,8 @@ async fn oversized_and_countless_entries_stop_nothing() {
     let attach = cluster.command().args(["runs", "attach"]).output().expect("it runs");
     assert!(!attach.status.success() && printed(&attach).contains("too large"), "{attach:?}");
 
-    let job = pod(&cluster, "first", "worker-2").output().expect("it runs");
+    // A runner looks for its lock every 2s before it publishes anything, so the run must last longer than that.
+    let job = pod(&cluster, "first", "worker-2").args(["--node-interval", "3s"]).output().expect("it runs");
     let text = printed(&job);
     assert!(
         job.status.success() && text.contains("too large") && text.contains("deleted unreadable"),
