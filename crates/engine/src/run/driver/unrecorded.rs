@@ -1,16 +1,18 @@
 //! Finds the cordons, taints and other marks that a run's result would omit, by reading the cluster.
 //!
-//! A resumed run may know only an outdated journal, so its record alone cannot show that nothing remains.
+//! A journal can be outdated, a request can take effect late, and another process can drive the same run. The cluster is
+//! therefore read at the end of every run that may have changed it. The record only decides what a failed read means.
 
 use super::leftovers::Leftovers;
 use crate::context::host_access;
+use pitstop_backend::Error;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::host::HOST_POD_LABEL;
 use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::node::load_balancer::EXCLUDE_LABEL;
 use pitstop_domain::{
-    Change, FailureKind, Kind, Leftover, NodeName, NodeRow, Outcome, RollView, RunChange, RunState, RunView,
-    SkipReason, StepKind, StepState, StepView, TemporaryChange, cmd,
+    Change, FailureKind, Kind, Leftover, NodeName, NodeRow, RollView, RunChange, RunState, RunView, StepKind,
+    StepView, TemporaryChange, cmd,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,6 +56,36 @@ impl Leftovers<'_> {
         }
     }
 
+    /// Returns whether any process of this run may have changed the cluster. A roll answers for its node runs.
+    fn may_have_changed_cluster(&self) -> bool {
+        let shared = self.shared;
+        // Other processes can know the ID of these runs, and act under it.
+        let is_shared = self.is_resumed || shared.attendance.is_job() || self.is_selected();
+        let is_change = |step: &StepView| step.step.kind.is_mutating() && step.attempts > 0;
+        let has_tried = shared.events.with_view(|view| view.steps.iter().any(is_change)).unwrap_or_default();
+        shared.plan.parent.is_none()
+            && (is_shared || has_tried || !shared.doubts.unanswered_pods().is_empty())
+    }
+
+    /// Returns whether this roll follows the query of `--if-needed`.
+    fn is_selected(&self) -> bool {
+        self.shared.plan.roll.as_ref().is_some_and(|roll| roll.options.is_selected)
+    }
+
+    /// Reads those of `nodes` that exist.
+    async fn read_nodes(&self, nodes: &[NodeName]) -> Result<Vec<NodeRow>, Error> {
+        let cluster = &self.shared.backends.cluster;
+        if let [node] = nodes {
+            return match cluster.fetch_node_object(node).await {
+                Err(error) if error.kind == FailureKind::NotFound => Ok(Vec::new()),
+                row => Ok(vec![row?]),
+            };
+        }
+        let mut rows = cluster.list_node_objects().await?;
+        rows.retain(|row| nodes.contains(&row.name));
+        Ok(rows)
+    }
+
     /// Returns what the run has left on its nodes in addition to `known`. Marks that outlived their cordon are removed if
     /// possible.
     pub(super) async fn find_unrecorded(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
@@ -67,17 +99,10 @@ impl Leftovers<'_> {
         // Conditions are reported with their cordon, but a run also sets them on a node that someone else has cordoned.
         let mut unfinished = nodes_under_maintenance(&view, end);
         unfinished.retain(|node| !has_cordon(node, known));
-        let has_doubts = self.is_resumed
-            || is_roll
-            || !uncleared.is_empty()
-            || !unfinished.is_empty()
-            || view.steps.iter().any(is_skipped_by_user);
-        if plan.parent.is_some() || !plan.kind.rules().drains || !has_doubts {
+        if !plan.kind.rules().drains || !self.may_have_changed_cluster() {
             return Vec::new();
         }
-        let rows = match tokio::time::timeout(READ_TIMEOUT, self.shared.backends.cluster.list_node_objects())
-            .await
-        {
+        let rows = match tokio::time::timeout(READ_TIMEOUT, Box::pin(self.read_nodes(&view.nodes))).await {
             Ok(Ok(rows)) => rows,
             _ if !uncleared.is_empty() => return uncleared.iter().map(leftover_marks).collect(),
             _ if !is_roll && known.is_empty() && !unfinished.is_empty() => {
@@ -90,14 +115,15 @@ impl Leftovers<'_> {
             }
             _ => return Vec::new(),
         };
-        let rows: Vec<&NodeRow> = rows.iter().filter(|row| view.nodes.contains(&row.name)).collect();
+        let rows: Vec<&NodeRow> = rows.iter().collect();
         let mut found = Vec::new();
         let keeps_cordons = plan.kind.rules().leaves_cordoned || self.shared.leaves_nodes_cordoned();
         let is_meant_to_stay = end == RunState::Done && keeps_cordons;
         if !is_meant_to_stay {
             found.extend(rows.iter().filter_map(|row| self.unrecorded_cordon(&view, row, known)));
         }
-        if view.roll.is_some() {
+        // A query sets no taints, unless an earlier process went on to the roll.
+        if is_roll || view.roll.is_some() && self.is_resumed {
             found.extend(unrecorded_taints(&rows, known));
         }
         for row in rows.iter().filter(|row| row.cordoned && row.conditions.iter().any(NodeCondition::is_own))
@@ -165,6 +191,9 @@ impl Leftovers<'_> {
 
     /// Reports the lock and the host pods that other processes of this run, or its delayed requests, have in the cluster.
     pub(super) async fn find_late_arrivals(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
+        if !self.may_have_changed_cluster() {
+            return Vec::new();
+        }
         let (lock, mut found) =
             futures::join!(self.find_unrecorded_lock(known, end), self.find_unrecorded_host_pods(known));
         found.extend(lock);
@@ -181,10 +210,10 @@ impl Leftovers<'_> {
     /// timed out can create a pod after the run has deleted it.
     async fn find_unrecorded_host_pods(&self, known: &[Leftover]) -> Vec<Leftover> {
         let (shared, unanswered) = (self.shared, self.shared.doubts.unanswered_pods());
-        let has_doubts = self.is_resumed || self.may_be_second_pod() || !unanswered.is_empty();
-        if !has_doubts || shared.plan.parent.is_some() || shared.backends.host_pods().is_none() {
+        if shared.backends.host_pods().is_none() {
             return Vec::new();
         }
+        let has_doubts = self.is_resumed || self.may_be_second_pod() || !unanswered.is_empty();
         let listed = tokio::time::timeout(READ_TIMEOUT, host_access::list_all(shared)).await;
         let listed = listed.ok().and_then(Result::ok);
         let existing = listed.iter().flatten().map(|pod| (pod.clone(), pod.describe_with_command()));
@@ -202,7 +231,7 @@ impl Leftovers<'_> {
             }
         }
         // Otherwise the result already shows that the run needs attention.
-        if listed.is_none() && known.is_empty() && found.is_empty() {
+        if listed.is_none() && has_doubts && known.is_empty() && found.is_empty() {
             let list = cmd!("kubectl get pods -A -l {}", HOST_POD_LABEL);
             let text = format!("unknown, because the host pods could not be listed; run {list}");
             found.push(Leftover::from_description(text));
@@ -216,17 +245,16 @@ impl Leftovers<'_> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
         let is_known = known.iter().any(|leftover| leftover.change == change);
         let may_be_second_pod = self.may_be_second_pod();
+        let uses_lock = shared.events.any_step(StepKind::Lock, |_| true);
+        // Nobody takes up a run that is complete.
+        if is_known || !uses_lock || end == RunState::Done && !may_be_second_pod {
+            return None;
+        }
         // A roll with `--if-needed` releases the lock after its query, and looks stopped to others until it takes it again.
         let has_released =
             shared.events.any_step(StepKind::Unlock, |step| !step.is_undo && step.attempts > 0);
-        let is_selected = shared.plan.roll.as_ref().is_some_and(|roll| roll.options.is_selected);
         let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
-        let may_be_second_user = (self.is_resumed || has_released || is_selected && is_missing)
-            && end != RunState::Done
-            && shared.events.any_step(StepKind::Lock, |_| true);
-        if !(may_be_second_pod || may_be_second_user) || shared.plan.parent.is_some() || is_known {
-            return None;
-        }
+        let may_be_second_user = self.is_resumed || has_released || self.is_selected() && is_missing;
         let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
         let show = cmd!("pitstop runs show {}", shared.run);
         match tokio::time::timeout(READ_TIMEOUT, fetch).await {
@@ -238,8 +266,8 @@ impl Leftovers<'_> {
             Ok(Ok(_)) => None,
             // The roles allow no lock at all, for any pod.
             Ok(Err(error)) if error.kind == FailureKind::Forbidden => None,
-            // The result already shows that the run needs attention.
-            _ if !may_be_second_pod && !known.is_empty() => None,
+            // Either no other process is expected, or the result already shows that the run needs attention.
+            _ if !may_be_second_pod && (!may_be_second_user || !known.is_empty()) => None,
             _ => Some(Leftover::from_description(format!(
                 "unknown, because the lock could not be read; run {show}"
             ))),
@@ -264,10 +292,6 @@ impl Leftovers<'_> {
             format!("{node} is cordoned by run {run} of {holder}; verify the node, then run {uncordon}");
         Some(Leftover { description, change })
     }
-}
-
-fn is_skipped_by_user(step: &StepView) -> bool {
-    matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _))
 }
 
 /// Returns whether the run has reached the step that marks `node`.
