@@ -61,16 +61,16 @@ impl PlanInput {
     /// to report.
     pub async fn fetch(backends: &Backends) -> Result<Self, Failure> {
         let rows = list_nodes(backends).await?;
-        let etcd = match &backends.etcd {
-            Some(etcd) => {
-                crate::setup::locate::locate_etcd(backends, &rows).await;
-                etcd.fetch_status().await.ok()
-            }
-            None => None,
+        let etcd = async {
+            let etcd = backends.etcd.as_ref()?;
+            crate::setup::locate::locate_etcd(backends, &rows).await;
+            etcd.fetch_status().await.ok()
         };
-        // The checks report missing permission to read the endpoints.
+        let (etcd, endpoints) =
+            futures::join!(Box::pin(etcd), Box::pin(backends.cluster.discover_endpoints()));
         let mut cluster = ClusterState::from_nodes(rows);
-        cluster.set_api_servers(backends.cluster.discover_endpoints().await.unwrap_or_default());
+        // The checks report missing permission to read the endpoints.
+        cluster.set_api_servers(endpoints.unwrap_or_default());
         cluster.etcd = etcd;
         Ok(Self::new(backends, cluster))
     }

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// How long to wait before the host's unit states are added to the progress message.
 const UNIT_STATUS_DELAY: Duration = Duration::from_secs(30);
+/// How many times more often the Node is read until then. Its stability window starts when it is first seen Ready.
+const EARLY_POLL_FACTOR: u32 = 4;
 /// How long a host key mismatch is tolerated while the host boots.
 const HOST_KEY_GRACE: Duration = Duration::from_mins(2);
 
@@ -193,7 +195,8 @@ async fn wait_for_ready(
             return Err(failure.with_hint(format!("{}; the node stays cordoned", kubelet_log_hint(ctx, row))));
         }
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
-        tokio::time::sleep(timing.poll).await;
+        let is_early = now().since(started) < UNIT_STATUS_DELAY;
+        tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
     }
 }
 
