@@ -57,12 +57,15 @@ impl AppPods<'_> {
         (!owner.is_builtin()).then(|| owner.api_version.clone())
     }
 
-    /// Estimates how long a pod takes from creation to Ready, or returns zero if no pod can be measured.
+    /// Estimates how long a pod takes from its scheduling to Ready, or returns zero if no pod can be measured.
     ///
     /// Uses the fastest pod, because one that restarted or whose node was down became Ready a second time.
     pub fn startup_time(&self) -> Duration {
         let never_restarted = self.ready.iter().filter(|pod| pod.restarts == 0);
-        let spans = never_restarted.filter_map(|pod| Some(pod.ready_changed?.since(pod.created?)));
+        let spans = never_restarted.filter_map(|pod| {
+            let scheduled = pod.created?.plus(Duration::from_secs(pod.unscheduled_secs.unwrap_or(0).into()));
+            Some(pod.ready_changed?.since(scheduled))
+        });
         spans.filter(|span| *span <= MAX_STARTUP_TIME).min().unwrap_or_default()
     }
 }

@@ -91,6 +91,9 @@ pub struct PodRow {
     /// readiness gates that it waits for.
     pub waiting: Option<String>,
     pub created: Option<Stamp>,
+    /// The seconds that passed between its creation and its scheduling, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unscheduled_secs: Option<u16>,
     /// Also accessible directly on the row, through `Deref`.
     #[serde(flatten)]
     pub spec: Shared<PodSpecRow>,

@@ -207,6 +207,10 @@ impl Wire for PodWire {
         let (tolerations, spread) = (spec.tolerations, spec.topology_spread_constraints);
         let rules = scheduling_rules(tolerations, spec.affinity, spread, base_rules, &metadata.labels);
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
+        let scheduled = status.conditions.iter().find(|it| it.kind == "PodScheduled" && it.status == "True");
+        let scheduled = scheduled.and_then(|condition| condition.last_transition_time);
+        let unscheduled = scheduled.zip(metadata.creation_timestamp).map(|(at, created)| at.since(created));
+        let unscheduled_secs = unscheduled.map(|span| u16::try_from(span.as_secs()).unwrap_or(u16::MAX));
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
         let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
         let empty_dirs = spec.volumes.iter().filter(|volume| volume.empty_dir.is_some());
@@ -227,6 +231,7 @@ impl Wire for PodWire {
             waiting: status.waiting_reason(),
             labels: sanitize_labels(metadata.labels).into(),
             created: metadata.creation_timestamp,
+            unscheduled_secs: unscheduled_secs.filter(|secs| *secs > 0),
             key: PodKey {
                 namespace: sanitize_owned(metadata.namespace),
                 name: sanitize_owned(metadata.name),

@@ -124,3 +124,14 @@ fn pods_with_same_owner_share_data() {
     assert!(first.owner.as_ref().zip(second.owner.as_ref()).is_some_and(|(a, b)| Shared::ptr_eq(a, b)));
     assert!(size_of::<PodRow>() <= 400, "{}", size_of::<PodRow>());
 }
+
+#[test]
+fn startup_time_ignores_the_time_without_a_node() {
+    let mut pod = typical_pod();
+    pod["status"] = json!({"phase": "Running", "conditions": [
+        {"type": "PodScheduled", "status": "True", "lastTransitionTime": "2026-01-02T03:12:05Z"},
+        {"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-02T03:12:25Z"}]});
+    let row = parse_row(pod);
+    let pods = pitstop_domain::apps::AppPods { ready: vec![&row], unready: Vec::new() };
+    assert_eq!(pods.startup_time().as_secs(), 20);
+}
