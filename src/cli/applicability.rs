@@ -46,6 +46,7 @@ const DECLARATIONS: &[(Action, &[Group])] = &[
     (
         Action::Run(Kind::Roll),
         &[
+            &["no-drain"],
             SELECTOR,
             LOCK,
             ACCEPT,

@@ -45,7 +45,7 @@ pub struct DrainFlags {
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true,
           requires = "wait_for_pods")]
     pub wait_for_pods_timeout: Duration,
-    /// When rebooting a worker, skip the drain; its pods stop with the node
+    /// When rebooting one worker or a cluster's only node, skip the drain; its pods stop with the node
     #[arg(long)]
     pub no_drain: bool,
     /// Drain up to N nodes concurrently; PodDisruptionBudgets still apply

@@ -250,11 +250,16 @@ fn check_no_drain_allowed(request: &Request, input: GuardInput<'_>) -> Result<()
     let is_worker = |node: &NodeName| {
         input.listed_cluster().is_some_and(|cluster| !cluster.hosts_control_plane_or_etcd(node))
     };
-    if request.kind == Kind::Reboot && (is_only || request.nodes.iter().all(is_worker)) {
+    let is_reboot = request.kind == Kind::Reboot;
+    let is_reboot_roll = request.roll.as_ref().is_some_and(|roll| roll.action == crate::RollAction::Reboot);
+    if is_only && (is_reboot || is_reboot_roll) || is_reboot && request.nodes.iter().all(is_worker) {
         return Ok(());
     }
-    Err(Failure::new(FailureKind::Denied, "--no-drain applies only to rebooting a single worker")
-        .with_hint("remove --no-drain; the drain lasts only as long as the pods take to stop"))
+    Err(Failure::new(
+        FailureKind::Denied,
+        "--no-drain applies only to rebooting a single worker, or a cluster's only node",
+    )
+    .with_hint("remove --no-drain; the drain lasts only as long as the pods take to stop"))
 }
 
 /// Fails if `kind` operates on a single node but `nodes` is greater than one.

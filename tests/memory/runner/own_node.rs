@@ -71,6 +71,24 @@ async fn single_node_reboots_under_the_runner_if_it_tolerates_the_cordon() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn single_node_with_a_pdb_is_rebooted_by_the_nightly_job() {
+    let app = "[[workload]]\nkind = 'Deployment'\nnamespace = 'default'\nname = 'web'\nreplicas = 1\n\
+        budget = { min_available = 1 }\n";
+    let env = TestEnv::new(&format!("{SINGLE_NODE}{app}"));
+    env.sim.host("cp-1").expect("a host").update_faults(|host| host.reboot_required = true);
+    let mut job = TestJob::scheduled(&env, "monday", "roll --all --if-needed --no-drain --accept-outage");
+    job.tolerations.push(json!({"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}));
+    job.pod_on("cp-1").await.kill_at(is_reboot_accepted).await;
+    job.expect_on("cp-1", Exit::Done).await;
+    assert_eq!(reboots(&env, ["cp-1"]), [1]);
+    assert_cluster_is_free(&env).await;
+
+    let env = TestEnv::new(CLUSTER);
+    TestJob::scheduled(&env, "monday", "roll worker-1 --no-drain").expect_on("cp-1", Exit::Findings).await;
+    assert_eq!(reboots(&env, WORKERS), [0, 0, 0], "a larger cluster is always drained");
+}
+
+#[tokio::test(start_paused = true)]
 async fn plan_of_a_person_ignores_runner_pods() {
     let env = TestEnv::new(CLUSTER);
     TestJob::scheduled(&env, "nightly", ROLL_WORKERS).pod_on("worker-1").await;

@@ -33,6 +33,7 @@ pub(crate) fn plan_for_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOption
     Step {
         timeout: SHORT_TIMEOUT * 5,
         unchecked: vec!["external changes made before a node run starts".to_owned()],
+        not_applicable: drain.skip.then(|| "no pod is evicted (--no-drain)".to_owned()),
         ..Step::new(StepKind::Predict, what, command)
     }
 }
