@@ -93,3 +93,14 @@ async fn a_node_that_cannot_be_drained_does_not_hold_the_others() {
         assert_cluster_is_free(&env).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_package_manager_on_the_first_node_does_not_hold_the_others() {
+    let env =
+        TestEnv::new(&format!("{CLUSTER}\n[[node]]\nname = 'worker-1'\nhost = {{ upgrading = true }}\n"));
+    let mut job = TestJob::scheduled(&env, "monday", "roll worker-1 worker-2 worker-3");
+    let summary = job.expect_on("cp-1", Exit::Findings).await;
+    assert_eq!(reboots(&env, WORKERS), [0, 1, 1], "{summary}");
+    assert!(summary.contains("worker-1"), "{summary}");
+    assert_cluster_is_free(&env).await;
+}

@@ -1,7 +1,7 @@
 //! Evaluates the checks of one step, both for a run and before it starts.
 
 use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
-use crate::check::gate::{check_hosts, evaluate_checks, failed_gates, patch_access};
+use crate::check::gate::{check_hosts, evaluate_checks, failed_gates, ignore_transient, patch_access};
 use crate::context::StepContext;
 use crate::context::host_access::{hold_if_ready, reach_etcd};
 use crate::setup::overrides::Overrides;
@@ -54,6 +54,9 @@ impl StepChecks<'_> {
         if let (Some(hosts), Some(row), Some(Ok(readiness))) =
             (&self.backends.hosts, input.cluster.nodes.get(&node), &mut input.readiness)
         {
+            if self.is_roll_preflight() {
+                ignore_transient(readiness);
+            }
             patch_access::check(hosts, row, self.pending_patch(), readiness).boxed().await;
         }
         let mut gates = self.evaluate(&input);

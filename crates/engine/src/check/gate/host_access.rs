@@ -16,8 +16,13 @@ use tokio::time::Instant;
 
 /// Below the default `MaxStartups` of a jump host.
 const CONCURRENCY: usize = 8;
-/// Host findings that usually clear before a later node is serviced. Each node's own preflight still enforces them.
+/// Host findings that usually clear by themselves.
 const TRANSIENT: [&str; 3] = ["package-manager", "kubeadm", "inhibitor"];
+
+/// Drops the findings that must not refuse a whole roll. Each node's own preflight enforces them, and postpones that node.
+pub(crate) fn ignore_transient(readiness: &mut HostReadiness) {
+    readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
+}
 
 type Probe = (NodeRow, Result<HostFacts, Failure>, Option<Result<HostReadiness, Failure>>);
 
@@ -115,7 +120,7 @@ async fn probe(hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
     }
     let mut readiness = hosts.check_readiness(&row).await.map_err(Failure::from);
     if let Ok(readiness) = &mut readiness {
-        readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
+        ignore_transient(readiness);
         patch_access::check(&hosts, &row, &patch, readiness).await;
     }
     (row, facts, Some(readiness))
