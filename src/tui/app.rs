@@ -260,6 +260,7 @@ where
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
                     Effect::Record => self.save_recording(),
                     Effect::Notify(notice) => self.notify(notice.clone()),
+                    Effect::NotifyTerminal(notice) => self.notify_terminal(notice),
                     Effect::CopyReport(run) => self.executor.render_report(run, &self.model),
                     Effect::Shell(node) => shell_node = Some(node.clone()),
                     Effect::Rehearse(args) => self.spawn_rehearsal(args.clone()),
@@ -281,12 +282,16 @@ where
         }
     }
 
-    /// Sends a notification to the terminal and posts it in the background. A failed post is logged.
-    fn notify(&mut self, notice: Notice) {
-        let escapes = self.notifier.escape_sequences(&notice);
+    fn notify_terminal(&mut self, notice: &Notice) {
+        let escapes = self.notifier.escape_sequences(notice);
         if let Err(error) = self.control.write_escapes(&escapes) {
             tracing::warn!(%error, "could not send terminal notification");
         }
+    }
+
+    /// Sends a notification to the terminal and posts it in the background. A failed post is logged.
+    fn notify(&mut self, notice: Notice) {
+        self.notify_terminal(&notice);
         let (notifier, tx) = (self.notifier.clone(), self.executor.sender());
         self.notifications.spawn(async move {
             if let Err(failure) = notifier.post(&notice).await {

@@ -267,6 +267,7 @@ impl Executor {
             | Effect::CopyReport(_)
             | Effect::Record
             | Effect::Notify(_)
+            | Effect::NotifyTerminal(_)
             | Effect::Unlock(_) => None,
         }
     }

@@ -36,8 +36,10 @@ impl Notifier {
 
     /// Posts the notification to the webhook, if one is configured.
     pub async fn post(&self, notification: &Notice) -> Result<(), Failure> {
+        // A phone shows only the first words.
+        let lead = if notification.cause.needs_action() { "Action needed. " } else { "" };
         match &self.webhook {
-            Some(webhook) => webhook.post(&format!("pitstop: {}", notification.text)).await,
+            Some(webhook) => webhook.post(&format!("pitstop: {lead}{}", notification.text)).await,
             None => Ok(()),
         }
     }

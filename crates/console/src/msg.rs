@@ -200,6 +200,8 @@ pub enum Effect {
     Copy(String),
     #[serde(rename = "tell")]
     Notify(Notice),
+    /// Notifies only the terminal, because another process posts the event to the webhook.
+    NotifyTerminal(Notice),
     CopyReport(RunId),
     Record,
     #[serde(rename = "keep_rollout")]

@@ -4,7 +4,7 @@
 
 use super::secret::redact;
 use super::text::{abbreviate, prefixed, sanitize};
-use crate::{Brake, RunChange, RunResult, RunState, RunView, StepState};
+use crate::{Brake, RunChange, RunResult, RunState, RunView, StepKind, StepState};
 use serde::{Deserialize, Serialize};
 
 /// The reason for a notification.
@@ -16,6 +16,13 @@ pub enum Cause {
     NeedsYou,
     Failed,
     Ended,
+}
+
+impl Cause {
+    /// Returns whether someone has to act.
+    pub fn needs_action(self) -> bool {
+        matches!(self, Self::NeedsYou | Self::Failed)
+    }
 }
 
 /// A notification about a run.
@@ -55,6 +62,35 @@ pub fn headline(run: &RunView) -> String {
     format!("{subject}{}{state}", position.unwrap_or_default())
 }
 
+/// Says in a sentence where a run stands, such as `roll awaits confirmation at cp-2 (1 of 5 nodes done)`. Unlike the
+/// [`headline`], it has no step numbers, which mean nothing to someone who does not see the plan.
+pub fn situation(run: &RunView) -> String {
+    let mut text = run.operation_name();
+    let node_runs = run.roll.as_ref().map_or(&[][..], |roll| roll.node_runs.as_slice());
+    if node_runs.len() <= 1 && !run.nodes.is_empty() {
+        text += &format!(" of {}", abbreviate(&run.nodes, 3));
+    }
+    text += " ";
+    text += match run.state {
+        RunState::Waiting => "awaits confirmation",
+        RunState::Running => "is waiting",
+        other => other.verb_phrase(),
+    };
+    let current = run.current().filter(|_| run.state != RunState::Done && run.state != RunState::Aborted);
+    if let Some(view) = current.and_then(|position| run.steps.get(position)) {
+        text += &match &view.step.node {
+            Some(node) if view.step.kind == StepKind::NodeRun => format!(" at {node}"),
+            _ => format!(" at step \"{}\"", view.step.kind.label()),
+        };
+    }
+    if node_runs.len() > 1 {
+        let is_done = |step: usize| run.steps.get(step).is_some_and(|step| step.state.is_done());
+        let done = node_runs.iter().filter(|node_run| is_done(node_run.step)).count();
+        text += &format!(" ({done} of {} nodes done)", node_runs.len());
+    }
+    text
+}
+
 fn is_ended(run: &RunView) -> bool {
     run.ended.is_some() || run.state.is_terminal()
 }
@@ -80,7 +116,7 @@ pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<No
         _ => return None,
     };
     let details = prefixed(": ", details(run, change));
-    let text = format!("{context}: {}{details} (run {})", headline(run), run.id);
+    let text = format!("{context}: {}{details} (run {})", situation(run), run.id);
     Some(Notice { cause, text: redact(&sanitize(&text)) })
 }
 

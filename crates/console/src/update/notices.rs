@@ -6,13 +6,22 @@
 use crate::model::PendingNotification;
 use crate::outcome::summarize_run;
 use crate::{Effect, Model};
-use pitstop_domain::notice::{Cause, for_change, headline, is_urgent};
+use pitstop_domain::notice::{Cause, for_change, is_urgent, situation};
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
-use pitstop_domain::{Notice, RunChange, RunEvent, RunState};
+use pitstop_domain::{Notice, OpId, RunChange, RunEvent, RunState};
 use std::time::Duration;
 
 const BLOCKED_NOTICE_DELAY: Duration = Duration::from_secs(3);
+
+/// Returns the effect that sends `notice`. The runner of an attached run posts to the webhook itself.
+fn deliver(model: &Model, op: OpId, notice: Notice) -> Effect {
+    if model.attached.values().any(|attached| *attached == op) {
+        Effect::NotifyTerminal(notice)
+    } else {
+        Effect::Notify(notice)
+    }
+}
 
 /// Sends or defers the notification for an event that has already been applied to the model.
 pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
@@ -26,15 +35,19 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     let context = &model.setup.policy.context;
     let Some(mut notice) = for_change(run, context, &event.change) else { return Vec::new() };
     if matches!(event.change, RunChange::Finished { state: RunState::Done, .. }) {
-        let text =
-            format!("{context}: {}: {} (run {})", headline(run), summarize_run(model, run).summary(), run.id);
+        let text = format!(
+            "{context}: {}: {} (run {})",
+            situation(run),
+            summarize_run(model, run).summary(),
+            run.id
+        );
         notice.text = redact(&sanitize(&text));
     }
     if !model.setup.notify_on.contains(&notice.cause) {
         return Vec::new();
     }
     if is_urgent(&notice, run) || model.setup.notify_after.is_zero() {
-        return vec![Effect::Notify(notice)];
+        return vec![deliver(model, event.op, notice)];
     }
     model.calling.insert(event.op, PendingNotification { since: model.now.max(event.at), notice });
     Vec::new()
@@ -59,27 +72,30 @@ pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
     let is_due = |pending: &PendingNotification| now.since(pending.since) >= delay;
     let due: Vec<_> =
         model.calling.iter().filter(|(_, pending)| is_due(pending)).map(|(op, _)| *op).collect();
-    due.into_iter()
-        .filter_map(|op| model.calling.remove(&op))
-        .map(|pending| Effect::Notify(pending.notice))
-        .collect()
+    let mut effects = Vec::new();
+    for op in due {
+        if let Some(pending) = model.calling.remove(&op) {
+            effects.push(deliver(model, op, pending.notice));
+        }
+    }
+    effects
 }
 
 /// Sends one notification for each run that has been blocked for a few seconds and needs the user to intervene.
 pub(super) fn notify_blocked(model: &mut Model) -> Vec<Effect> {
     let (now, is_enabled) = (model.now, model.setup.notify_on.contains(&Cause::NeedsYou));
     let context = model.setup.policy.context.clone();
-    let mut effects = Vec::new();
+    let mut notices = Vec::new();
     let Model { runs, held, .. } = model;
     for (op, held) in
         held.iter_mut().filter(|(_, held)| !held.is_reported && now.since(held.since) >= BLOCKED_NOTICE_DELAY)
     {
         held.is_reported = true;
         let Some(run) = runs.iter().find(|run| run.op == *op).filter(|_| is_enabled) else { continue };
-        let text = format!("{context}: {}: {} (run {})", headline(run), held.describe(), run.id);
-        effects.push(Effect::Notify(Notice { cause: Cause::NeedsYou, text: redact(&sanitize(&text)) }));
+        let text = format!("{context}: {}: {} (run {})", situation(run), held.describe(), run.id);
+        notices.push((*op, Notice { cause: Cause::NeedsYou, text: redact(&sanitize(&text)) }));
     }
-    effects
+    notices.into_iter().map(|(op, notice)| deliver(model, op, notice)).collect()
 }
 
 /// Restarts the delay of every deferred notification, because the user is present.

@@ -112,6 +112,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::CloseLog
         | Effect::Switch(_)
         | Effect::Notify(_)
+        | Effect::NotifyTerminal(_)
         | Effect::Follow(_)
         | Effect::Attach { .. }
         | Effect::Send { .. }

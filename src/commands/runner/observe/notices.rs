@@ -5,7 +5,7 @@ use super::tracker::{Obstacle, Tracker, active_runs};
 use crate::backend::notifier::Notifier;
 use crate::commands::headless::Exit;
 use crate::commands::headless::notifications::RunNotifier;
-use crate::domain::notice::{Cause, headline};
+use crate::domain::notice::{Cause, situation};
 use crate::domain::secret::redact;
 use crate::domain::text::{abbreviate, prefixed, sanitize};
 use crate::domain::{Notice, RunChange, RunEvent, RunId};
@@ -38,7 +38,7 @@ impl Notices {
         };
         if let Some(verb) = verb.filter(|_| tracker.planned_run().is_some()) {
             let (operation, nodes) = (run.operation_name(), abbreviate(&run.nodes, MAX_LISTED_NODES));
-            let text = format!("{operation} {verb} on {nodes}. {}", attach_hint(&run.id));
+            let text = format!("{operation} {verb} on {nodes}. No action needed. {}", attach_hint(&run.id));
             self.send(Cause::Started, &text, Duration::ZERO);
         }
         // A roll may service other nodes for hours before it stops at a postponed one.
@@ -56,7 +56,8 @@ impl Notices {
         self.sender.cancel_delayed();
         let Some(attention) = attention else { return };
         let stopped = active_runs(run).into_iter().find(|active| active.id == attention.step.0);
-        let (subject, reason) = (headline(stopped.unwrap_or(run)), prefixed(": ", attention.reason.as_ref()));
+        let (subject, reason) =
+            (situation(stopped.unwrap_or(run)), prefixed(": ", attention.reason.as_ref()));
         let cause = if attention.obstacle == Obstacle::Failed { Cause::Failed } else { Cause::NeedsYou };
         self.send(cause, &format!("{subject}{reason}. {}", attach_hint(&run.id)), GRACE);
     }
