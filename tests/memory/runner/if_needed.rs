@@ -104,3 +104,18 @@ async fn a_busy_package_manager_on_the_first_node_does_not_hold_the_others() {
     assert!(summary.contains("worker-1"), "{summary}");
     assert_cluster_is_free(&env).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_postponed_node_is_reported_with_its_number_of_nights() {
+    let env = TestEnv::new(&format!("{CLUSTER}{UNDRAINABLE}"));
+    env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
+    for (name, hours_before, nights) in
+        [("early", 0, "1 night"), ("late", 0, "1 night"), ("next", 16, "2 nights")]
+    {
+        tokio::time::sleep(Duration::from_hours(hours_before)).await;
+        let mut job = TestJob::scheduled(&env, name, NIGHTLY);
+        let summary = job.expect_on("cp-1", Exit::Findings).await;
+        job.fail();
+        assert!(summary.contains(&format!("worker-1 has been postponed on at least {nights}")), "{summary}");
+    }
+}

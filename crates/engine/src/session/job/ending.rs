@@ -83,7 +83,7 @@ impl Ending {
         self.add_lines(view.left.iter().map(|left| format!("not reverted: {left}")));
     }
 
-    fn add_lines(&mut self, lines: impl IntoIterator<Item = String>) {
+    pub(super) fn add_lines(&mut self, lines: impl IntoIterator<Item = String>) {
         for line in lines {
             let _ = write!(self.summary, "\n{line}");
         }

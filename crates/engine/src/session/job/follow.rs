@@ -1,9 +1,11 @@
 //! Follows a run inside a Job, and hands it over on SIGTERM.
 
+use super::postponed::describe_postponed;
 use super::{Ending, Pod};
 use crate::run::driver::Run;
 use crate::session::Attendant;
 use crate::step::own_node::has_vacated;
+use crate::store::remote_runs;
 use pitstop_domain::run::Departure;
 use pitstop_domain::{Exit, RunChange, RunEvent, RunState};
 use std::time::Duration;
@@ -11,6 +13,7 @@ use std::time::Duration;
 /// How long the current step may continue after SIGTERM. The rest of the pod's grace period is for marking the lock and storing
 /// the journal.
 const HANDOVER_GRACE: Duration = Duration::from_mins(1);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Pod<'_> {
     /// Follows `run` to its end.
@@ -43,6 +46,14 @@ impl Pod<'_> {
         };
         // A takeover that fails starts no step, and reports its cause as a warning.
         let cause = attendant.unanswered().map(|stop| stop.reason.clone()).or(first_warning);
-        Ending::of_run(view, who, departure, &cause.unwrap_or_default())
+        let mut ending = Ending::of_run(view, who, departure, &cause.unwrap_or_default());
+        let has_postponed = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|it| it.postponed > 0);
+        if self.identity.is_scheduled && has_postponed && ending.exit != Exit::HandedOver {
+            let listed =
+                tokio::time::timeout(HISTORY_TIMEOUT, Box::pin(remote_runs::list_runs(self.backends))).await;
+            let records: Vec<_> = listed.ok().and_then(Result::ok).into_iter().flatten().flatten().collect();
+            ending.add_lines(describe_postponed(view, &records));
+        }
+        ending
     }
 }
