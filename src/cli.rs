@@ -28,7 +28,7 @@ mod start;
 
 pub use accept::AcceptFlags;
 pub use applicability::UnusedFlag;
-pub use detach::DetachFlags;
+pub use detach::{DetachFlags, ResumeDetachFlags};
 pub use drain::{DrainFlags, DryRun};
 pub use parse::{format_usage_error, requests_json};
 pub use patch::PatchFlags;

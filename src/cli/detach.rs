@@ -37,6 +37,27 @@ impl DetachFlags {
     }
 }
 
+/// Flags that hand a stopped run to a Job.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Detach options")]
+pub struct ResumeDetachFlags {
+    /// Continue the run in a new Job in the cluster, and return; requires the Helm chart
+    #[arg(long, conflicts_with_all = ["patch_command", "approve"])]
+    detach: bool,
+    /// CronJob whose template the Job uses [default: the only one that the chart installed]
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = parse_key, requires = "detach")]
+    cronjob: Option<JobKey>,
+    /// How long to wait for the Job to resume the run [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_wait, requires = "detach")]
+    detach_timeout: Option<Duration>,
+}
+
+impl From<ResumeDetachFlags> for DetachFlags {
+    fn from(ResumeDetachFlags { detach, cronjob, detach_timeout }: ResumeDetachFlags) -> Self {
+        Self { detach, cronjob, detach_timeout, job_args: vec!["resume".to_owned()] }
+    }
+}
+
 fn parse_key(text: &str) -> Result<JobKey, String> {
     let parts = text.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty());
     let (namespace, name) = parts.ok_or("must be NAMESPACE/NAME")?;

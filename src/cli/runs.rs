@@ -1,7 +1,7 @@
 //! Arguments of `pitstop runs`.
 
 use super::patch::Argv;
-use super::{Output, complete};
+use super::{Output, ResumeDetachFlags, complete};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
@@ -78,6 +78,8 @@ pub enum Runs {
         /// Continue despite this finding for the rest of the run, and record the reason in the journal; can be repeated
         #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::parse_acceptance)]
         accept: Vec<(String, String)>,
+        #[command(flatten)]
+        detach: ResumeDetachFlags,
     },
     /// Stop a run so that a colleague can resume it from any machine
     Handover {

@@ -1,7 +1,7 @@
 //! Implements `pitstop runs`, which lists, shows, resumes and undoes earlier runs.
 
-use super::{detached_runs, run_options};
-use crate::cli::{DecisionArgs, EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
+use super::{detach, detached_runs, run_options};
+use crate::cli::{DecisionArgs, DetachFlags, EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
 use crate::commands::headless::{
     Exit, approval, control, handover, pause, print_notice, run, runs, takeover,
 };
@@ -23,12 +23,20 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
         Box::pin(verify_leftovers(global, record.clone()))
     };
     match command {
-        Runs::Resume { run, patch_command, accept } => {
+        Runs::Resume { run, patch_command, accept, detach } => {
             let patch = PatchFlags { patch_command, patch_timeout: None };
-            Box::pin(take_over(global, &run, patch, false, accept)).await
+            Box::pin(take_over(global, &run, patch, false, accept, &detach.into())).await
         }
         Runs::Abort(args) => {
-            Box::pin(take_over(global, &args, PatchFlags::default(), true, Vec::new())).await
+            Box::pin(take_over(
+                global,
+                &args,
+                PatchFlags::default(),
+                true,
+                Vec::new(),
+                &DetachFlags::default(),
+            ))
+            .await
         }
         Runs::Attach { id, plain, output } => {
             Box::pin(detached_runs::attach(global, id.as_deref(), plain, output)).await
@@ -156,6 +164,7 @@ async fn take_over(
     patch: PatchFlags,
     aborts: bool,
     accept: Vec<(String, String)>,
+    detach: &DetachFlags,
 ) -> Result<Exit, Failure> {
     let record = journal::find(&config::state_dir(), Some(&args.id));
     let mut run_global = global.clone();
@@ -186,6 +195,9 @@ async fn take_over(
         && let Some(exit) = Box::pin(approval::approve(&backends, &policy, &args.id, &options)).await?
     {
         return Ok(exit);
+    }
+    if detach.detach {
+        return Box::pin(detach::resume(backends, &policy, &args.id, accept, detach, &options)).await;
     }
     let mut record =
         match remote_runs::prepare_takeover(&backends, &args.id, record, |text| print_notice(&text)).await {

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod fixture;
+mod resume;
 mod verification;
 
 use fixture::{Chart, IMAGE};

@@ -174,10 +174,10 @@ async fn run_pod(process: &Arc<Process>, mut backends: Backends, command: &str) 
         drop(ending.world.sim.store().modify(&PODS, "default", &pod, fail));
     });
     let runner = Runner {
-        job: Job { identity, run: Some(job_run_id(command)), confirmed: None },
+        job: Job { identity, run: Some(job_run_id(command)), confirmed: None, resumption: None },
         backends,
         policy: policy(),
-        flags: flags(parse(command)),
+        flags: Some(flags(parse(command))),
         notifier: Notifier::default(),
         wait: Duration::from_secs(30),
         terminate: process.terminate.clone(),

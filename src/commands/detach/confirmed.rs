@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Allows for a difference between the clocks of the user's machine and the node.
-const CLOCK_TOLERANCE: Duration = Duration::from_hours(1);
+pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_hours(1);
 /// Above this size, node names are replaced with digests. An environment variable holds at most 128 KiB.
 const MAX_NAME_BYTES: usize = 32 << 10;
 const MAX_LISTED: usize = 5;

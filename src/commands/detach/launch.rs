@@ -5,6 +5,7 @@ use super::template::explain_refusal;
 use crate::backend::kube::JobKey;
 use crate::cmd;
 use crate::commands::headless::print_notice;
+use crate::domain::run::job_of_holder;
 use crate::domain::time::format_duration;
 use crate::domain::{Failure, FailureKind, Permit, RunId, RunState};
 use crate::engine::{Backends, Record, remote_runs};
@@ -34,6 +35,8 @@ pub(super) struct Launch<'a> {
     pub key: JobKey,
     pub run: &'a RunId,
     pub permit: &'a Permit,
+    /// Whether the run existed before the Job.
+    pub resumes: bool,
 }
 
 impl Launch<'_> {
@@ -72,7 +75,8 @@ impl Launch<'_> {
         let mut shown = String::new();
         let mut problem: Option<(String, Instant)> = None;
         loop {
-            let status = match Box::pin(startup::read(self.backends, &self.key, self.run)).await {
+            let status = match Box::pin(startup::read(self.backends, &self.key, self.run, self.resumes)).await
+            {
                 Ok(Startup::Started(record)) => return Ok(Launched::Started(record)),
                 Ok(Startup::Idle(message)) => return Ok(Launched::Idle(message)),
                 Ok(Startup::Stuck(failure)) => {
@@ -110,6 +114,9 @@ impl Launch<'_> {
         let (attach, abort) = (cmd!("pitstop runs attach {}", run), cmd!("pitstop runs abort {}", run));
         let delete = cmd!("kubectl -n {} delete job {}", key.namespace, key.name);
         let (state, next) = match self.delete_unless_active().await {
+            Ok(Withdrawal::Clean | Withdrawal::Unsettled) if self.resumes => {
+                (format!("the Job was deleted, and run {run} remains stopped"), None)
+            }
             Ok(Withdrawal::Clean) => ("the Job was deleted, and no node was changed".to_owned(), None),
             Ok(Withdrawal::Active) => (
                 format!("run {run} has begun and continues in Job {key}"),
@@ -131,12 +138,18 @@ impl Launch<'_> {
         failure
     }
 
+    fn holds_lock(&self, record: &Record) -> bool {
+        let holder = record.lock.as_ref().and_then(|lock| job_of_holder(&lock.holder));
+        holder == Some((self.key.namespace.as_str(), self.key.name.as_str()))
+    }
+
     async fn delete_unless_active(&self) -> Result<Withdrawal, Failure> {
         let cluster = &self.backends.cluster;
         let find_run = || remote_runs::find(self.backends, self.run.as_str());
         // Deleting the Job of an active run would leave the lock held, with no pod to continue.
         if let Some(record) = find_run().await?
             && record.view.as_ref().is_some_and(|view| view.ended.is_none())
+            && (!self.resumes || self.holds_lock(&record))
             && cluster.list_job_pods(&self.key).await?.iter().any(|pod| !has_stopped(pod))
         {
             return Ok(Withdrawal::Active);

@@ -7,12 +7,15 @@ mod args;
 mod confirmed;
 mod image;
 mod launch;
+mod resume;
 mod startup;
 mod template;
 
 pub use args::validate;
 pub use confirmed::verify;
 pub use launch::Launched;
+pub use resume::DetachedResume;
+pub(super) use resume::resume;
 
 use super::headless::run::{RunOptions, confirm_detached};
 use super::headless::signals::Signals;
@@ -85,7 +88,7 @@ impl Detachment {
             ("PITSTOP_REQUESTED_BY", self.backends.settings.holder.as_str()),
             ("PITSTOP_CONFIRMED", confirmed.as_str()),
         ];
-        self.template.job(&self.run, &self.flags.job_args, &variables)
+        self.template.job(&self.job_key(), &self.run, &self.flags.job_args, &variables)
     }
 
     /// Returns the rows that a summary has only for a detached run.
@@ -94,10 +97,8 @@ impl Detachment {
         let left = prepared.left_to_job.iter().map(crate::domain::GateId::as_str);
         let all = prepared.plan.awaits_selection().then_some("the cluster, hosts");
         let left = join(left.chain(all).chain(["configuration", "snapshot storage"]), ", ");
-        let mut rows = vec![
-            ("Job", format!("from CronJob {} ({}), with its configuration", template.key, template.image())),
-            ("Job", format!("checks before it changes a node: {left}")),
-        ];
+        let mut rows =
+            vec![("Job", template.describe()), ("Job", format!("checks before it changes a node: {left}"))];
         if !prepared.stops.is_empty() {
             rows.push(("Warning", "the run will stop at these findings and wait for a command".to_owned()));
         }
@@ -106,28 +107,33 @@ impl Detachment {
 
     /// Creates the Job and waits until it has started the run. Otherwise, or after `interrupt`, deletes it again.
     pub async fn launch(&self, permit: &Permit, interrupt: &CancellationToken) -> Result<Launched, Failure> {
-        let launch = Launch { backends: &self.backends, key: self.job_key(), run: &self.run, permit };
+        let launch =
+            Launch { backends: &self.backends, key: self.job_key(), run: &self.run, permit, resumes: false };
         Box::pin(launch.start(&self.job(&self.confirmed()), self.flags.timeout(), interrupt)).await
     }
 
     fn print(&self, launched: &Launched, format: Format) -> Result<(), Failure> {
-        let (run, job, attach) = (&self.run, self.job_key(), cmd!("pitstop runs attach {}", self.run));
         if let Launched::Started(record) = launched {
             let additions = record.header.spec.iter().flat_map(|spec| self.confirmed().additions(spec));
             additions.for_each(|setting| print_notice(&format!("the Job's configuration adds {setting}")));
         }
-        match (launched, format) {
-            (Launched::Started(_), Format::Json) => {
-                print_json(&json!({"result": "started", "run": run, "job": job, "attach": attach}))
-            }
-            (Launched::Started(_), Format::Text) => {
-                print_line(&format!("run {run} started in Job {job}\nto follow it: {attach}"))
-            }
-            (Launched::Idle(message), Format::Json) => {
-                print_json(&json!({"result": "nothing_to_do", "run": null, "message": message}))
-            }
-            (Launched::Idle(message), Format::Text) => print_line(message),
+        print_launched(launched, "started", &self.job_key(), format)
+    }
+}
+
+/// Prints the result of a launch. `verb` says what the Job has done with the run.
+fn print_launched(launched: &Launched, verb: &str, job: &JobKey, format: Format) -> Result<(), Failure> {
+    let run = match (launched, format) {
+        (Launched::Started(record), _) => &record.header.run,
+        (Launched::Idle(message), Format::Json) => {
+            return print_json(&json!({"result": "nothing_to_do", "run": null, "message": message}));
         }
+        (Launched::Idle(message), Format::Text) => return print_line(message),
+    };
+    let attach = cmd!("pitstop runs attach {}", run);
+    match format {
+        Format::Json => print_json(&json!({"result": verb, "run": run, "job": job, "attach": attach})),
+        Format::Text => print_line(&format!("run {run} {verb} in Job {job}\nto follow it: {attach}")),
     }
 }
 
@@ -146,7 +152,23 @@ pub(super) async fn run(
         return Box::pin(plan::print_prepared(&backends, policy, prepared, rows, options.preview())).await;
     }
     let permit = confirm_detached(&detachment.backends, policy, &detachment.prepared, rows, options).await?;
-    let (mut signals, interrupt) = (Signals::new()?, CancellationToken::new());
+    let interrupt = CancellationToken::new();
+    let launch = Box::pin(detachment.launch(&permit, &interrupt));
+    match await_launch(launch, &interrupt, &detachment.run, detachment.job_key(), options.format).await? {
+        Some(launched) => detachment.print(&launched, options.format).map(|()| Exit::Done),
+        None => Ok(Exit::Interrupted),
+    }
+}
+
+/// Awaits `launch`, and cancels `interrupt` on a signal. Returns `None` if that has ended the launch, and reports it.
+async fn await_launch(
+    launch: impl Future<Output = Result<Launched, Failure>>,
+    interrupt: &CancellationToken,
+    run: &RunId,
+    JobKey { namespace, name }: JobKey,
+    format: Format,
+) -> Result<Option<Launched>, Failure> {
+    let mut signals = Signals::new()?;
     let on_signals = async {
         signals.next().await;
         print_notice(
@@ -154,22 +176,21 @@ pub(super) async fn run(
         );
         interrupt.cancel();
         signals.next().await;
-        let JobKey { namespace, name } = detachment.job_key();
-        Failure::new(FailureKind::Cancelled, format!("the Job may still start run {}", detachment.run))
+        Failure::new(FailureKind::Cancelled, format!("the Job may still start run {run}"))
             .with_hint(format!("to cancel it, run {}", cmd!("kubectl -n {} delete job {}", namespace, name)))
     };
     let result = tokio::select! {
-        result = detachment.launch(&permit, &interrupt) => result,
+        result = launch => result,
         failure = on_signals => Err(failure),
     };
     match result {
-        Ok(launched) => detachment.print(&launched, options.format).map(|()| Exit::Done),
+        Ok(launched) => Ok(Some(launched)),
         Err(failure) if interrupt.is_cancelled() => {
-            match options.format {
+            match format {
                 Format::Json => super::headless::print_error_json(&failure),
                 Format::Text => super::headless::print_error(&failure),
             }
-            Ok(Exit::Interrupted)
+            Ok(None)
         }
         Err(failure) => Err(failure),
     }

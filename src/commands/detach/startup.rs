@@ -49,12 +49,18 @@ pub(super) fn has_stopped(pod: &Value) -> bool {
         || matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
-/// Reads the state of the Job once.
-pub(super) async fn read(backends: &Backends, key: &JobKey, run: &RunId) -> Result<Startup, Failure> {
+/// Reads the state of the Job once. `resumes` is whether the run existed before the Job.
+pub(super) async fn read(
+    backends: &Backends,
+    key: &JobKey,
+    run: &RunId,
+    resumes: bool,
+) -> Result<Startup, Failure> {
     let cluster = &backends.cluster;
     let (job, mut pods) = futures::try_join!(cluster.fetch_job(key), cluster.list_job_pods(key))?;
     // The journal is read last, so that it includes everything that an exited pod did.
-    let of_run = match remote_runs::find(backends, run.as_str()).await?.map(read_journal) {
+    let read = |record| if resumes { read_resumed(record, job.as_ref()) } else { read_journal(record) };
+    let of_run = match remote_runs::find(backends, run.as_str()).await?.map(read) {
         Some(started @ Startup::Started(_)) => return Ok(started),
         other => other,
     };
@@ -78,6 +84,19 @@ pub(super) async fn read(backends: &Backends, key: &JobKey, run: &RunId) -> Resu
     let name = pod.map_or_else(|| key.name.clone(), |pod| text(&pod["metadata"]["name"]));
     let events = cluster.list_events_about(&key.namespace, &name).await.unwrap_or_default();
     Ok(read_pending(pod, &events))
+}
+
+/// A resume has started once the Job has stored the journal under its own name, which it does while it holds the lock.
+fn read_resumed(record: Record, job: Option<&Value>) -> Startup {
+    let uid = job.and_then(|job| job["metadata"]["uid"].as_str());
+    let is_taken_over = uid.is_some() && record.last_header().job.as_deref() == uid;
+    let has_stopped =
+        record.view.as_ref().is_none_or(|view| view.ended.is_some() && view.state != RunState::Done);
+    if is_taken_over && !has_stopped {
+        Startup::Started(Box::new(record))
+    } else {
+        Startup::Pending("taking over the run".to_owned())
+    }
 }
 
 fn read_journal(record: Record) -> Startup {

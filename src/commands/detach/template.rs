@@ -82,9 +82,20 @@ impl Template {
         JobKey { namespace: self.key.namespace.clone(), name }
     }
 
-    /// Builds the Job that executes `run` with `args` and these additional environment variables.
-    pub(super) fn job(&self, run: &RunId, args: &[String], variables: &[(&str, &str)]) -> Value {
-        let (template, key) = (&self.cron_job["spec"]["jobTemplate"], self.job_key(run));
+    /// Says where a Job comes from.
+    pub(super) fn describe(&self) -> String {
+        format!("from CronJob {} ({}), with its configuration", self.key, self.image())
+    }
+
+    /// Builds the Job `key`, which executes `run` with `args` and these additional environment variables.
+    pub(super) fn job(
+        &self,
+        key: &JobKey,
+        run: &RunId,
+        args: &[String],
+        variables: &[(&str, &str)],
+    ) -> Value {
+        let template = &self.cron_job["spec"]["jobTemplate"];
         let mut job = json!({
             "apiVersion": "batch/v1",
             "kind": "Job",

@@ -9,7 +9,7 @@ use crate::backend::clock::now;
 use crate::domain::run::text::step_name;
 use crate::domain::time::format_age;
 use crate::domain::undo::{UndoPlan, plan_undo};
-use crate::domain::{CommandTarget, Failure, FailureKind, Policy, RunState, RunView};
+use crate::domain::{CommandTarget, Failure, FailureKind, Permit, Policy, RunState, RunView};
 use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::{Backends, Record, verified_plan};
 
@@ -69,6 +69,26 @@ pub async fn resume(
     let permit = confirm(proposal, policy, options, &mut prompt).await?;
     let run = session::resume(backends, record, permit, Launch::default())?;
     follow(run, options, policy.context.clone(), prompt).await
+}
+
+/// Confirms that the recorded run continues in a Job, which `job` describes.
+pub(crate) async fn confirm_detached_resume(
+    backends: &Backends,
+    proposal: Proposal,
+    policy: &Policy,
+    record: &Record,
+    job: String,
+    options: &RunOptions,
+) -> Result<Permit, Failure> {
+    if options.shows_summary() {
+        let mut summary = summarize("Resume", record);
+        // The Job will trust these because the user has seen them.
+        summary.add("Run", crate::engine::spec::describe_copy(record, backends));
+        summary.add("Changes", record.describe_leftovers());
+        summary.add("Job", [job]);
+        summary.print();
+    }
+    confirm(proposal, policy, options, &mut LinePrompt::new()).await
 }
 
 /// Confirms and undoes the leftover changes of the recorded run.

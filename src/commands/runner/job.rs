@@ -2,6 +2,7 @@
 
 use crate::domain::{Failure, FailureKind, RunId};
 use crate::engine::RunnerIdentity;
+use crate::engine::session::job::Resumption;
 
 /// The Job that a runner belongs to.
 #[derive(Debug, Clone)]
@@ -11,6 +12,8 @@ pub struct Job {
     pub run: Option<RunId>,
     /// What the user confirmed, as JSON.
     pub confirmed: Option<String>,
+    /// Set if `runs resume --detach` created the Job.
+    pub resumption: Option<Resumption>,
 }
 
 impl Job {
@@ -18,6 +21,11 @@ impl Job {
     pub fn from_variables(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let optional = |name: &str| lookup(name).filter(|value| !value.is_empty());
         let required = |name: &str| required_variable(lookup, name);
+        let resumption = optional("PITSTOP_RESUME").map(|text| serde_json::from_str(&text)).transpose();
+        let resumption = resumption.map_err(|error| {
+            Failure::new(FailureKind::Denied, format!("PITSTOP_RESUME is invalid: {error}"))
+                .with_hint("resume the run with the version that the chart has")
+        })?;
         Ok(Self {
             identity: RunnerIdentity {
                 pod: required("PITSTOP_POD_NAME")?,
@@ -31,6 +39,7 @@ impl Job {
             },
             run: optional("PITSTOP_RUN_ID").map(RunId),
             confirmed: optional("PITSTOP_CONFIRMED"),
+            resumption,
         })
     }
 

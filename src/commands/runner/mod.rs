@@ -27,7 +27,8 @@ pub struct Runner {
     pub job: Job,
     pub backends: Backends,
     pub policy: Policy,
-    pub flags: RunFlags,
+    /// The run to start. `None` if the Job only resumes one.
+    pub flags: Option<RunFlags>,
     pub notifier: Notifier,
     /// How long a run that has stopped waits for a command.
     pub wait: Duration,
@@ -37,8 +38,10 @@ pub struct Runner {
 
 /// Implements `pitstop runner`.
 pub(super) async fn run(global: &GlobalFlags, command: RunnerCommand) -> Result<Exit, Failure> {
-    let Some(args) = command.into_run_args() else { return Box::pin(watchdog::run(global)).await };
-    let runner = Box::pin(Runner::connect(global, args)).await;
+    if matches!(command, RunnerCommand::Watchdog) {
+        return Box::pin(watchdog::run(global)).await;
+    }
+    let runner = Box::pin(Runner::connect(global, command.into_run_args())).await;
     let mut observer = observe::Observer::start(runner.as_ref().ok(), global);
     let ending = match runner {
         Ok(runner) => Box::pin(runner.execute(&mut |event| observer.event(event))).await,
@@ -49,7 +52,7 @@ pub(super) async fn run(global: &GlobalFlags, command: RunnerCommand) -> Result<
 }
 
 impl Runner {
-    async fn connect(global: &GlobalFlags, args: RunArgs) -> Result<Self, Failure> {
+    async fn connect(global: &GlobalFlags, args: Option<RunArgs>) -> Result<Self, Failure> {
         // The first process of a container ignores SIGTERM until it has a handler.
         let (mut signals, terminate) = (Signals::new()?, CancellationToken::new());
         let on_signal = terminate.clone();
@@ -58,15 +61,20 @@ impl Runner {
             on_signal.cancel();
         });
         let job = Job::from_variables(&|name| std::env::var(name).ok())?;
-        let RunArgs { target, start, how, .. } = args;
-        if start.unlocked || start.dry_run != DryRun::None {
+        let is_refused = |args: &RunArgs| args.start.unlocked || args.start.dry_run != DryRun::None;
+        if args.as_ref().is_some_and(is_refused) {
             return Err(Failure::new(
                 FailureKind::Denied,
                 "--unlocked and --dry-run cannot be used in a Job",
             )
             .with_hint("remove the flag from the Job's arguments"));
         }
-        let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
+        let environment = Environment::new(global)?;
+        let (flags, environment) = match args {
+            Some(RunArgs { target, how, .. }) => RunFlags::new(target, how, environment)
+                .map(|(flags, environment)| (Some(flags), environment))?,
+            None => (None, environment),
+        };
         let mut backends = connect(&environment).await?;
         ensure_table_applies(&environment.config, backends.cluster.context())?;
         // A Job that finds nothing to do, or continues a run, would not report this otherwise.
@@ -91,6 +99,7 @@ impl Runner {
         let pod = Pod {
             identity: &self.job.identity,
             run: self.job.run.clone(),
+            resumption: self.job.resumption.as_ref(),
             backends: &self.backends,
             policy: &self.policy,
             arguments: self,
@@ -107,7 +116,12 @@ impl Arguments for Runner {
         lock: LockChoice,
         only: Option<&'a NodeName>,
     ) -> BoxFuture<'a, Result<Request, Failure>> {
-        let mut flags = self.flags.clone();
+        let Some(mut flags) = self.flags.clone() else {
+            let failure =
+                Failure::new(FailureKind::Denied, "the cluster has no journal of the run to resume")
+                    .with_hint(format!("find the run with {}", crate::cmd!("pitstop runs list")));
+            return Box::pin(std::future::ready(Err(failure)));
+        };
         if let Some(node) = only {
             flags.target.nodes = vec![node.to_string()];
             flags.target.selector = None;

@@ -90,7 +90,7 @@ fn runner_for(pod: &Value, mut backends: Backends) -> Runner {
         job,
         backends,
         policy: Policy::default(),
-        flags: run_flags(parse_args(&args).expect("valid arguments").1),
+        flags: (args != ["resume"]).then(|| run_flags(parse_args(&args).expect("valid arguments").1)),
         notifier: Notifier::default(),
         wait: Duration::from_hours(1),
         terminate: CancellationToken::new(),

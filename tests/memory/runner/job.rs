@@ -92,10 +92,10 @@ impl<'a> TestJob<'a> {
         backends.settings.runner = Some(identity.clone());
         backends.apply_host_access();
         let runner = Runner {
-            job: Job { identity, run: self.run.clone(), confirmed: None },
+            job: Job { identity, run: self.run.clone(), confirmed: None, resumption: None },
             backends,
             policy: Policy { context: "sim".into(), protected: vec!["*".into()], ..Policy::default() },
-            flags: parse_flags(self.args),
+            flags: Some(parse_flags(self.args)),
             notifier: Notifier::default(),
             wait: WAIT,
             terminate: CancellationToken::new(),

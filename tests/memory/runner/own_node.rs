@@ -6,8 +6,9 @@ use crate::test_env::TestEnv;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{Kind, Policy, Request};
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Caller, prepare};
+use pitstop::engine::{Caller, CommandSpec, prepare};
 use serde_json::json;
+use std::time::Duration;
 
 const CONTROL_PLANES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];
 const SINGLE_NODE: &str = "[size]\ncontrol_planes = 1\nworkers = 0\n";
@@ -99,4 +100,32 @@ async fn plan_of_a_person_ignores_runner_pods() {
     let runner =
         forecast.nodes[0].pods.iter().find(|pod| pod.pod.name.contains("-runner-")).expect("the runner");
     assert!(runner.warnings.is_empty(), "{runner:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn successor_that_refuses_the_run_returns_the_undrained_node() {
+    let mut env = TestEnv::new(CLUSTER);
+    let patch = CommandSpec { argv: vec!["true".to_owned()], timeout: Duration::from_mins(1) };
+    env.backends.settings.service.patch = Some(patch);
+    let mut job = TestJob::scheduled(&env, "monday", "roll worker-1");
+    job.expect_on("worker-1", Exit::HandedOver).await;
+    assert!(is_cordoned(&env, "worker-1").await);
+    let mut successor = job.pod_on("cp-1").await;
+    successor.runner.backends.settings.service.patch = None;
+    let ending = successor.run(|_| {}).await;
+    assert_eq!(ending.exit, Exit::Findings, "{}", ending.summary);
+    assert!(!is_cordoned(&env, "worker-1").await, "{}", ending.summary);
+    assert!(!ending.summary.contains("worker-1 is cordoned"), "{}", ending.summary);
+    assert_eq!(reboots(&env, WORKERS), [0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn successor_uses_its_own_image_for_host_pods() {
+    let env = TestEnv::new(CLUSTER).via_pod();
+    let mut job = TestJob::scheduled(&env, "monday", "roll worker-1");
+    job.expect_on("worker-1", Exit::HandedOver).await;
+    let mut successor = job.pod_on("cp-1").await;
+    successor.runner.backends.settings.service.hosts.pod.image = "pitstop:next".to_owned();
+    let ending = successor.run(|_| {}).await;
+    assert_eq!((ending.exit, reboots(&env, WORKERS)), (Exit::Done, [1, 0, 0]), "{}", ending.summary);
 }

@@ -289,9 +289,10 @@ impl SpecMerge<'_> {
     }
 
     /// Restores the run's transport, unless `--via` overrides it. The image of a host pod runs as root on the nodes, so
-    /// it needs approval like a command.
+    /// it needs approval like a command. A Job reaches hosts as its own configuration says, because it has no other way.
     fn host_access(&mut self, spec: &RunSpec) {
-        let Some(stored) = &spec.hosts else { return };
+        let is_job = self.out.settings.runner.is_some();
+        let Some(stored) = spec.hosts.as_ref().filter(|_| !is_job) else { return };
         let mut access = self.out.settings.service.hosts.clone();
         if !access.is_forced {
             access.via = stored.via;

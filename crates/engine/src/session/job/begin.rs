@@ -1,16 +1,19 @@
 //! Decides whether a pod starts a run, resumes one or has nothing to do.
 
 use super::ending::has_abort;
-use super::{Ending, Pod};
+use super::{Ending, Pod, Resumption};
 use crate::plan::prepare::{Caller, prepare};
+use crate::plan::restore;
 use crate::run::driver::Run;
 use crate::session::{self, Launch, Proposal};
 use crate::store::journal::{self, Record};
 use crate::store::remote_runs;
 use pitstop_domain::run::Departure;
 use pitstop_domain::{
-    Confirmation, Exit, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunState,
+    Change, Confirmation, Exit, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunCommand,
+    RunState,
 };
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -64,7 +67,10 @@ impl Pod<'_> {
             }
         }
         if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
-            return Box::pin(self.rejoin(own)).await;
+            return match self.resumption.filter(|_| !self.has_driven(own)) {
+                Some(resumption) => Box::pin(self.adopt(own, resumption)).await,
+                None => Box::pin(self.rejoin(own)).await,
+            };
         }
         let is_stored =
             |lock: &LeaseRow| records.iter().any(|record| lock.run.as_ref() == Some(&record.header.run));
@@ -81,12 +87,15 @@ impl Pod<'_> {
         Box::pin(self.start_run(LockChoice::Take)).await
     }
 
-    /// Returns whether a pod of this Job has driven the run.
+    /// Returns whether the run is the one that this Job was created for, or one that it has driven.
     fn is_own_run(&self, record: &Record) -> bool {
+        self.run.as_ref() == Some(&record.header.run) || self.has_driven(record)
+    }
+
+    /// Returns whether a pod of this Job has driven the run.
+    fn has_driven(&self, record: &Record) -> bool {
         let mut headers = std::iter::once(&record.header).chain(&record.later_headers);
-        self.run.as_ref() == Some(&record.header.run)
-            || headers.any(|header| header.job.as_ref() == Some(&self.identity.job_uid))
-            || self.holds_lock(record)
+        headers.any(|header| header.job.as_ref() == Some(&self.identity.job_uid)) || self.holds_lock(record)
     }
 
     /// A pod that takes over a run acquires the lock before it updates the copy.
@@ -118,21 +127,66 @@ impl Pod<'_> {
         if let Some(ending) = self.find_ending(&record) {
             return Ok(Beginning::End(ending));
         }
-        let resumed = match self.find_mismatch(&record).await? {
-            None => self.resume_run(&record).await,
-            Some(difference) => {
-                let message =
-                    format!("the in-cluster journal does not match this Job's arguments: {difference}");
-                Err(Failure::new(FailureKind::Denied, message))
-            }
+        let (failure, returned) = match self.find_objection(&record).await? {
+            Some(failure) => (failure, Box::pin(self.return_undrained_nodes(&record)).await),
+            None => match self.resume_run(&record).await {
+                Ok(beginning) => return Ok(beginning),
+                Err(failure) => (failure, Vec::new()),
+            },
         };
-        resumed.map_err(|failure| {
-            let id = &record.header.run;
-            let (resume, abort) =
-                (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
-            let leftovers =
-                record.describe_leftovers().into_iter().map(|left| format!("not reverted: {left}"));
-            failure.with_causes(leftovers).with_hint(format!("resume with {resume}, or undo with {abort}"))
+        let mut leftovers = record.leftovers();
+        leftovers
+            .retain(|left| !matches!(&left.change, Some(Change::Cordon(node)) if returned.contains(node)));
+        let id = &record.header.run;
+        let (resume, abort) =
+            (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+        Err(failure
+            .with_causes(
+                returned.iter().map(|node| format!("{node} was not drained, and is schedulable again")),
+            )
+            .with_causes(leftovers.iter().map(|left| format!("not reverted: {}", left.description)))
+            .with_hint(format!("resume with {resume}, or undo with {abort}")))
+    }
+
+    /// Takes up the stopped run that a user has handed to this Job.
+    async fn adopt(&self, record: &Record, resumption: &Resumption) -> Result<Beginning, Failure> {
+        resumption.ensure_current(record)?;
+        let Some(record) = self.claim(record).await? else { return Ok(Beginning::Wait) };
+        resumption.ensure_current(&record)?;
+        let (id, abort) = (&record.header.run, crate::cmd!("pitstop runs abort {}", record.header.run));
+        let hint = format!("resume it without --detach, or run {abort} and start a new run");
+        if let Some(failure) = self.find_objection(&record).await? {
+            return Err(failure.with_hint(hint));
+        }
+        if restore::restore(self.backends, &record, false, BTreeSet::new())?.ignores_local {
+            return Err(failure!(
+                Denied,
+                "the Job's configuration has a hook, check or wait that run {id} lacks"
+            )
+            .with_hint(hint));
+        }
+        let beginning = self.resume_run(&record).await?;
+        // A successor keeps a pause, but this pod acts for a user who has resumed the run.
+        if let Beginning::Follow(run) = &beginning
+            && record.view.as_ref().is_some_and(|view| view.paused_by.is_some())
+        {
+            let _ = run.commands.send(RunCommand::Resume { accept: BTreeMap::new() }).await;
+        }
+        Ok(beginning)
+    }
+
+    /// Returns why this Job must not continue the run: its journal differs from the Job's arguments or configuration.
+    async fn find_objection(&self, record: &Record) -> Result<Option<Failure>, Failure> {
+        if let Some(difference) = self.find_mismatch(record).await? {
+            return Ok(Some(failure!(
+                Denied,
+                "the in-cluster journal does not match this Job's arguments: {difference}"
+            )));
+        }
+        Ok(match restore::review(self.backends, record, has_abort(record)) {
+            Ok(review) if review.unapproved.is_empty() => None,
+            Ok(review) => Some(restore::approval_required(record, &review)),
+            Err(failure) => Some(failure),
         })
     }
 
@@ -151,6 +205,11 @@ impl Pod<'_> {
     /// Describes how the run differs from what this Job's arguments request. Anyone who can edit the ConfigMap can forge a
     /// journal, so it must not add nodes or options. Commands and destinations are compared when the run is resumed.
     pub(super) async fn find_mismatch(&self, record: &Record) -> Result<Option<String>, Failure> {
+        if let Some(resumption) = self.resumption {
+            return Ok(
+                (!resumption.matches(record)).then(|| "it has changed since it was confirmed".to_owned())
+            );
+        }
         let (stored, backends) = (record.request(), self.backends);
         let Some(first) = stored.nodes.first() else { return Ok(Some("it has no nodes".to_owned())) };
         let mut wanted = self.arguments.request(LockChoice::Take, Some(first)).await?;
@@ -199,9 +258,9 @@ impl Pod<'_> {
             return session::abort(backends.clone(), record, permit, Launch::default())
                 .map(Beginning::Follow);
         }
+        let accept = self.resumption.map(|resumption| resumption.accept.clone()).unwrap_or_default();
         let proposal =
-            Box::pin(Proposal::resume(backends, record, Vec::new(), |text| self.arguments.notify(text)))
-                .await?;
+            Box::pin(Proposal::resume(backends, record, accept, |text| self.arguments.notify(text))).await?;
         if let Some(holder) = proposal.lock.as_ref().filter(|_| self.identity.is_scheduled) {
             return Ok(Beginning::skip(format!("the maintenance lock is held by {holder}")));
         }
@@ -230,7 +289,7 @@ impl Pod<'_> {
     }
 
     /// A Job is bound to its cluster, so it counts as naming a protected context.
-    fn confirmation(&self) -> Confirmation {
+    pub(super) fn confirmation(&self) -> Confirmation {
         Confirmation::Flag { context: Some(self.policy.context.clone()) }
     }
 }

@@ -7,10 +7,13 @@ mod begin;
 mod ending;
 mod follow;
 mod postponed;
+mod refusal;
+mod resumption;
 mod scheduled;
 pub mod watchdog;
 
 pub use ending::Ending;
+pub use resumption::Resumption;
 
 use crate::plan::prepare::Prepared;
 use crate::session::publisher;
@@ -42,6 +45,8 @@ pub struct Pod<'a> {
     pub identity: &'a RunnerIdentity,
     /// The ID that `--detach` chose for the run. `None` in a scheduled Job.
     pub run: Option<RunId>,
+    /// Set if the Job was created to resume that run.
+    pub resumption: Option<&'a Resumption>,
     pub backends: &'a Backends,
     pub policy: &'a Policy,
     pub arguments: &'a dyn Arguments,

@@ -150,6 +150,13 @@ impl RunSpec {
     }
 }
 
+/// Lists the nodes, options, accepted checks and progress that an in-cluster copy claims.
+pub fn describe_copy(record: &Record, backends: &Backends) -> Vec<String> {
+    let Some(plan) = record.plan() else { return Vec::new() };
+    let lines = details::describe(record, plan, &RunSpec::of(record, plan, backends));
+    lines.iter().map(|line| escape(line)).collect()
+}
+
 /// Returns whether the patch command in `backends` is the one that the run was started with. No command on both sides counts as
 /// a match.
 pub fn patch_matches(backends: &Backends, record: &Record) -> bool {
