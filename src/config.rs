@@ -35,14 +35,18 @@ use std::path::{Path, PathBuf};
 pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
     let path = explicit_path.map(Path::to_owned).or_else(|| config_path().filter(|path| path.exists()));
     let Some(path) = path else { return Ok(Config::default()) };
+    parse(&read(&path)?, &path)
+}
+
+/// Reads the text of a configuration file.
+pub fn read(path: &Path) -> Result<String, Failure> {
     let read_error = |reason: String| {
         let message = format!("could not read configuration file {}: {reason}", path.display());
         Failure::new(FailureKind::Local, message)
     };
-    let bytes = std::fs::read(&path)
+    let bytes = std::fs::read(path)
         .map_err(|error| read_error(error.to_string()).with_hint("check --config and PITSTOP_CONFIG"))?;
-    let text = decode(&bytes).map_err(read_error)?;
-    parse(&text, &path)
+    decode(&bytes).map_err(read_error)
 }
 
 /// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its directory.

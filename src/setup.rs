@@ -46,7 +46,8 @@ fn self_command(global: &GlobalFlags) -> Vec<String> {
     std::iter::once(executable).chain(flags.flatten()).collect()
 }
 
-fn kube_options(global: &GlobalFlags) -> KubeOptions {
+/// Returns the connection settings that the flags alone determine.
+pub(crate) fn kube_options(global: &GlobalFlags) -> KubeOptions {
     // Treat empty values as unset.
     let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     // A pasted command inherits `$PITSTOP_CONFIG` from the shell.
@@ -78,8 +79,12 @@ impl Environment {
     /// Loads the configuration and applies the global flags.
     pub fn new(global: &GlobalFlags) -> Result<Self, Failure> {
         let non_empty = global.config.as_deref().filter(|path| !path.as_os_str().is_empty());
-        let config = crate::config::load(non_empty)?;
-        Ok(Self {
+        Ok(Self::with_config(global, crate::config::load(non_empty)?))
+    }
+
+    /// Applies the global flags to `config`.
+    pub fn with_config(global: &GlobalFlags, config: Config) -> Self {
+        Self {
             is_read_only: global.read_only || config.read_only,
             kube: KubeOptions { read_only: global.read_only || config.read_only, ..kube_options(global) },
             state_dir: crate::config::state_dir(),
@@ -90,7 +95,7 @@ impl Environment {
             via: global.via,
             program: self_command(global),
             config,
-        })
+        }
     }
 
     /// Builds the notifier. The webhook is loaded only if `with_webhook` is set.

@@ -4,6 +4,7 @@ mod approval;
 mod attach;
 mod if_needed;
 mod job;
+mod job_config;
 mod observed;
 mod own_node;
 mod roles;

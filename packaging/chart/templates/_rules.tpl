@@ -138,6 +138,13 @@
     verbs: ["get", "create"]
 {{- end }}
 
+{{- define "pitstop.rules.jobConfig" }}
+  # the copy of the configuration that all pods of one Job use
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    verbs: ["get", "create"]
+{{- end }}
+
 {{- define "pitstop.rules.watchdog" }}
   # marks the pod of a lost runner as failed
   - apiGroups: [""]

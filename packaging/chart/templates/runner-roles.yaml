@@ -5,6 +5,7 @@
 {{- $roles := list
   (dict "suffix" "runner" "rules" $rules)
   (dict "suffix" "runner-lock" "namespace" (include "pitstop.lockNamespace" .) "rules" (include "pitstop.rules.lock" .))
+  (dict "suffix" "runner-config" "namespace" .Release.Namespace "rules" (include "pitstop.rules.jobConfig" .))
   (dict "suffix" "runner-etcd" "namespace" "kube-system" "rules" (include "pitstop.rules.etcd" .)) }}
 {{- with include "pitstop.hostNamespace" . }}
 {{- $rules := print (include "pitstop.rules.hostPods" $) (include "pitstop.rules.etcd" $) }}

@@ -1,11 +1,13 @@
 //! Implements `pitstop runner`, which starts or resumes a run inside a Kubernetes Job.
 
 mod job;
+mod job_config;
 pub mod observe;
 mod watchdog;
 
 pub use crate::engine::session::job::Ending;
 pub use job::Job;
+pub use job_config::load_job_config;
 
 use super::headless::signals::Signals;
 use super::headless::{Exit, print_notice};
@@ -69,7 +71,10 @@ impl Runner {
             )
             .with_hint("remove the flag from the Job's arguments"));
         }
-        let environment = Environment::new(global)?;
+        let loading = Box::pin(job_config::environment(global, &job.identity));
+        // A pod that is terminated starts nothing, so its configuration does not matter.
+        let environment =
+            terminate.run_until_cancelled(loading).await.unwrap_or_else(|| Environment::new(global))?;
         let (flags, environment) = match args {
             Some(RunArgs { target, how, .. }) => RunFlags::new(target, how, environment)
                 .map(|(flags, environment)| (Some(flags), environment))?,

@@ -39,6 +39,7 @@ mod hazards;
 mod hedge;
 mod host_pod;
 mod inspect;
+mod job_config;
 mod jobs;
 mod journal_copies;
 mod kured;

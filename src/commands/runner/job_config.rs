@@ -1,0 +1,81 @@
+//! Gives all pods of a Job the same configuration.
+//!
+//! A Job's image and arguments never change, but the file that it mounts changes with every upgrade of the release. The first
+//! pod therefore stores that file in the cluster, and its successors read it there.
+
+use crate::backend::Cluster;
+use crate::backend::kube::JobKey;
+use crate::cli::GlobalFlags;
+use crate::commands::headless::print_notice;
+use crate::config::{self, Config};
+use crate::domain::guard::grant;
+use crate::domain::{Confirmation, Failure, FailureKind, GuardInput, Kind, Policy, Request};
+use crate::engine::RunnerIdentity;
+use crate::setup::{Environment, kube_options};
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long an API outage may last. The Job's own run may have caused it.
+const PATIENCE: Duration = Duration::from_mins(10);
+
+/// Builds the environment of a runner.
+pub(super) async fn environment(
+    global: &GlobalFlags,
+    identity: &RunnerIdentity,
+) -> Result<Environment, Failure> {
+    let path = global.config.as_deref().filter(|path| !path.as_os_str().is_empty());
+    // The connection must not depend on the file, which may now be one that this version cannot read.
+    let (Some(path), Ok(cluster)) = (path, Cluster::connect(&kube_options(global)).await) else {
+        return Environment::new(global);
+    };
+    Ok(Environment::with_config(global, load_job_config(&cluster, identity, path).await?))
+}
+
+/// Returns the configuration that the Job's first pod found at `path`.
+pub async fn load_job_config(
+    cluster: &Cluster,
+    identity: &RunnerIdentity,
+    path: &Path,
+) -> Result<Config, Failure> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match fetch_or_store(cluster, identity, path).await {
+            // Roles that were written for an earlier version lack the permission, and a quota may leave no room.
+            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Refused) => {
+                print_notice(&format!("a change of the configuration may stop this Job's run: {failure}"));
+                return config::load(Some(path));
+            }
+            // After a conflict, another pod has stored its configuration.
+            Err(failure) if failure.kind.is_transient() && Instant::now() < deadline => {
+                print_notice(&format!("{failure}; retrying"));
+            }
+            result => return result,
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn fetch_or_store(
+    cluster: &Cluster,
+    identity: &RunnerIdentity,
+    path: &Path,
+) -> Result<Config, Failure> {
+    let job = JobKey { namespace: identity.namespace.clone(), name: identity.job.clone() };
+    if let Some(text) = cluster.fetch_job_config(&job, &identity.job_uid).await? {
+        return config::parse(&text, path);
+    }
+    let text = config::read(path)?;
+    let config = config::parse(&text, path)?;
+    // Such a Job refuses every run, and must change nothing.
+    if config.read_only {
+        return Ok(config);
+    }
+    // Whoever created the Job has confirmed it, and this changes nothing else.
+    let (request, confirmation) =
+        (Request::new(Kind::Unlock, Vec::new()), Confirmation::Flag { context: None });
+    let permit = grant(&Policy::default(), &request, GuardInput::default(), confirmation)?;
+    cluster.store_job_config(&job, &identity.job_uid, &text, &permit).await?;
+    Ok(config)
+}
