@@ -223,6 +223,22 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
+  name: pitstop-runner-config
+  namespace: pitstop
+  labels:
+    app.kubernetes.io/component: runner
+    app.kubernetes.io/instance: pitstop
+    app.kubernetes.io/name: pitstop
+    app.kubernetes.io/version: 0.3.0
+rules:
+  # the copy of the configuration that all pods of one Job use
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    verbs: ["get", "create"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
   name: pitstop-runner-etcd
   namespace: kube-system
   labels:
@@ -289,6 +305,25 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: pitstop-runner-lock
+subjects:
+  - kind: ServiceAccount
+    name: pitstop
+    namespace: pitstop
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: pitstop-runner-config
+  namespace: pitstop
+  labels:
+    app.kubernetes.io/component: runner
+    app.kubernetes.io/instance: pitstop
+    app.kubernetes.io/name: pitstop
+    app.kubernetes.io/version: 0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: pitstop-runner-config
 subjects:
   - kind: ServiceAccount
     name: pitstop
