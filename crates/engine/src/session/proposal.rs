@@ -10,7 +10,7 @@ use crate::store::journal::Record;
 use pitstop_domain::guard::{grant_for, required_level_for};
 use pitstop_domain::{
     ClusterState, ConfirmLevel, Confirmation, Failure, GuardInput, Kind, NodeName, Permit, PermitPurpose,
-    Policy, Request,
+    Plan, Policy, Request, StepKind,
 };
 
 /// A request that has passed the checks which precede its confirmation.
@@ -21,6 +21,12 @@ pub struct Proposal {
     /// Describes another holder of the maintenance lock, if there is one.
     pub lock: Option<String>,
     cluster: Option<ClusterState>,
+    /// Whether the run has steps that a person performs, which no flag can confirm.
+    has_manual_steps: bool,
+}
+
+fn has_manual_steps(plan: &Plan) -> bool {
+    plan.steps.iter().any(|step| step.kind == StepKind::ByHand)
 }
 
 impl Proposal {
@@ -34,6 +40,7 @@ impl Proposal {
             request: prepared.request.clone(),
             lock: prepared.lock.clone(),
             cluster: Some(prepared.facts.cluster.clone()),
+            has_manual_steps: has_manual_steps(&prepared.plan),
         })
     }
 
@@ -65,6 +72,7 @@ impl Proposal {
             lock: lock_holder(backends, &request, Some(&record.header.run)).await,
             request,
             cluster: Some(input.cluster),
+            has_manual_steps: record.plan().is_some_and(has_manual_steps),
         })
     }
 
@@ -72,13 +80,25 @@ impl Proposal {
     pub fn abort(backends: &Backends, record: &Record) -> Result<Self, Failure> {
         ensure_inactive(record)?;
         check_takeover(record, &backends.settings, true)?;
-        Ok(Self { purpose: PermitPurpose::Undo, request: record.request(), lock: None, cluster: None })
+        Ok(Self {
+            purpose: PermitPurpose::Undo,
+            request: record.request(),
+            lock: None,
+            cluster: None,
+            has_manual_steps: false,
+        })
     }
 
     /// Proposes to approve a control-plane node for the roll of another process, which repeats the checks itself.
     pub fn approve(node: &NodeName) -> Self {
         let request = Request::new(Kind::Roll, vec![node.clone()]);
-        Self { purpose: PermitPurpose::Resume { request_sent: true }, request, lock: None, cluster: None }
+        Self {
+            purpose: PermitPurpose::Resume { request_sent: true },
+            request,
+            lock: None,
+            cluster: None,
+            has_manual_steps: false,
+        }
     }
 
     /// Returns how the request must be confirmed. Fails if `policy` denies it, or if it is unsafe.
@@ -88,6 +108,10 @@ impl Proposal {
 
     /// Returns the permit if `confirmation` is sufficient. The cluster state is dropped, because it can be large.
     pub fn grant(self, policy: &Policy, confirmation: Confirmation) -> Result<Permit, Failure> {
+        if self.has_manual_steps && matches!(confirmation, Confirmation::Flag { .. }) {
+            return Err(failure!(Local, "--yes cannot confirm the steps that you perform by hand")
+                .with_hint("remove --yes, and run the command in a terminal"));
+        }
         grant_for(self.purpose, policy, &self.request, self.guard_input(), confirmation)
     }
 

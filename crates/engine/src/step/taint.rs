@@ -56,6 +56,7 @@ pub(crate) async fn taint_pending(ctx: &StepContext) -> StepResult {
         match ctx.retry("tainting", request).await {
             Ok(_) => {}
             Err(failure) if failure.kind == FailureKind::NotFound => {}
+            Err(failure) if failure.kind == FailureKind::Denied => return Err(failure),
             Err(failure) => {
                 return Err(failure.with_hint(
                     "grant the RBAC permission to patch nodes, or skip the taints (K); without them, pods may be \

@@ -121,13 +121,14 @@ impl Driver {
         shared.doubts.uncleared.lock().extend(uncleared);
         let unrecorded = audit.find_unrecorded(&leftovers, end).boxed().await;
         leftovers.extend(unrecorded);
+        leftovers.extend(audit.find_unrecorded_hooks(end));
         leftovers.extend(audit.release_lost_cordons(end).boxed().await);
         compare_with_initial_state(shared, end).await;
         self.finish_probes().await;
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
         // Read last, so that the result is as recent as possible.
-        let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
+        let late = audit.find_late_arrivals(&leftovers).boxed().await;
         leftovers.extend(late);
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Leftovers<'_> {
     /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort removes them.
@@ -190,14 +191,25 @@ impl Leftovers<'_> {
     }
 
     /// Reports the lock and the host pods that other processes of this run, or its delayed requests, have in the cluster.
-    pub(super) async fn find_late_arrivals(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
+    pub(super) async fn find_late_arrivals(&self, known: &[Leftover]) -> Vec<Leftover> {
         if !self.may_have_changed_cluster() {
             return Vec::new();
         }
         let (lock, mut found) =
-            futures::join!(self.find_unrecorded_lock(known, end), self.find_unrecorded_host_pods(known));
+            futures::join!(self.find_unrecorded_lock(known), self.find_unrecorded_host_pods(known));
         found.extend(lock);
         found
+    }
+
+    /// Reports the hooks that may be due although the record of a resumed run does not show it.
+    pub(super) fn find_unrecorded_hooks(&self, end: RunState) -> Vec<Leftover> {
+        if !self.is_resumed || end == RunState::Done || self.shared.plan.parent.is_some() {
+            return Vec::new();
+        }
+        let Some(view) = self.shared.events.view() else { return Vec::new() };
+        let node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
+        let runs = node_runs.filter_map(|node_run| node_run.child.as_deref()).chain([&view]);
+        runs.flat_map(hooks_in_doubt).collect()
     }
 
     /// Returns whether this is the pod of a Job that has not acquired the lock, so that another pod may drive the run.
@@ -241,13 +253,12 @@ impl Leftovers<'_> {
 
     /// Reports another process that holds the lock under this run's ID. Two pods of a Job can start the same run, and two
     /// users can take up a run that has released its lock.
-    async fn find_unrecorded_lock(&self, known: &[Leftover], end: RunState) -> Option<Leftover> {
+    async fn find_unrecorded_lock(&self, known: &[Leftover]) -> Option<Leftover> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
         let is_known = known.iter().any(|leftover| leftover.change == change);
         let may_be_second_pod = self.may_be_second_pod();
         let uses_lock = shared.events.any_step(StepKind::Lock, |_| true);
-        // Nobody takes up a run that is complete.
-        if is_known || !uses_lock || end == RunState::Done && !may_be_second_pod {
+        if is_known || !uses_lock {
             return None;
         }
         // A roll with `--if-needed` releases the lock after its query, and looks stopped to others until it takes it again.
@@ -255,7 +266,15 @@ impl Leftovers<'_> {
             shared.events.any_step(StepKind::Unlock, |step| !step.is_undo && step.attempts > 0);
         let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
         let may_be_second_user = self.is_resumed || has_released || self.is_selected() && is_missing;
-        let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
+        // One failed request must not put a complete run in doubt.
+        let fetch = async {
+            loop {
+                match shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace).await {
+                    Err(error) if error.kind.is_transient() => tokio::time::sleep(RETRY_INTERVAL).await,
+                    result => return result,
+                }
+            }
+        };
         let show = cmd!("pitstop runs show {}", shared.run);
         match tokio::time::timeout(READ_TIMEOUT, fetch).await {
             Ok(Ok(lease)) if lease.as_ref().and_then(|lease| lease.run.as_ref()) == Some(&shared.run) => {
@@ -292,6 +311,23 @@ impl Leftovers<'_> {
             format!("{node} is cordoned by run {run} of {holder}; verify the node, then run {uncordon}");
         Some(Leftover { description, change })
     }
+}
+
+/// A hook leaves no trace in the cluster. One that the record shows as next in line may therefore have run.
+fn hooks_in_doubt(run: &RunView) -> Vec<Leftover> {
+    use StepKind::{After, AfterNode, Before, BeforeNode, Cordon, Lock};
+    let steps_of = |kind| run.steps.iter().filter(move |step| step.step.kind == kind);
+    let has_begun = |kind| steps_of(kind).any(|step| step.attempts > 0 || step.state.is_done_or_skipped());
+    let mut found = Vec::new();
+    for (previous, before, after) in [(Cordon, BeforeNode, AfterNode), (Lock, Before, After)] {
+        let (Some(first), Some(second)) = (steps_of(before).next(), steps_of(after).next()) else { continue };
+        if has_begun(previous) && !has_begun(before) {
+            let (first, second) = (&first.step.command, &second.step.command);
+            let text = format!("an earlier process may have run the hook {first}; if it has, run {second}");
+            found.push(Leftover::from_description(text));
+        }
+    }
+    found
 }
 
 /// Returns whether the run has reached the step that marks `node`.
