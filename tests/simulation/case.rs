@@ -30,6 +30,12 @@ pub struct Cluster {
     pub host_pods: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub load_balancer: bool,
+    /// Whether users have a health check, and hooks around each run and each node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hooks: bool,
+    /// Whether users have BMCs, a provisioner and a command for rolls.
+    #[serde(skip_serializing_if = "is_default")]
+    pub programs: bool,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,
@@ -150,6 +156,8 @@ pub enum Fault {
         control_plane: bool,
         seconds: u64,
     },
+    /// The current node, which was lost, is powered on again.
+    LostNodeReturns,
     /// Another user uncordons the current node.
     Uncordon,
     /// Another user cordons the last worker.

@@ -81,6 +81,12 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
 }
 
 async fn request(backends: &Backends, args: RunArgs) -> Result<Request, Failure> {
+    if args.target.kind == Action::Run(Kind::Move) {
+        return Ok(Request {
+            to: args.target.nodes.first().cloned(),
+            ..Request::new(Kind::Move, Vec::new())
+        });
+    }
     let lock = if args.start.adopt_lock { LockChoice::Adopt } else { LockChoice::Take };
     flags(args).to_request(backends, lock).await
 }

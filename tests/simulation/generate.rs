@@ -50,10 +50,29 @@ enum Theme {
     Takeovers,
 }
 
+/// A run that starts programs. Every eighth seed has one of these in turn, under any theme, so that few seeds reach them all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WithPrograms {
+    Hooks,
+    Replace,
+    Command,
+    PowerCycle,
+    Migrate,
+}
+
+impl WithPrograms {
+    fn of_seed(seed: u64) -> Option<Self> {
+        use WithPrograms::{Command, Hooks, Migrate, PowerCycle, Replace};
+        let turns = [Hooks, Replace, Command, PowerCycle, Hooks, Replace, Migrate];
+        (seed % 8 == 3).then(|| turns[(seed / 8 % 7) as usize])
+    }
+}
+
 struct Generator {
     dice: Dice,
     theme: Theme,
     cluster: Cluster,
+    programs: Option<WithPrograms>,
     /// Whether the first run is a roll.
     is_roll: bool,
 }
@@ -62,31 +81,41 @@ pub fn generate(seed: u64) -> Case {
     use Theme::{Edits, Failures, Mixed, Rivals, Takeovers};
     let mut dice = Dice::new(seed);
     let theme = dice.pick(&[Mixed, Mixed, Mixed, Rivals, Edits, Failures, Takeovers, Takeovers]);
+    let programs = WithPrograms::of_seed(seed);
+    let needs_etcd = matches!(programs, Some(WithPrograms::Replace | WithPrograms::PowerCycle));
     let control_planes = match theme {
+        _ if needs_etcd => dice.pick(&[3, 3, 5]),
         Mixed => dice.pick(&[1, 1, 3, 3, 5]),
         Rivals | Failures => dice.pick(&[3, 3, 3, 5]),
         Edits | Takeovers => dice.pick(&[1, 1, 1, 3]),
     };
     let distribution = match control_planes {
+        _ if programs.is_some() => Distribution::Kubeadm,
         1 if dice.chance(35) => {
             dice.pick(&[Distribution::K3s, Distribution::Microk8s, Distribution::Managed])
         }
         3 if dice.chance(10) => Distribution::Microk8s,
         _ => Distribution::Kubeadm,
     };
-    let is_single_node =
-        theme == Mixed && control_planes == 1 && distribution != Distribution::Managed && dice.chance(20);
+    let is_single_node = programs.is_none()
+        && theme == Mixed
+        && control_planes == 1
+        && distribution != Distribution::Managed
+        && dice.chance(20);
     let cluster = Cluster {
         distribution,
         control_planes,
         workers: if is_single_node { 0 } else { dice.pick(&[2, 2, 2, 3]) },
         host_pods: dice.chance(12),
         load_balancer: dice.chance(20),
+        hooks: programs == Some(WithPrograms::Hooks)
+            || programs == Some(WithPrograms::Command) && dice.chance(50),
+        programs: programs.is_some(),
         patch_seconds: if dice.chance(if theme == Edits { 75 } else { 15 }) { 60 } else { 0 },
         shutdown_seconds: if dice.chance(if theme == Rivals { 75 } else { 10 }) { 200 } else { 0 },
         slow_boot_seconds: if dice.chance(20) { 90 } else { 0 },
     };
-    let mut generator = Generator { dice, theme, cluster, is_roll: false };
+    let mut generator = Generator { dice, theme, cluster, programs, is_roll: false };
     let mut processes = generator.processes();
     // A roll that may not read the pause annotation warns and continues, so that older roles keep working.
     let faults = || processes.iter().flat_map(|process| &process.faults);
@@ -107,10 +136,16 @@ impl Generator {
         let command = self.command();
         self.is_roll = command.starts_with("roll");
         let front_end = match self.dice.pick(&[FrontEnd::Yes, FrontEnd::Job, FrontEnd::Keys]) {
+            // Each step of a migration needs a user.
+            _ if command.starts_with("move") => FrontEnd::Keys,
             _ if command.starts_with("resolve") || self.theme != Theme::Mixed && self.dice.chance(75) => {
                 FrontEnd::Yes
             }
-            FrontEnd::Job if command.starts_with("upgrade") || command.starts_with("defrag") => FrontEnd::Yes,
+            FrontEnd::Job
+                if ["upgrade", "defrag", "replace", "power"].iter().any(|kind| command.starts_with(kind)) =>
+            {
+                FrontEnd::Yes
+            }
             front_end => front_end,
         };
         let steps = self.steps_of(&command);
@@ -153,7 +188,23 @@ impl Generator {
         if workers.is_empty() {
             return format!("reboot cp-1 --no-drain{outage}");
         }
+        let mut any_node = || {
+            let role = if dice.chance(70) { &control_planes } else { &workers };
+            dice.some(role, 1)
+        };
+        match self.programs {
+            Some(WithPrograms::Replace) => return format!("replace {}", any_node()),
+            Some(WithPrograms::PowerCycle) => return format!("power-cycle {}", any_node()),
+            Some(WithPrograms::Migrate) => return "move next".to_owned(),
+            Some(WithPrograms::Command) => {
+                let node = any_node();
+                let other = if node == "worker-1" { "worker-2" } else { "worker-1" };
+                return format!("roll {node} {other} --action command:service {pace}{outage}");
+            }
+            Some(WithPrograms::Hooks) | None => {}
+        }
         let kinds: &[&str] = match self.theme {
+            _ if self.programs.is_some() => &["worker", "cp", "workers", "workers"],
             Theme::Mixed => &[
                 "drain", "worker", "worker", "cp", "cp", "workers", "workers", "cps", "both", "resolve",
                 "upgrade", "defrag",
@@ -198,6 +249,12 @@ impl Generator {
             Preflight, Reboot, Recheck, Remedy, Settle, Uncordon, Verify,
         };
         let mut steps = match command.split(' ').next() {
+            Some("replace") => {
+                use StepKind::{DeleteNode, Join, Provision, RemoveMember};
+                return vec![Preflight, Backup, Recheck, RemoveMember, DeleteNode, Provision, Join, Verify];
+            }
+            Some("power-cycle") => return vec![StepKind::Lock, StepKind::Power, StepKind::Power],
+            Some("move") => return vec![StepKind::Inspect, StepKind::ByHand, StepKind::Measure],
             Some("drain") => return vec![Cordon, Drain, Drain],
             Some("resolve") => return vec![Diagnose, Remedy, Remedy, Remedy],
             Some("defrag") => return vec![Preflight, Backup, Defragment, Defragment],
@@ -206,6 +263,14 @@ impl Generator {
             }
             _ => vec![Preflight, Cordon, Drain, Drain, Recheck, Reboot, Down, Back, Verify, Uncordon, Settle],
         };
+        if self.programs == Some(WithPrograms::Command) {
+            steps.retain(|step| !matches!(step, Reboot | Down | Back));
+            steps.extend([StepKind::Command; 4]);
+        }
+        if self.cluster.hooks {
+            use StepKind::{After, AfterNode, Before, BeforeNode, Health, HealthAfter};
+            steps.extend([Before, After, BeforeNode, AfterNode, Health, HealthAfter]);
+        }
         for (step, seconds) in [
             (Patch, self.cluster.patch_seconds),
             (Down, self.cluster.shutdown_seconds),
@@ -261,6 +326,9 @@ impl Generator {
         };
         let dice = &mut self.dice;
         let fault = match dice.pick(families) {
+            "edit" | "node" if steps.contains(&StepKind::RemoveMember) && dice.chance(60) => {
+                Fault::LostNodeReturns
+            }
             "edit" if steps.contains(&StepKind::Remedy) => Fault::EditSettings,
             "edit" if self.is_roll && dice.chance(50) => {
                 dice.pick(&[Fault::Pause { seconds: 400 }, Fault::Exclude])

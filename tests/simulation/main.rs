@@ -13,6 +13,7 @@ mod generate;
 mod network;
 mod play;
 mod process;
+mod programs;
 mod shrink;
 #[path = "../support/test_case.rs"]
 mod test_case;

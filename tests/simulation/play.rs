@@ -71,6 +71,11 @@ pub fn play(case: &Case) -> Played {
             sim::entropy::seed_thread(case.seed, jiff::Timestamp::from_second(EPOCH).expect("a time"));
             let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve")).await;
             world.reached.lock().insert(format!("cluster {:?}", case.cluster.distribution));
+            crate::programs::install(&world);
+            if let Some(node) = case.processes[0].command.strip_prefix("replace ") {
+                world.sim.machine(node).expect("a machine").power_off();
+                sleep(Duration::from_mins(6)).await;
+            }
             let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
             stage.run_processes().await;
             stage.heal().await;
@@ -121,6 +126,10 @@ impl Stage<'_> {
             "resolve" => Goal::Remedy,
             "defrag" => Goal::Defragment,
             "unlock" => Goal::Unlock,
+            "power-cycle" => Goal::PowerCycle,
+            "replace" => Goal::Replace,
+            "move" => Goal::Migrate,
+            _ if words.contains(&"--action") => Goal::Command,
             _ if words.contains(&"--no-drain") => Goal::RebootWithPods,
             _ => Goal::Reboot,
         };

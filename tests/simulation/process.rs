@@ -101,6 +101,7 @@ impl Process {
             let argv = vec!["sleep".to_owned(), world.spec.patch_seconds.to_string()];
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
+        crate::programs::configure(&mut settings.service, world);
         let env = TestEnv { sim: world.sim.clone(), backends, dir, auditor: None };
         if world.spec.host_pods { env.via_pod() } else { env }
     }
@@ -171,6 +172,7 @@ impl Process {
             Fault::NodeFails { control_plane, seconds } => {
                 tokio::spawn(async move { world.fail_node(control_plane, &node, seconds).await });
             }
+            Fault::LostNodeReturns => world.sim.machine(&node).expect("a machine").power_on(),
             Fault::Uncordon => drop(tokio::spawn(async move { world.set_cordon(&node, false).await })),
             Fault::Cordon => {
                 let last = world.sim.machines().last().expect("a machine").name().to_owned();

@@ -41,13 +41,14 @@ fn simplifications(case: &Case) -> Vec<Case> {
             add(&|case| _ = case.processes[index].faults.remove(fault));
         }
     }
-    let options: [fn(&mut Cluster); 6] = [
+    let options: [fn(&mut Cluster); 7] = [
         |cluster| cluster.distribution = Distribution::Kubeadm,
         |cluster| cluster.shutdown_seconds = 0,
         |cluster| cluster.slow_boot_seconds = 0,
         |cluster| cluster.patch_seconds = 0,
         |cluster| cluster.host_pods = false,
         |cluster| cluster.load_balancer = false,
+        |cluster| cluster.hooks = false,
     ];
     for option in options {
         add(&|case| option(&mut case.cluster));

@@ -53,6 +53,22 @@ pub enum Goal {
     Remedy,
     Defragment,
     Unlock,
+    /// A roll's own command.
+    Command,
+    PowerCycle,
+    Replace,
+    Migrate,
+}
+
+/// A program that pitstop runs on the user's machine, or has a BMC run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Program {
+    /// The hook before a node, or with `None` that before the run.
+    Before(Option<String>),
+    After(Option<String>),
+    Command(String),
+    PowerCycle(String),
+    Provision(String),
 }
 
 /// An API request that changed something.
@@ -137,6 +153,13 @@ pub enum Fact {
         node: String,
         kind: Disruption,
     },
+    /// Every user has hooks around each run and each node.
+    HooksConfigured,
+    Ran(Program),
+    /// The Node object or the etcd member of a machine has been removed.
+    Removed {
+        node: String,
+    },
     /// A user confirmed a run.
     Confirmed {
         run: RunNumber,
@@ -200,6 +223,8 @@ struct Recorder {
     /// Each machine, with its last recorded state.
     machines: Vec<(sim::Machine, Option<MachineState>)>,
     etcd: sim::Ensemble,
+    /// The machines that had an etcd member when they were last seen.
+    members: BTreeSet<String>,
     /// The latest fact about each object, so that only changes are recorded.
     latest: BTreeMap<String, Fact>,
     entries: Vec<Entry>,
@@ -215,6 +240,7 @@ impl History {
             changes: store.subscribe(Some(store.revision())).expect("a fresh revision"),
             machines: sim.machines().iter().map(|machine| (machine.clone(), None)).collect(),
             etcd: sim.ensemble().clone(),
+            members: BTreeSet::new(),
             latest: BTreeMap::new(),
             entries: Vec::new(),
         };
@@ -280,6 +306,12 @@ impl Recorder {
             self.observe(change.resource, &change.object, change.kind != ChangeKind::Deleted);
         }
         for (machine, known) in &mut self.machines {
+            let node = machine.name().to_owned();
+            if self.etcd.member_id(&node).is_some() {
+                self.members.insert(node);
+            } else if self.members.remove(&node) {
+                self.entries.push(Entry { at: self.started.elapsed(), fact: Fact::Removed { node } });
+            }
             let is_control_plane = machine.is_control_plane();
             let is_up = machine.power().borrow().is_serving()
                 && (!is_control_plane || self.etcd.is_up(machine.name()));
@@ -297,6 +329,9 @@ impl Recorder {
         let name = metadata["name"].as_str().unwrap_or_default().to_owned();
         let key =
             format!("{} {}/{name}", resource.plural, metadata["namespace"].as_str().unwrap_or_default());
+        if *resource == NODES && !exists {
+            self.push(Fact::Removed { node: name.clone() });
+        }
         let fact = if *resource == NODES {
             Fact::Node { name, state: if exists { node_state(object) } else { NodeState::default() } }
         } else if *resource == PODS && metadata["labels"]["pitstop.dev/host-pod"].is_string() {

@@ -1,5 +1,8 @@
 //! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the invariants.
 
+#[path = "program_invariants.rs"]
+mod programs;
+
 use super::history::{
     Entry, Fact, Goal, MachineState, Mark, NodeState, ProcessNumber, Report, RunNumber, Write,
 };
@@ -74,6 +77,7 @@ struct Checker {
     started: BTreeMap<ProcessNumber, Duration>,
     last_writes: BTreeMap<ProcessNumber, Duration>,
     completed: BTreeSet<ProcessNumber>,
+    programs: programs::Programs,
     violations: Vec<Violation>,
 }
 
@@ -126,6 +130,9 @@ impl Checker {
             }
             Fact::Panicked { message } => self.violate("recovery/panic", message),
             Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
+            Fact::HooksConfigured => self.programs.has_hooks = true,
+            Fact::Ran(program) => self.check_program(program),
+            Fact::Removed { node } => self.check_removal(&node),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
                 let nodes = nodes.iter().map(|node| (node.clone(), self.machines[node].0.reboots)).collect();
                 let new = Run {
@@ -239,9 +246,10 @@ impl Checker {
         }
         if kind == Disruption::Defragment {
             self.defragmented.insert(node.to_owned());
-            return self.check_quorum_without(node);
+            return self.check_quorum_without(node, action);
         }
         self.check_other_nodes(node, action);
+        self.check_hooks_ran(node, action);
         if !self.runs_of(node).any(|run| run.has_skipped || run.goal == Goal::RebootWithPods) {
             self.check_drained(node, action);
         }
@@ -263,20 +271,6 @@ impl Checker {
         }
         if is_repeated {
             self.violate("one-reboot/repeated", format!("{node} is rebooted again by the same run"));
-        }
-    }
-
-    /// A member may be blocked if all the others are up, or if those that are make a quorum.
-    fn check_quorum_without(&mut self, node: &str) {
-        let members = || self.machines.iter().filter(|(_, machine)| machine.0.is_control_plane);
-        let is_missing = |(name, machine): &(&String, &Since<MachineState>)| {
-            *name != node && (self.is_rebooting(name) || !machine.0.is_up && self.is_seen(machine.1))
-        };
-        let (total, missing) = (members().count(), members().filter(is_missing).count());
-        if missing > 0 && total - missing - 1 <= total / 2 {
-            let detail =
-                format!("{node} is defragmented while {missing} of {total} members are down or rebooting");
-            self.violate("control-plane/defragmentation", detail);
         }
     }
 
@@ -403,6 +397,7 @@ impl Checker {
             let changed = self.settings.iter().filter(|(_, setting)| setting.wanted != setting.current);
             found.extend(changed.map(|(name, _)| ("setting", format!("the change to {name}"))));
         }
+        found.extend(self.unreported_hook(run, report).map(|hook| ("hook", hook)));
         found
     }
 
@@ -451,7 +446,8 @@ impl Checker {
             Goal::Upgrade => self.upgraded.contains(node),
             Goal::Drain => self.drained.contains(node) || self.nodes[node].is_cordoned,
             Goal::Defragment => self.defragmented.contains(node),
-            Goal::Remedy | Goal::Unlock => true,
+            Goal::Command | Goal::PowerCycle | Goal::Replace => self.programs.serviced.contains(node),
+            Goal::Remedy | Goal::Unlock | Goal::Migrate => true,
         };
         let missed = run
             .nodes

@@ -20,6 +20,7 @@ mod process;
 mod proxy;
 pub mod state_file;
 pub mod store;
+pub mod substitute;
 pub mod user;
 pub mod webhook;
 

@@ -79,6 +79,9 @@ pub async fn run<'a>(
 ) -> Result<i32> {
     let Invocation { argv, variables } = invocation.into();
     let (program, mut command) = process::from_argv(argv)?;
+    if let Some(substitute) = crate::substitute::start(&command) {
+        return Ok(substitute.await.status.code().unwrap_or(1));
+    }
     // A whole command line in place of the program may contain secrets.
     let fail = |kind, reason: String| Error::new(kind, "run", redact(program), reason);
     // `ProcessGroup` sends SIGTERM on drop instead

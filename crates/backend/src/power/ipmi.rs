@@ -83,6 +83,9 @@ async fn run_ipmitool(machine: Machine<'_>, op: &'static str, level: &str, args:
         command.arg("-p").arg(port.to_string());
     }
     command.args(args).env("IPMI_PASSWORD", password.as_str()).env("IPMITOOL_PASSWORD", password.as_str());
+    if let Some(substitute) = crate::substitute::start(&command) {
+        return Ok(substitute.await);
+    }
     process::output(&mut command, TIMEOUT).await.map_err(|error| match error {
         ProcessError::Io(error) => {
             fail(FailureKind::Local, &format!("{}: {error}", program.display())).hint("install ipmitool")

@@ -1,0 +1,103 @@
+//! The hooks, commands, provisioner and BMCs that users have configured, played in virtual time.
+
+use crate::history::{Fact, Program};
+use crate::world::World;
+use futures::FutureExt as _;
+use pitstop::backend::Bmc;
+use pitstop::backend::power::{PasswordSource, Protocol};
+use pitstop::backend::substitute::substitute_on_thread;
+use pitstop::engine::CommandSpec;
+use pitstop::engine::service::ServiceOptions;
+use pitstop::engine::setup::health_options::HealthCheck;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitStatus, Output};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Never started, but pitstop verifies that it exists.
+const PROGRAM: &str = "true";
+
+fn command(args: &str) -> CommandSpec {
+    let argv = std::iter::once(PROGRAM).chain(args.split(' ')).map(str::to_owned).collect();
+    CommandSpec { argv, timeout: Duration::from_mins(2) }
+}
+
+/// Adds the programs that the cluster of the case has to a user's configuration.
+pub fn configure(service: &mut ServiceOptions, world: &World) {
+    if world.spec.hooks {
+        (service.before, service.after) = (Some(command("before")), Some(command("after")));
+        service.health.before_node = Some(command("before {node}"));
+        service.health.after_node = Some(command("after {node}"));
+        let CommandSpec { argv, timeout } = command("health");
+        let check = HealthCheck { name: "storage".to_owned(), args: argv, timeout, ..HealthCheck::default() };
+        service.health.checks.push(HealthCheck { command_timeout: timeout, ..check });
+    }
+    if !world.spec.programs {
+        return;
+    }
+    service.program = vec![PROGRAM.to_owned()];
+    service.commands.insert("service".to_owned(), command("service {node}"));
+    service.replace.command = Some(command("provision {node}"));
+    let password = world.dir.path().join("password");
+    std::fs::write(&password, "password").expect("a file");
+    std::fs::set_permissions(&password, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("a mode");
+    for machine in world.sim.machines() {
+        let bmc = Bmc {
+            host: machine.name().to_owned(),
+            port: None,
+            user: "operator".to_owned(),
+            password: PasswordSource::File(password.clone()),
+            protocol: Protocol::Ipmi { program: PROGRAM.into(), interface: "lanplus".to_owned() },
+        };
+        service.bmc.insert(machine.name().into(), bmc);
+    }
+}
+
+/// Makes the programs that this thread starts act on `world`.
+pub fn install(world: &Arc<World>) {
+    if world.spec.hooks {
+        world.history.add(Fact::HooksConfigured);
+    }
+    let world = Arc::downgrade(world);
+    substitute_on_thread(move |args| {
+        let world = world.upgrade().expect("a world");
+        async move {
+            let stdout = run(&world, &args.iter().map(String::as_str).collect::<Vec<_>>()).await;
+            Output { status: ExitStatus::from_raw(0), stdout: stdout.into(), stderr: Vec::new() }
+        }
+        .boxed()
+    });
+}
+
+/// Runs one program, and returns its output. It takes effect at once, so that it does even if pitstop is killed meanwhile.
+async fn run(world: &World, args: &[&str]) -> &'static str {
+    let machine = |node: &str| world.sim.machine(node).expect("a machine");
+    let ran = |program| world.history.add(Fact::Ran(program));
+    let mut seconds = 3;
+    match *args {
+        ["before", ref node @ ..] => ran(Program::Before(node.first().map(|node| (*node).to_owned()))),
+        ["after", ref node @ ..] => ran(Program::After(node.first().map(|node| (*node).to_owned()))),
+        ["service", node] => {
+            ran(Program::Command(node.to_owned()));
+            seconds = 20;
+        }
+        ["provision", node] => {
+            ran(Program::Provision(node.to_owned()));
+            machine(node).replace();
+        }
+        ["-I", _, "-H", node, .., "power", "status"] => {
+            return if machine(node).is_on() { "Chassis Power is on" } else { "Chassis Power is off" };
+        }
+        ["-I", _, "-H", node, .., "power", "cycle" | "on"] => {
+            ran(Program::PowerCycle(node.to_owned()));
+            let machine = machine(node).clone();
+            machine.power_off();
+            tokio::spawn(sleep(Duration::from_secs(5)).map(move |()| machine.power_on()));
+        }
+        // A health check, or pitstop's own check of a migration's new cluster.
+        _ => {}
+    }
+    sleep(Duration::from_secs(seconds)).await;
+    ""
+}
