@@ -39,12 +39,17 @@ pub async fn load_job_config(
     identity: &RunnerIdentity,
     path: &Path,
 ) -> Result<Config, Failure> {
+    use FailureKind::{Forbidden, NotFound, Refused};
     let deadline = Instant::now() + PATIENCE;
     loop {
         match fetch_or_store(cluster, identity, path).await {
-            // Roles that were written for an earlier version lack the permission, and a quota may leave no room.
-            Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::Refused) => {
-                print_notice(&format!("a change of the configuration may stop this Job's run: {failure}"));
+            // Roles that were written for an earlier version lack the permission, a quota may leave no room, and a pod may
+            // run in another cluster than the one that it services.
+            Err(failure) if matches!(failure.kind, Forbidden | Refused | NotFound) => {
+                print_notice(&format!(
+                    "a change of the configuration may stop this Job's run: {}",
+                    failure.to_line()
+                ));
                 return config::load(Some(path));
             }
             // After a conflict, another pod has stored its configuration.
@@ -71,6 +76,11 @@ async fn fetch_or_store(
     // Such a Job refuses every run, and must change nothing.
     if config.read_only {
         return Ok(config);
+    }
+    // More users can read a ConfigMap than the Secret from which such a file is mounted.
+    if config.notify.webhook.is_some() {
+        return Err(Failure::new(FailureKind::Refused, "a file that sets notify.webhook is not copied")
+            .with_hint("use notify.webhook_file or PITSTOP_WEBHOOK"));
     }
     // Whoever created the Job has confirmed it, and this changes nothing else.
     let (request, confirmation) =

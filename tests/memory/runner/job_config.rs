@@ -40,3 +40,12 @@ async fn with_earlier_roles_each_pod_reads_its_file() {
     assert_eq!(wait_of_next_pod(&env, &mut job, OLD).await, Duration::from_mins(1));
     assert_eq!(wait_of_next_pod(&env, &mut job, NEW).await, Duration::from_mins(2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_file_with_a_webhook_url_is_not_copied() {
+    let env = TestEnv::new(CLUSTER);
+    let mut job = TestJob::scheduled(&env, "monday", "roll --all");
+    let with_url = format!("{OLD}\n[notify]\nwebhook = 'https://hooks.example/secret'");
+    assert_eq!(wait_of_next_pod(&env, &mut job, &with_url).await, Duration::from_mins(1));
+    assert_eq!(wait_of_next_pod(&env, &mut job, NEW).await, Duration::from_mins(2));
+}
