@@ -302,7 +302,7 @@ fn webhook_is_notified_without_leaking_url() {
     let body = requests.recv_timeout(Duration::from_mins(1)).expect("a post");
     let body: Value = serde_json::from_str(&body).expect("JSON");
     let message = body["text"].as_str().expect("a text");
-    assert!(message.starts_with("pitstop: pitstop-sim: drain worker-1 done"), "{message}");
+    assert!(message.starts_with("pitstop: pitstop-sim: drain of worker-1 "), "{message}");
     assert!(message.contains("worker-1 is drained and remains cordoned"), "{message}");
     assert_eq!(body.as_object().map(serde_json::Map::len), Some(1));
     let undelivered = served

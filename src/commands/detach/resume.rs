@@ -11,7 +11,7 @@ use crate::commands::headless::run::RunOptions;
 use crate::commands::headless::takeover::confirm_detached_resume;
 use crate::commands::headless::{Exit, print_notice};
 use crate::domain::secret::redact;
-use crate::domain::{Failure, FailureKind, Kind, Permit, Policy};
+use crate::domain::{Failure, FailureKind, Permit, Policy};
 use crate::engine::session::Proposal;
 use crate::engine::session::job::Resumption;
 use crate::engine::{Backends, Record, remote_runs, run_id};
@@ -54,7 +54,7 @@ impl DetachedResume {
         let record =
             remote_runs::prepare_takeover(&backends, id, Err(missing), |text| print_notice(&text)).await?;
         let (run, kind) = (&record.header.run, record.header.kind);
-        let Some(plan) = record.plan().filter(|_| matches!(kind, Kind::Roll | Kind::Reboot)) else {
+        let Some(plan) = record.plan().filter(|_| kind.rules().reboots) else {
             let message =
                 format!("a Job continues only a roll, an upgrade or a reboot, and run {run} is a {kind}");
             return Err(denied(message, "resume it without --detach"));

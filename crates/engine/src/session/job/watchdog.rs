@@ -167,9 +167,8 @@ impl Watchdog<'_> {
         };
         let age = format_duration(now().since(renewed));
         let node = lock.node.as_ref().map_or("a node", NodeName::as_str);
-        let text = format!(
-            "action needed: run {run} has had no runner for {age}, and {node} may be out of service. {advice}"
-        );
+        let text =
+            format!("run {run} has had no runner for {age}, and {node} may be out of service. {advice}");
         Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock: Some(lock) }))
     }
 
