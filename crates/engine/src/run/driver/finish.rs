@@ -128,7 +128,7 @@ impl Driver {
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
         // Read last, so that the result is as recent as possible.
-        let late = audit.find_late_arrivals(&leftovers).boxed().await;
+        let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
         leftovers.extend(late);
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();

@@ -19,7 +19,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Leftovers<'_> {
     /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort removes them.
@@ -191,12 +190,12 @@ impl Leftovers<'_> {
     }
 
     /// Reports the lock and the host pods that other processes of this run, or its delayed requests, have in the cluster.
-    pub(super) async fn find_late_arrivals(&self, known: &[Leftover]) -> Vec<Leftover> {
+    pub(super) async fn find_late_arrivals(&self, known: &[Leftover], end: RunState) -> Vec<Leftover> {
         if !self.may_have_changed_cluster() {
             return Vec::new();
         }
         let (lock, mut found) =
-            futures::join!(self.find_unrecorded_lock(known), self.find_unrecorded_host_pods(known));
+            futures::join!(self.find_unrecorded_lock(known, end), self.find_unrecorded_host_pods(known));
         found.extend(lock);
         found
     }
@@ -253,7 +252,7 @@ impl Leftovers<'_> {
 
     /// Reports another process that holds the lock under this run's ID. Two pods of a Job can start the same run, and two
     /// users can take up a run that has released its lock.
-    async fn find_unrecorded_lock(&self, known: &[Leftover]) -> Option<Leftover> {
+    async fn find_unrecorded_lock(&self, known: &[Leftover], end: RunState) -> Option<Leftover> {
         let (shared, change) = (&self.shared, Some(Change::TakeLock));
         let is_known = known.iter().any(|leftover| leftover.change == change);
         let may_be_second_pod = self.may_be_second_pod();
@@ -266,15 +265,7 @@ impl Leftovers<'_> {
             shared.events.any_step(StepKind::Unlock, |step| !step.is_undo && step.attempts > 0);
         let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
         let may_be_second_user = self.is_resumed || has_released || self.is_selected() && is_missing;
-        // One failed request must not put a complete run in doubt.
-        let fetch = async {
-            loop {
-                match shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace).await {
-                    Err(error) if error.kind.is_transient() => tokio::time::sleep(RETRY_INTERVAL).await,
-                    result => return result,
-                }
-            }
-        };
+        let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
         let show = cmd!("pitstop runs show {}", shared.run);
         match tokio::time::timeout(READ_TIMEOUT, fetch).await {
             Ok(Ok(lease)) if lease.as_ref().and_then(|lease| lease.run.as_ref()) == Some(&shared.run) => {
@@ -285,6 +276,8 @@ impl Leftovers<'_> {
             Ok(Ok(_)) => None,
             // The roles allow no lock at all, for any pod.
             Ok(Err(error)) if error.kind == FailureKind::Forbidden => None,
+            // A complete run looks stopped to others only while its process is cut off from the cluster.
+            Ok(Err(_)) if end == RunState::Done && !may_be_second_pod => None,
             // Either no other process is expected, or the result already shows that the run needs attention.
             _ if !may_be_second_pod && (!may_be_second_user || !known.is_empty()) => None,
             _ => Some(Leftover::from_description(format!(
