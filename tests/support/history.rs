@@ -159,6 +159,8 @@ pub enum Fact {
     /// The Node object or the etcd member of a machine has been removed.
     Removed {
         node: String,
+        /// Whether its etcd member is removed, and not its Node.
+        is_member: bool,
     },
     /// A user confirmed a run.
     Confirmed {
@@ -310,7 +312,10 @@ impl Recorder {
             if self.etcd.member_id(&node).is_some() {
                 self.members.insert(node);
             } else if self.members.remove(&node) {
-                self.entries.push(Entry { at: self.started.elapsed(), fact: Fact::Removed { node } });
+                self.entries.push(Entry {
+                    at: self.started.elapsed(),
+                    fact: Fact::Removed { node, is_member: true },
+                });
             }
             let is_control_plane = machine.is_control_plane();
             let is_up = machine.power().borrow().is_serving()
@@ -330,7 +335,7 @@ impl Recorder {
         let key =
             format!("{} {}/{name}", resource.plural, metadata["namespace"].as_str().unwrap_or_default());
         if *resource == NODES && !exists {
-            self.push(Fact::Removed { node: name.clone() });
+            self.push(Fact::Removed { node: name.clone(), is_member: false });
         }
         let fact = if *resource == NODES {
             Fact::Node { name, state: if exists { node_state(object) } else { NodeState::default() } }

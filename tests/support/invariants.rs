@@ -132,7 +132,7 @@ impl Checker {
             Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
             Fact::HooksConfigured => self.programs.has_hooks = true,
             Fact::Ran(program) => self.check_program(program),
-            Fact::Removed { node } => self.check_removal(&node),
+            Fact::Removed { node, is_member } => self.check_removal(&node, is_member),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
                 let nodes = nodes.iter().map(|node| (node.clone(), self.machines[node].0.reboots)).collect();
                 let new = Run {

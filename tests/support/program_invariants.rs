@@ -2,7 +2,8 @@
 
 use super::super::history::{Goal, MachineState, Program, Report};
 use super::{Checker, Run, Since};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Programs {
@@ -11,6 +12,8 @@ pub(super) struct Programs {
     open_hooks: BTreeSet<Option<String>>,
     /// The nodes for which a command, a power cycle or a provisioner has run.
     pub serviced: BTreeSet<String>,
+    /// The nodes whose etcd member was removed, and when.
+    removed: BTreeMap<String, Duration>,
 }
 
 impl Checker {
@@ -52,7 +55,15 @@ impl Checker {
 
     /// A member may be taken out if all the others are up, or if those that are make a quorum.
     pub(super) fn check_quorum_without(&mut self, node: &str, action: &str) {
-        let members = || self.machines.iter().filter(|(_, machine)| machine.0.is_control_plane);
+        // A removed member has no vote until its machine is up again.
+        let is_removed = |name: &str, machine: &Since<MachineState>| {
+            !machine.0.is_up && self.programs.removed.get(name).is_some_and(|at| *at >= machine.1)
+        };
+        let members = || {
+            self.machines
+                .iter()
+                .filter(|(name, machine)| machine.0.is_control_plane && !is_removed(name, machine))
+        };
         let is_missing = |(name, machine): &(&String, &Since<MachineState>)| {
             *name != node && (self.is_rebooting(name) || !machine.0.is_up && self.is_seen(machine.1))
         };
@@ -65,7 +76,10 @@ impl Checker {
     }
 
     /// Other actors remove nodes too, so only a confirmed replacement is judged.
-    pub(super) fn check_removal(&mut self, node: &str) {
+    pub(super) fn check_removal(&mut self, node: &str, is_member: bool) {
+        if is_member {
+            self.programs.removed.insert(node.to_owned(), self.now);
+        }
         // A cordon disappears with its Node.
         self.foreign_cordons.remove(node);
         if self.runs_of(node).any(|run| run.goal == Goal::Replace) {

@@ -81,6 +81,25 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
     if is_needed { OnResume::Recheck } else { OnResume::Keep }
 }
 
+/// Repeats the `before` hooks that still have a node to protect. Use it if their `after` hooks may have run unrecorded.
+pub fn repeat_hooks(view: &RunView, actions: &mut [OnResume]) {
+    let is_ahead = |(step, action): (&StepView, &OnResume)| {
+        let disrupts = matches!(step.step.kind, StepKind::Drain | StepKind::Reboot | StepKind::NodeRun);
+        disrupts && *action != OnResume::Keep
+    };
+    let is_closed = |step: &StepView| {
+        matches!(step.step.kind, StepKind::After | StepKind::AfterNode) && step.state.is_done_or_skipped()
+    };
+    if !view.steps.iter().zip(actions.iter()).any(is_ahead) || view.steps.iter().any(is_closed) {
+        return;
+    }
+    for (step, action) in view.steps.iter().zip(actions) {
+        if matches!(step.step.kind, StepKind::Before | StepKind::BeforeNode) && step.state.is_done() {
+            *action = OnResume::Recheck;
+        }
+    }
+}
+
 /// Returns whether the node's upgrade has started and not failed. kubeadm keeps running in a systemd unit on the host,
 /// so the run resumes at that step regardless of the node's state. If a reboot is still pending, all checks run again.
 ///

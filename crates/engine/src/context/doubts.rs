@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use pitstop_domain::{NodeName, TemporaryChange};
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -11,6 +12,8 @@ const REQUEST_LIFETIME: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub struct Doubts {
+    /// Whether someone else has released the run's lock. They may have aborted the run, which runs its `after` hooks.
+    pub(crate) may_be_undone: AtomicBool,
     /// The nodes whose conditions could not be removed.
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
     /// The requests to create a host pod that have no response, and when each was sent.

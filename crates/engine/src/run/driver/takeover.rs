@@ -16,13 +16,14 @@ use crate::store::journal::Record;
 use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin};
 use futures::FutureExt;
 use pitstop_backend::Error;
-use pitstop_domain::resume::resume_blocker;
+use pitstop_domain::resume::{repeat_hooks, resume_blocker};
 use pitstop_domain::{
-    Failure, FailureKind, Mode, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView, Step,
-    StepKind, cmd,
+    Change, Failure, FailureKind, Mode, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView,
+    Step, StepKind, cmd,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::Instrument as _;
@@ -196,6 +197,9 @@ impl Driver {
         {
             return self.fail_takeover(failure).await;
         }
+        if self.shared.doubts.may_be_undone.load(Ordering::Relaxed) {
+            self.shared.events.with_view(|view| repeat_hooks(view, &mut self.resume_actions));
+        }
         self.start_probes(&super::run_probes::baselines_from_events(&record.events)).await;
         drop(record);
         match self.verify_node_uids().await {
@@ -223,6 +227,13 @@ impl Driver {
             if is_assigned_to_run(&ctx).await? {
                 // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
                 crate::run::dispatch::execute(&ctx).await?;
+            } else if self
+                .shared
+                .events
+                .with_view(RunView::changes)
+                .is_some_and(|it| it.contains(&Change::TakeLock))
+            {
+                self.shared.doubts.may_be_undone.store(true, Ordering::Relaxed);
             }
             Ok(())
         });
