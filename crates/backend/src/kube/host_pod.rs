@@ -51,6 +51,8 @@ pub struct HostPodStatus {
     pub has_ended: bool,
     /// Whether its container failed to start in a way that waiting is unlikely to fix.
     pub is_stuck: bool,
+    /// Whether the kubelet rejected it because the node runs its maximum number of pods.
+    pub is_node_full: bool,
     /// The phase, or the reason and message that the kubelet gives for it.
     pub detail: String,
 }
@@ -88,6 +90,7 @@ impl HostPodStatus {
             has_ended: matches!(phase.as_str(), "Succeeded" | "Failed")
                 || metadata["deletionTimestamp"].is_string(),
             is_stuck: START_ERRORS.contains(&reason.as_str()),
+            is_node_full: reason == "OutOfpods",
             detail: sanitize(&match (reason.is_empty(), message.is_empty()) {
                 (true, _) => phase,
                 (false, true) => reason,
@@ -282,6 +285,11 @@ mod tests {
         assert!(waiting("ImagePullBackOff").is_stuck);
         assert_eq!(waiting("ImagePullBackOff").detail, "ImagePullBackOff (busybox)");
         let rejected = parse(json!({"phase": "Failed", "reason": "OutOfpods"}));
-        assert!(rejected.has_ended && !rejected.is_running && rejected.detail == "OutOfpods");
+        assert!(
+            rejected.has_ended
+                && rejected.is_node_full
+                && !rejected.is_running
+                && rejected.detail == "OutOfpods"
+        );
     }
 }

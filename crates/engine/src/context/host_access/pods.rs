@@ -145,6 +145,12 @@ async fn wait_until_running(
             return Err(failure(FailureKind::Refused)
                 .with_hint(format!("check that the node can pull it; {IMAGE_HINT}")));
         }
+        // With a critical priority class, the kubelet would make room by killing a pod regardless of its PDB.
+        if status.is_node_full {
+            let drain = cmd!("pitstop drain {}", node);
+            let hint = format!("{node} is at its pod limit; move a pod off it, or run {drain} first");
+            return Err(failure(FailureKind::Refused).with_hint(hint));
+        }
         if status.has_ended {
             return Err(
                 failure(FailureKind::Refused).with_hint(format!("its kubelet rejected it; {}", describe()))
