@@ -154,3 +154,22 @@ tests:
             exp_annotations:
               summary: The watchdog has not succeeded for 30 minutes
               description: A lost runner would not be replaced. Run kubectl -n pitstop logs -l pitstop.dev/watchdog
+
+  - name: a node that stays due for three days is reported, but not one that was rebooted in between or since
+    interval: 1h
+    input_series:
+      - {series: 'pitstop_node_reboot_required{node="blocked", pod="first"}', values: 1 1}
+      - {series: 'pitstop_node_reboot_required{node="blocked", pod="second"}', values: _x24 1 1}
+      - {series: 'pitstop_node_reboot_required{node="blocked", pod="fourth"}', values: _x72 1 1}
+      - {series: 'pitstop_node_reboot_required{node="patched", pod="first"}', values: 1 0}
+      - {series: 'pitstop_node_reboot_required{node="patched", pod="fourth"}', values: _x72 1 1}
+      - {series: 'pitstop_node_reboot_required{node="by-hand", pod="first"}', values: 1 1}
+    alert_rule_test:
+      - {eval_time: 26h, alertname: PitstopRebootOverdue}
+      - eval_time: 74h
+        alertname: PitstopRebootOverdue
+        exp_alerts:
+          - exp_labels: {node: blocked, severity: warning}
+            exp_annotations:
+              summary: A node has needed a reboot for three days
+              description: Scheduled runs have not rebooted blocked. Run pitstop plan reboot blocked

@@ -30,6 +30,17 @@ groups:
         annotations:
           summary: A run is not progressing
           description: No step has progressed for over an hour. Run pitstop runs attach {{ $labels.run }}
+      # Each Job exports the metric only while it runs, so this compares the nights.
+      - alert: PitstopRebootOverdue
+        expr: |
+          min by (node) (min_over_time(pitstop_node_reboot_required[5d])) == 1
+          and on (node) count_over_time(pitstop_node_reboot_required[2d] offset 3d)
+          and on (node) count_over_time(pitstop_node_reboot_required[25h])
+        labels:
+          severity: warning
+        annotations:
+          summary: A node has needed a reboot for three days
+          description: Scheduled runs have not rebooted {{ $labels.node }}. Run pitstop plan reboot {{ $labels.node }}
   - name: pitstop-jobs
     rules:
       - alert: PitstopPodPending
