@@ -24,7 +24,7 @@ use pitstop::engine::remote_runs::{list_runs, prepare_takeover};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Record, journal};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
-use pitstop::sim::store::resources::CONFIG_MAPS;
+use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -143,6 +143,30 @@ async fn sigterm_hands_over_and_successor_resumes_at_once() {
     assert!(job.expect_on("cp-3", Exit::Done).await.contains("roll-worker-9-1 completed"));
     assert_eq!(reboots(&env, WORKERS), [1, 1, 1]);
     assert_cluster_is_free(&env).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn runner_without_a_successor_reports_the_node_that_it_leaves() {
+    for keeps_roles in [true, false] {
+        let env = TestEnv::new(CLUSTER);
+        let pod = TestJob::scheduled(&env, "nightly", ROLL_WORKERS).pod_on("cp-1").await;
+        let denied = RequestFilter { resource: Some("leases".to_owned()), ..RequestFilter::default() };
+        let ending = pod.run(|event| {
+            if !is_reboot_accepted(event) {
+                return;
+            }
+            if keeps_roles {
+                env.sim.store().remove(&JOBS, "default", "nightly");
+            } else {
+                env.sim.faults().forbid(denied.clone());
+            }
+            pod.runner.terminate.cancel();
+        });
+        let ending = ending.await;
+        assert_eq!(ending.exit, Exit::Findings, "{}", ending.summary);
+        let has = |text| ending.summary.contains(text);
+        assert!(has("worker-1 is cordoned") && has("pitstop runs resume"), "{}", ending.summary);
+    }
 }
 
 #[tokio::test(start_paused = true)]

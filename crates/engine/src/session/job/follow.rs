@@ -7,6 +7,7 @@ use crate::session::Attendant;
 use crate::step::own_node::has_vacated;
 use crate::store::remote_runs;
 use pitstop_domain::run::Departure;
+use pitstop_domain::run::policy::StopCause;
 use pitstop_domain::{Exit, RunChange, RunEvent, RunState};
 use std::time::Duration;
 
@@ -16,8 +17,13 @@ const HANDOVER_GRACE: Duration = Duration::from_mins(1);
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Pod<'_> {
-    /// Follows `run` to its end.
-    pub(super) async fn follow(&self, run: Run, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
+    /// Follows `run` to its end. `had_job` is whether the Job existed when this pod started.
+    pub(super) async fn follow(
+        &self,
+        run: Run,
+        had_job: bool,
+        observe: &mut (dyn FnMut(&RunEvent) + Send),
+    ) -> Ending {
         let (settings, who) = (&self.backends.settings, self.identity.attendance());
         let mut attendant =
             Attendant::new(run, who).with_patience(self.wait, settings.timing.windows.clone());
@@ -47,6 +53,12 @@ impl Pod<'_> {
         // A takeover that fails starts no step, and reports its cause as a warning.
         let cause = attendant.unanswered().map(|stop| stop.reason.clone()).or(first_warning);
         let mut ending = Ending::of_run(view, who, departure, &cause.unwrap_or_default());
+        if ending.exit == Exit::HandedOver
+            && let Some(loss) = Box::pin(self.find_loss(had_job)).await
+        {
+            let cause = format!("{loss}, so no other pod continues it");
+            ending = Ending::of_run(view, who, Departure::Unanswered(StopCause::Problem), &cause);
+        }
         let has_postponed = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|it| it.postponed > 0);
         if self.identity.is_scheduled && has_postponed && ending.exit != Exit::HandedOver {
             let listed =

@@ -10,6 +10,7 @@ mod postponed;
 mod refusal;
 mod resumption;
 mod scheduled;
+mod successor;
 pub mod watchdog;
 
 pub use ending::Ending;
@@ -61,6 +62,7 @@ impl Pod<'_> {
     pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
         // Concurrent node runs would each hold all pods, and a Job has a memory limit.
         self.backends.cluster.share_pod_lists();
+        let had_job = Box::pin(self.has_job()).await;
         let run = match self.terminate.run_until_cancelled(Box::pin(self.begin())).await {
             Some(Ok(run)) => run,
             Some(Err(ending)) => return ending,
@@ -71,6 +73,6 @@ impl Pod<'_> {
                 );
             }
         };
-        Box::pin(self.follow(publisher::publish(self.backends, run), observe)).await
+        Box::pin(self.follow(publisher::publish(self.backends, run), had_job, observe)).await
     }
 }

@@ -1,0 +1,38 @@
+//! Finds out whether a pod that leaves its run will have a successor.
+//!
+//! `helm uninstall` removes the Job, its roles and the watchdog together, so only the pod itself can report that it has none.
+
+use super::Pod;
+use pitstop_domain::FailureKind;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Pod<'_> {
+    /// Returns whether the pod's Job is known to exist.
+    pub(super) async fn has_job(&self) -> bool {
+        let read = self.backends.cluster.is_job_finished(&self.identity.namespace, &self.identity.job);
+        matches!(timeout(READ_TIMEOUT, read).await, Ok(Ok(Some(_))))
+    }
+
+    /// Returns why no successor can continue the run, if that is known.
+    pub(super) async fn find_loss(&self, had_job: bool) -> Option<&'static str> {
+        let cluster = &self.backends.cluster;
+        // The lock shows whether the roles are gone, because they may never have allowed reading Jobs.
+        let (job, lock) = futures::join!(
+            timeout(READ_TIMEOUT, cluster.is_job_finished(&self.identity.namespace, &self.identity.job)),
+            timeout(READ_TIMEOUT, cluster.fetch_lease(&self.backends.settings.lease_namespace))
+        );
+        if let Ok(Err(error)) = lock
+            && matches!(error.kind, FailureKind::Unauthorized | FailureKind::Forbidden)
+        {
+            return Some("the runner's service account or roles were removed");
+        }
+        match job {
+            Ok(Ok(None)) if had_job => Some("its Job was deleted"),
+            Ok(Ok(Some(true))) => Some("its Job has ended"),
+            _ => None,
+        }
+    }
+}
