@@ -3,6 +3,7 @@
 use crate::case::FrontEnd;
 use crate::generate::Dice;
 use crate::history::Fact;
+use crate::job;
 use crate::process::Process;
 use pitstop::backend::notifier::Notifier;
 use pitstop::cli::{Action, Cli, CliCommand, RunArgs};
@@ -18,9 +19,8 @@ use pitstop::domain::{
     RunState, RunView,
 };
 use pitstop::engine::session::{self, Launch, Proposal};
-use pitstop::engine::{Backends, Caller, Run, RunnerIdentity, journal, prepare, remote_runs};
-use pitstop::sim::store::resources::{JOBS, NODES, PODS};
-use serde_json::{Value, json};
+use pitstop::engine::{Backends, Caller, Run, journal, prepare, remote_runs};
+use pitstop::sim::store::resources::PODS;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,13 +37,13 @@ pub fn parse(command: &str) -> RunArgs {
     }
 }
 
-fn flags(args: RunArgs) -> RunFlags {
+pub fn flags(args: RunArgs) -> RunFlags {
     let (target, how) = (args.target, args.how);
     let roll = how.roll.with_upgrade(target.kind, how.upgrade).expect("a version");
     RunFlags { target, accept: how.accept, intervals: how.intervals, roll, drain: how.drain }
 }
 
-fn policy() -> Policy {
+pub fn policy() -> Policy {
     Policy { context: "sim".into(), ..Policy::default() }
 }
 
@@ -119,47 +119,6 @@ async fn take_over(backends: Backends, id: Option<RunId>, aborts: bool) -> Resul
     }
 }
 
-/// Creates the pod of a Job on a schedulable node, if possible on one that the run does not service.
-fn create_pod(process: &Process, command: &str) -> Option<RunnerIdentity> {
-    let (sim, pod) = (&process.world.sim, format!("{JOB}-{}", process.number));
-    let store = sim.store();
-    // The Job is suspended so that the simulated controller creates no pods.
-    let job = json!({
-        "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": JOB, "namespace": "default"},
-        "spec": {"suspend": true},
-    });
-    let job = store.get(&JOBS, "default", JOB).unwrap_or_else(|| store.create(&JOBS, job).expect("a Job"));
-    let job_uid = job["metadata"]["uid"].as_str().expect("a UID").to_owned();
-    let is_schedulable =
-        |node: &&str| store.get(&NODES, "", node).is_some_and(|it| it["spec"]["unschedulable"] != true);
-    let nodes = sim.machines().iter().filter(|machine| machine.is_on()).map(|machine| machine.name());
-    let node = nodes.filter(is_schedulable).min_by_key(|node| command.contains(node))?;
-    let owner =
-        json!({"apiVersion": "batch/v1", "kind": "Job", "name": JOB, "uid": job_uid, "controller": true});
-    let object = json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": {
-            "name": pod, "namespace": "default", "ownerReferences": [owner],
-            "labels": {"app.kubernetes.io/name": "pitstop", "app.kubernetes.io/component": "runner"},
-        },
-        "spec": {
-            "nodeName": node, "restartPolicy": "Never", "containers": [{"name": "runner", "image": "pitstop"}],
-            "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}],
-        },
-    });
-    store.create(&PODS, object).expect("a pod");
-    Some(RunnerIdentity {
-        pod,
-        namespace: "default".to_owned(),
-        node: node.into(),
-        job: JOB.to_owned(),
-        job_uid,
-        is_scheduled: false,
-        requested_by: Some("first@desk".to_owned()),
-        snapshot_volume: Some(process.world.dir.path().join("snapshots")),
-    })
-}
-
 /// Returns the ID that `--detach` would choose for the run.
 pub fn job_run_id(command: &str) -> RunId {
     let words: Vec<&str> = command.split(' ').collect();
@@ -168,7 +127,10 @@ pub fn job_run_id(command: &str) -> RunId {
 }
 
 async fn run_pod(process: &Arc<Process>, mut backends: Backends, command: &str) -> Exit {
-    let Some(identity) = create_pod(process, command) else { return Exit::Error };
+    // If possible, the pod runs on a node that the run does not service.
+    let nodes = job::schedulable_nodes(&process.world);
+    let Some(node) = nodes.iter().min_by_key(|node| command.contains(*node)) else { return Exit::Error };
+    let identity = job::create_pod(process, JOB, node, false);
     tokio::time::sleep(Duration::from_secs(5)).await;
     backends.settings.holder = identity.holder();
     backends.settings.runner = Some(identity.clone());
@@ -176,8 +138,7 @@ async fn run_pod(process: &Arc<Process>, mut backends: Backends, command: &str) 
     let (ending, pod) = (process.clone(), identity.pod.clone());
     tokio::spawn(async move {
         ending.ended.cancelled().await;
-        let fail = |pod: &mut Value| pod["status"]["phase"] = json!("Failed");
-        drop(ending.world.sim.store().modify(&PODS, "default", &pod, fail));
+        job::end_pod(&ending.world, &pod);
     });
     let runner = Runner {
         job: Job { identity, run: Some(job_run_id(command)), confirmed: None, resumption: None },

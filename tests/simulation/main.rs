@@ -10,7 +10,9 @@ mod compare;
 mod coverage;
 mod front_end;
 mod generate;
+mod job;
 mod network;
+mod nights;
 mod play;
 mod process;
 mod programs;
@@ -37,6 +39,8 @@ const DEFAULT_SEEDS: u64 = 150;
 const REPEATED_SEEDS: u64 = 20;
 /// How many cases it plays through both `--yes` and a Job.
 const COMPARED_CASES: usize = 20;
+/// How many months of scheduled Jobs it plays.
+const DEFAULT_MONTHS: u64 = 2;
 
 /// Reads an option of `tests/simulate`.
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
@@ -143,6 +147,20 @@ fn random_cases_violate_only_open_findings() {
         missed.retain(|item| !reached.contains_key(item.as_str()));
         assert!(missed.is_empty(), "no case reached {missed:?}; adjust the generator");
     }
+}
+
+#[test]
+fn scheduled_jobs_need_no_person() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(DEFAULT_MONTHS)).collect();
+    let problems = in_parallel(&seeds, |seed| {
+        let played = nights::play(*seed);
+        if option("HISTORY") == Some(true) {
+            println!("{}", played.transcript());
+        }
+        print_violations(&format!("seed {seed}"), &played)
+    });
+    assert_eq!(problems.iter().sum::<usize>(), 0, "run tests/simulate --nights --seed SEED --history");
 }
 
 #[test]

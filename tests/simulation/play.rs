@@ -57,41 +57,55 @@ impl Played {
     }
 }
 
-/// Plays `case` on a thread of its own, whose clock and random numbers follow from the case's seed.
-pub fn play(case: &Case) -> Played {
+/// Runs `work` on a thread of its own, whose clock and random numbers follow from `seed`.
+pub fn in_virtual_time<T: Send, F: Future<Output = T>>(
+    seed: u64,
+    work: impl FnOnce() -> F + Send,
+) -> std::thread::Result<T> {
     record_panics();
     let work = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
-            .rng_seed(RngSeed::from_bytes(&case.seed.to_le_bytes()))
+            .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
             .build();
         tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime"), async {
-            backend::entropy::seed_thread(case.seed, Stamp(EPOCH * 1000));
-            sim::entropy::seed_thread(case.seed, jiff::Timestamp::from_second(EPOCH).expect("a time"));
-            let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve")).await;
-            world.reached.lock().insert(format!("cluster {:?}", case.cluster.distribution));
-            crate::programs::install(&world);
-            if let Some(node) = case.processes[0].command.strip_prefix("replace ") {
-                world.sim.machine(node).expect("a machine").power_off();
-                sleep(Duration::from_mins(6)).await;
-            }
-            let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
-            stage.run_processes().await;
-            stage.heal().await;
-            stage.recover().await;
-            for message in PANICS.take() {
-                stage.world.history.add(Fact::Panicked { message });
-            }
-            let history = stage.world.history.entries();
-            let reached = stage.world.reached.lock().clone();
-            Played { violations: invariants::check(&history), history, reached }
+            backend::entropy::seed_thread(seed, Stamp(EPOCH * 1000));
+            sim::entropy::seed_thread(seed, jiff::Timestamp::from_second(EPOCH).expect("a time"));
+            work().await
         })
     };
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(32 << 20).spawn_scoped(scope, work);
-        thread.expect("a thread").join().unwrap_or_else(|_| panic!("this case panicked:\n{}", case.to_toml()))
+        std::thread::Builder::new().stack_size(32 << 20).spawn_scoped(scope, work).expect("a thread").join()
     })
+}
+
+/// Returns the history of `world`, with the panics of this thread.
+pub fn final_history(world: &World) -> Vec<Entry> {
+    for message in PANICS.take() {
+        world.history.add(Fact::Panicked { message });
+    }
+    world.history.entries()
+}
+
+pub fn play(case: &Case) -> Played {
+    let played = in_virtual_time(case.seed, || async {
+        let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve")).await;
+        world.reached.lock().insert(format!("cluster {:?}", case.cluster.distribution));
+        crate::programs::install(&world);
+        if let Some(node) = case.processes[0].command.strip_prefix("replace ") {
+            world.sim.machine(node).expect("a machine").power_off();
+            sleep(Duration::from_mins(6)).await;
+        }
+        let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
+        stage.run_processes().await;
+        stage.heal().await;
+        stage.recover().await;
+        let history = final_history(&stage.world);
+        let reached = stage.world.reached.lock().clone();
+        Played { violations: invariants::check(&history), history, reached }
+    });
+    played.unwrap_or_else(|_| panic!("this case panicked:\n{}", case.to_toml()))
 }
 
 struct Stage<'a> {

@@ -284,6 +284,14 @@ async fn runner_refuses_commands_that_are_expired_foreign_claimed_or_malformed()
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_command_is_sent_to_a_runner_that_was_removed_with_its_job() {
+    let env = TestEnv::new(CLUSTER);
+    TestJob::detached(&env, ID, ROLL_WORKERS).pod_on("cp-1").await.kill_at(super::is_reboot_accepted).await;
+    env.sim.store().remove(&JOBS, "default", "detached");
+    assert!(attach::reach(&laptop(&env), ID, drop).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn outage_and_silence_are_never_shown_as_live() {
     let env = TestEnv::new(CLUSTER);
     let pod = TestJob::detached(&env, ID, ROLL_WORKERS).pod_on("cp-1").await;

@@ -234,6 +234,25 @@ async fn nothing_starts_while_a_failed_run_has_left_a_node_cordoned() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn next_job_returns_a_node_that_came_back_late() {
+    let env = TestEnv::new(CLUSTER);
+    let machine = env.sim.machine("worker-1").unwrap().clone();
+    machine.set_reboot_outcome(RebootOutcome::NeverReturns);
+    for night in ["monday", "tuesday"] {
+        let mut job = TestJob::scheduled(&env, night, ROLL_WORKERS);
+        assert!(job.expect_on("cp-1", Exit::Findings).await.contains("worker-1 is cordoned"));
+        job.fail();
+        assert_eq!(reboots(&env, ["worker-2", "worker-3"]), [0, 0], "{night}");
+    }
+    machine.set_reboot_outcome(RebootOutcome::Normal);
+    machine.power_on();
+    sleep(Duration::from_mins(5)).await;
+    TestJob::scheduled(&env, "wednesday", ROLL_WORKERS).expect_on("cp-1", Exit::Done).await;
+    assert_eq!(reboots(&env, WORKERS), [1, 1, 1]);
+    assert_cluster_is_free(&env).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn refuses_to_compete_with_idle_kured() {
     let kured = "[[workload]]\nkind = \"DaemonSet\"\nnamespace = \"kube-system\"\nname = \"ops-kured\"\n";
     let env = TestEnv::new(&format!("{CLUSTER}\n{kured}"));

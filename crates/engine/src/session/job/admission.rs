@@ -45,11 +45,19 @@ async fn is_held_by_unfinished_job(backends: &Backends, lock: &LeaseRow) -> Resu
     }
 }
 
-/// Fails if a run that did not complete has left a node cordoned.
+/// Fails if a run that did not complete has left a node cordoned, unless it is the run that this Job continues.
 ///
 /// The nodes decide this, because a person may have repaired them and because the copies in `records` expire.
-pub async fn ensure_no_changed_nodes(backends: &Backends, records: &[Record]) -> Result<(), Failure> {
-    let rows = backends.cluster.list_node_objects().await?;
+pub async fn ensure_no_changed_nodes(
+    backends: &Backends,
+    records: &[Record],
+    continued: Option<&Record>,
+) -> Result<(), Failure> {
+    let mut rows = backends.cluster.list_node_objects().await?;
+    rows.retain(|row| {
+        let run = row.cordon.as_ref().and_then(|note| note.run.as_ref());
+        !run.zip(continued).is_some_and(|(run, record)| includes_run(record, run))
+    });
     let changed: Vec<String> = rows.iter().filter_map(|row| describe_change(row, records)).collect();
     if changed.is_empty() {
         return Ok(());

@@ -37,16 +37,16 @@ impl Pod<'_> {
                 )));
             }
         };
-        ensure_no_changed_nodes(backends, records).await?;
-        ensure_no_kured(backends).await?;
-        if let Some(lock) = &abandoned {
-            ensure_left_by_job(lock, records)?;
-        }
         let is_unlocked = |record: &&Record| abandoned.as_ref().is_none_or(|lock| is_for(lock, record));
         let mut previous = self.find_unfinished_roll(records).await?.filter(is_unlocked);
         // Continuing would retry the same nodes night after night, and never look at the others again.
         if previous.is_some_and(has_only_postponed_nodes) && find_obstacle(records, None).is_none() {
             previous = None;
+        }
+        ensure_no_changed_nodes(backends, records, previous.filter(|record| !is_paused(record))).await?;
+        ensure_no_kured(backends).await?;
+        if let Some(lock) = &abandoned {
+            ensure_left_by_job(lock, records)?;
         }
         if let Some(ending) = find_obstacle(records, previous) {
             return Ok(Beginning::End(ending));
@@ -135,16 +135,19 @@ fn describe_node_failure(view: &RunView) -> Option<String> {
     view.describe_failure().filter(|_| is_affected)
 }
 
-/// Returns whether a roll stopped between nodes, and no person has ended it or taken it over. A roll that has not completed a
-/// node is planned afresh instead.
+fn is_paused(record: &Record) -> bool {
+    record.view.as_ref().is_some_and(|view| view.paused_by.is_some())
+}
+
+/// Returns whether a Job has left a run unfinished, and no person has ended it or taken it over. A roll that has neither
+/// completed nor changed a node is planned afresh instead.
 fn can_continue(record: &Record) -> bool {
     let Some(view) = &record.view else { return false };
     let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
     let has_progress =
         node_runs.any(|node| view.steps.get(node.step).is_some_and(|step| step.state.is_done()));
     let has_cordon = record.leftovers().iter().any(|left| matches!(left.change, Some(Change::Cordon(_))));
-    has_progress
-        && !has_cordon
+    (has_progress || has_cordon || describe_node_failure(view).is_some())
         && record.last_header().job.is_some()
         && resume_blocker(view).is_none()
         && !has_abort(record)

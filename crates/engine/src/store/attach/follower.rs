@@ -3,6 +3,7 @@
 use super::status::{RUN_KEY, SESSION_KEY, Status};
 use crate::setup::settings::Backends;
 use crate::store::journal::Record;
+use crate::store::lock::watch_idle;
 use crate::store::remote_runs;
 use pitstop_backend::clock::{ago, now};
 use pitstop_backend::kube::StatusObject;
@@ -12,6 +13,7 @@ use pitstop_domain::{Failure, FailureKind, OpId, RunChange, RunEvent, RunId, Run
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the journal copy and the Job are read while the status is not live.
@@ -62,11 +64,24 @@ pub async fn find_run(backends: &Backends, prefix: Option<&str>) -> Result<RunId
 /// Waits for a successor that is on its way, and passes `notify` a message before any wait.
 pub async fn reach(backends: &Backends, prefix: &str, notify: impl Fn(String)) -> Option<RunView> {
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await.ok()??;
-    job_of_holder(&lock.holder)?;
-    let id = lock.run.filter(|id| id.as_str().starts_with(prefix))?;
+    let (namespace, job) = job_of_holder(&lock.holder)?;
+    let id = lock.run.clone().filter(|id| id.as_str().starts_with(prefix))?;
     // A prefix must not match any other run.
     if id.as_str() != prefix && find_run(backends, Some(prefix)).await.ok()? != id {
         return None;
+    }
+    // A runner that has lost its roles cannot withdraw its status, which therefore looks live for a while.
+    if lock.failure_note.is_none()
+        && matches!(backends.cluster.is_job_finished(namespace, job).await, Ok(None | Some(true)))
+    {
+        notify(format!(
+            "Job {job} has ended or was deleted; checking whether its runner still renews the lock"
+        ));
+        let (settings, cancel) = (&backends.settings, CancellationToken::new());
+        let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+        if watch_idle(&backends.cluster, &lock, namespace, poll, &cancel).await.is_ok() {
+            return None;
+        }
     }
     let (mut events, mut view) = (follow(backends.clone(), id, OpId(1), Duration::ZERO), None::<RunView>);
     let mut deadline = Instant::now() + REACH_TIMEOUT;

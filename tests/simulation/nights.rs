@@ -1,0 +1,379 @@
+//! Plays a month of scheduled Jobs with faults, lost runners and configuration changes, and with no command from a person.
+//!
+//! Each night has one Job. The days are omitted, because an idle cluster costs CPU time too.
+
+use crate::case::{Cluster, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User};
+use crate::front_end::{flags, parse, policy};
+use crate::generate::Dice;
+use crate::history::{Entry, Fact, Mark};
+use crate::invariants::{self, Violation};
+use crate::job;
+use crate::network::Link;
+use crate::play::{Played, final_history, in_virtual_time};
+use crate::process::Process;
+use crate::world::World;
+use parking_lot::Mutex;
+use pitstop::backend::notifier::Notifier;
+use pitstop::commands::headless::Exit;
+use pitstop::commands::headless::embedding::{Embedder as _, embed};
+use pitstop::commands::runner::{Job, Runner};
+use pitstop::domain::StepKind;
+use pitstop::engine::session::job::watchdog::Watchdog;
+use pitstop::engine::{CommandSpec, RunnerIdentity};
+use pitstop::sim::store::resources::{JOBS, PODS};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const NIGHTS: usize = 30;
+/// A node that can be drained must be rebooted within this many consecutive nights without a fault.
+const CALM_NIGHTS: usize = 3;
+/// How long a node may be out of service without a notification.
+const MAX_SILENCE: Duration = Duration::from_mins(30);
+/// How long a Job may run before it counts as hung.
+const PATIENCE: Duration = Duration::from_hours(4);
+/// As in the chart.
+const BACKOFF_LIMIT: usize = 4;
+const WATCHDOG_INTERVAL: Duration = Duration::from_mins(5);
+
+/// The part of the chart's values that a night can change.
+#[derive(Debug, Clone, Copy)]
+struct Release {
+    interval_seconds: u64,
+    /// If 0, there is no patch command.
+    patch_seconds: u64,
+}
+
+/// A reboot that a node needs.
+struct Need {
+    reboots: u32,
+    calm_nights: usize,
+}
+
+struct Month {
+    world: Arc<World>,
+    dice: Dice,
+    release: Release,
+    processes: Vec<Arc<Process>>,
+    /// Whether the last Job failed.
+    has_failed: bool,
+    needs: BTreeMap<String, Need>,
+    /// When the webhook was told of a problem.
+    notices: Arc<Mutex<Vec<Duration>>>,
+    violations: Vec<Violation>,
+}
+
+pub fn play(seed: u64) -> Played {
+    let played = in_virtual_time(seed, || async move {
+        let mut dice = Dice::new(seed);
+        let cluster = Cluster {
+            control_planes: dice.pick(&[3, 3, 3, 1]),
+            workers: 3,
+            host_pods: dice.chance(50),
+            hooks: dice.chance(25),
+            ..Cluster::default()
+        };
+        let world = World::start(&cluster, dice.chance(25)).await;
+        world.note(format!("{cluster:?}"));
+        crate::programs::install(&world);
+        for machine in world.sim.machines() {
+            world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_required = false);
+        }
+        let mut month = Month {
+            world,
+            dice,
+            release: Release { interval_seconds: 1, patch_seconds: 0 },
+            processes: Vec::new(),
+            has_failed: false,
+            needs: BTreeMap::new(),
+            notices: Arc::default(),
+            violations: Vec::new(),
+        };
+        tokio::task::spawn_local(watch(month.process(Vec::new()), month.notices.clone()));
+        for night in 1..=NIGHTS {
+            Box::pin(month.play_night(night)).await;
+            if !month.violations.is_empty() {
+                break;
+            }
+        }
+        month.judge()
+    });
+    played.unwrap_or_else(|_| panic!("seed {seed} panicked"))
+}
+
+/// Runs the watchdog, which meets no faults of its own.
+async fn watch(process: Arc<Process>, notices: Arc<Mutex<Vec<Duration>>>) {
+    let (env, policy) = (process.connect(), policy());
+    let watchdog = Watchdog { backends: &env.backends, policy: &policy, namespace: job::NAMESPACE };
+    loop {
+        sleep(WATCHDOG_INTERVAL).await;
+        for alarm in Box::pin(watchdog.inspect()).await.unwrap_or_default() {
+            process.print(&format!("watchdog: {}", alarm.notice.text));
+            notices.lock().push(process.world.history.elapsed());
+            drop(watchdog.acknowledge(&alarm).await);
+        }
+    }
+}
+
+impl Month {
+    fn process(&mut self, faults: Vec<ScheduledFault>) -> Arc<Process> {
+        let invocation = Invocation { front_end: FrontEnd::Job, faults, ..Invocation::new("", User::First) };
+        let process = Process::new(&self.world, 0, invocation, &self.processes);
+        self.processes.push(process.clone());
+        process
+    }
+
+    fn violate(&mut self, class: &str, detail: String) {
+        self.violations.push(Violation { at: self.world.history.elapsed(), class: class.to_owned(), detail });
+    }
+
+    async fn play_night(&mut self, night: usize) {
+        let world = self.world.clone();
+        let is_calm = night + CALM_NIGHTS > NIGHTS || self.dice.chance(80);
+        // A run that has failed needs a person if the configuration changes before the next Job.
+        if self.dice.chance(15) && !self.has_failed {
+            let (interval_seconds, patch_seconds) = (self.dice.pick(&[1, 2]), self.dice.pick(&[0, 5, 10]));
+            self.release = Release { interval_seconds, patch_seconds };
+        }
+        // Most faults only matter while a node is serviced.
+        for machine in world.sim.machines() {
+            // The only control-plane node needs --accept-outage.
+            let is_eligible = !machine.is_control_plane() || world.spec.control_planes > 1;
+            if is_eligible && self.dice.chance(if is_calm { 2 } else { 35 }) {
+                world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_required = true);
+                let need = Need { reboots: machine.reboots(), calm_nights: 0 };
+                self.needs.entry(machine.name().to_owned()).or_insert(need);
+            }
+        }
+        world.note(format!(
+            "NIGHT {night}, calm: {is_calm}, {:?}, due: {:?}",
+            self.release,
+            self.needs.keys()
+        ));
+        let blocked = self.undrainable_nodes();
+        let name = format!("night-{night}");
+        let condition = Box::pin(self.run_job(&name, is_calm)).await;
+        job::end_job(&world, &name, condition);
+        self.has_failed = condition == "Failed";
+        if !is_calm {
+            self.await_morning().await;
+        }
+        self.collect_garbage(night);
+        self.needs.retain(|node, need| world.sim.machine(node).expect("a machine").reboots() == need.reboots);
+        let mut overdue = Vec::new();
+        for (node, need) in &mut self.needs {
+            need.calm_nights = if is_calm && !blocked.contains(node) { need.calm_nights + 1 } else { 0 };
+            overdue.extend((need.calm_nights >= CALM_NIGHTS).then(|| node.clone()));
+        }
+        if !overdue.is_empty() {
+            self.violate("nights/not-rebooted", format!("{overdue:?} still due after night {night}"));
+        }
+    }
+
+    /// Waits until the faults are over, and the watchdog has seen what they left.
+    async fn await_morning(&self) {
+        while !self.world.sim.machines().iter().all(|machine| machine.is_on()) {
+            sleep(Duration::from_mins(1)).await;
+        }
+        for machine in self.world.sim.machines() {
+            self.world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_cuts = false);
+        }
+        sleep(WATCHDOG_INTERVAL).await;
+    }
+
+    /// Removes old Jobs as the CronJob's controller would, and the disks of their pods.
+    fn collect_garbage(&self, night: usize) {
+        let (store, name) = (self.world.sim.store(), format!("night-{}", night.saturating_sub(2)));
+        for process in &self.processes {
+            if store.remove(&PODS, job::NAMESPACE, &format!("{name}-{}", process.number)).is_some() {
+                drop(std::fs::remove_dir_all(&process.state_dir));
+            }
+        }
+        store.remove(&JOBS, job::NAMESPACE, &name);
+    }
+
+    fn undrainable_nodes(&self) -> BTreeSet<String> {
+        let pods = self.world.sim.store().list(&PODS, Some("shop"));
+        let blockers = pods.iter().filter(|pod| pod["metadata"]["labels"]["app"] == "ledger");
+        blockers.filter_map(|pod| pod["spec"]["nodeName"].as_str().map(str::to_owned)).collect()
+    }
+
+    /// Acts as the Job's controller with the chart's failure policy. Returns the Job's final condition.
+    async fn run_job(&mut self, name: &str, is_calm: bool) -> &'static str {
+        let (deadline, mut failures) = (Instant::now() + PATIENCE, 0);
+        let mut counts =
+            if is_calm { vec![] } else { vec![self.dice.pick(&[0, 0, 1]), self.dice.pick(&[1, 2, 3])] };
+        while failures <= BACKOFF_LIMIT {
+            if Instant::now() > deadline {
+                self.violate("nights/hang", format!("{name} does not end"));
+                break;
+            }
+            let nodes = job::schedulable_nodes(&self.world);
+            if nodes.is_empty() {
+                sleep(Duration::from_mins(1)).await;
+                continue;
+            }
+            let faults = (0..counts.pop().unwrap_or_default()).map(|_| self.fault()).collect();
+            let (process, node) = (self.process(faults), self.dice.pick(&nodes));
+            let identity = job::create_pod(&process, name, &node, true);
+            match Box::pin(self.run_pod(&process, identity, deadline)).await.map(Exit::code) {
+                Some(0) => return "Complete",
+                Some(2 | 3) => break,
+                Some(75 | 130) => {}
+                _ => failures += 1,
+            }
+            sleep(Duration::from_secs(10)).await;
+        }
+        "Failed"
+    }
+
+    /// Runs a pod until its Job may replace it. Returns `None` if it was killed or lost with its node.
+    async fn run_pod(
+        &mut self,
+        process: &Arc<Process>,
+        identity: RunnerIdentity,
+        deadline: Instant,
+    ) -> Option<Exit> {
+        let (world, pod, node) = (self.world.clone(), identity.pod.clone(), identity.node.to_string());
+        let machine = world.sim.machine(&node).expect("a machine").clone();
+        world.note(format!("process {} on {node}", process.number));
+        process.reach(Trigger::Start);
+        let mut task = tokio::task::spawn_local(execute(process.clone(), identity, self.release));
+        let exit = loop {
+            tokio::select! {
+                biased;
+                () = process.killed.cancelled() => break None,
+                exit = &mut task => break exit.ok(),
+                () = sleep(Duration::from_secs(1)) => if !machine.is_on() || Instant::now() > deadline {
+                    process.kill();
+                },
+            }
+        };
+        process.network.switch(Link::Cut);
+        process.ended.cancel();
+        // A runner reports every result but these.
+        if exit.is_some_and(|exit| !matches!(exit, Exit::Done | Exit::HandedOver)) {
+            self.notices.lock().push(world.history.elapsed());
+        }
+        if exit.is_none() && machine.is_on() && self.dice.chance(50) {
+            let (machine, minutes) = (machine.clone(), self.dice.pick(&[3, 20, 40]));
+            world.note(format!("FAULT: {node} loses power for {minutes}m"));
+            machine.power_off();
+            tokio::spawn(async move {
+                sleep(Duration::from_mins(minutes)).await;
+                machine.power_on();
+            });
+        }
+        // Only its kubelet or the watchdog can end a pod.
+        while !machine.is_on() && !job::has_pod_ended(&world, &pod) {
+            sleep(Duration::from_secs(10)).await;
+        }
+        job::end_pod(&world, &pod);
+        exit
+    }
+
+    fn fault(&mut self) -> ScheduledFault {
+        use StepKind::{Back, Cordon, Down, Drain, Lock, Preflight, Reboot, Uncordon, Unlock, Verify};
+        let dice = &mut self.dice;
+        let step = dice.pick(&[Lock, Preflight, Cordon, Drain, Reboot, Down, Back, Verify, Uncordon, Unlock]);
+        let (count, write) = (dice.pick(&[1, 1, 2]), dice.pick(&[1, 3, 6, 10, 20, 40]));
+        let at = if dice.chance(80) { Trigger::Step(step, count) } else { Trigger::Write(write) };
+        let requests = Fault::Requests {
+            target: dice.pick(&[
+                Target::Reads,
+                Target::Writes,
+                Target::NodeWrites,
+                Target::JournalWrites,
+                Target::Lock,
+            ]),
+            effect: dice.pick(&[
+                Effect::LostResponse,
+                Effect::Error,
+                Effect::Forbidden,
+                Effect::Slow,
+                Effect::Late,
+            ]),
+            times: dice.pick(&[1, 3, 100]),
+        };
+        let (control_plane, seconds) = (dice.chance(40), dice.pick(&[40, 200, 900]));
+        let fault = dice.pick(&[
+            Fault::Kill,
+            Fault::Kill,
+            Fault::Interrupt,
+            Fault::Stall { seconds },
+            requests,
+            requests,
+            Fault::ApiDown { seconds: seconds.min(200) },
+            Fault::LostRebootResponse,
+            Fault::NodeFails { control_plane, seconds },
+            Fault::Pause { seconds: seconds.min(200) },
+        ]);
+        ScheduledFault { at, after_ms: dice.pick(&[0, 0, 5, 1000]), fault }
+    }
+
+    fn judge(mut self) -> Played {
+        let history = final_history(&self.world);
+        let notices = self.notices.lock().clone();
+        for (node, since, until) in cordons(&history) {
+            let is_told = notices.iter().any(|at| (since..=since + MAX_SILENCE).contains(at));
+            if until.unwrap_or_else(|| self.world.history.elapsed()) > since + MAX_SILENCE && !is_told {
+                self.violate("nights/silent", format!("{node} is cordoned after {}s", since.as_secs()));
+            }
+            if until.is_none() && self.violations.is_empty() {
+                self.violate("nights/cordoned", format!("{node} stays cordoned after {}s", since.as_secs()));
+            }
+        }
+        // No person has confirmed a run, so the invariants that compare a process with its run do not apply.
+        let is_of_cluster =
+            |entry: &&Entry| !matches!(entry.fact, Fact::Wrote { .. } | Fact::Reported { .. });
+        let facts: Vec<Entry> = history.iter().filter(is_of_cluster).cloned().collect();
+        self.violations.extend(invariants::check(&facts));
+        Played { history, violations: self.violations, reached: self.world.reached.lock().clone() }
+    }
+}
+
+/// Returns each of pitstop's cordons, with its start and its end.
+fn cordons(history: &[Entry]) -> Vec<(String, Duration, Option<Duration>)> {
+    let (mut open, mut found) = (BTreeMap::new(), Vec::new());
+    for entry in history {
+        let Fact::Node { name, state } = &entry.fact else { continue };
+        if state.marks.contains(&Mark::Cordon) {
+            open.entry(name.clone()).or_insert(entry.at);
+        } else if let Some(since) = open.remove(name) {
+            found.push((name.clone(), since, Some(entry.at)));
+        }
+    }
+    found.extend(open.into_iter().map(|(node, since)| (node, since, None)));
+    found
+}
+
+async fn execute(process: Arc<Process>, identity: RunnerIdentity, release: Release) -> Exit {
+    sleep(Duration::from_secs(5)).await;
+    let env = process.connect();
+    let mut backends = env.backends.clone();
+    backends.settings.holder = identity.holder();
+    backends.settings.runner = Some(identity.clone());
+    backends.settings.service.patch = (release.patch_seconds > 0).then(|| CommandSpec {
+        argv: vec!["sleep".to_owned(), release.patch_seconds.to_string()],
+        timeout: Duration::from_mins(5),
+    });
+    backends.apply_host_access();
+    let command = format!(
+        "roll --all --if-needed --no-canary --node-interval {0}s --control-plane-interval {0}s",
+        release.interval_seconds
+    );
+    let runner = Runner {
+        job: Job { identity, run: None, confirmed: None, resumption: None },
+        backends,
+        policy: policy(),
+        flags: Some(flags(parse(&command))),
+        notifier: Notifier::default(),
+        wait: Duration::from_secs(30),
+        terminate: process.terminate.clone(),
+    };
+    let mut observe = |event: &_| process.observe(event);
+    let ending = embed(process.clone(), Box::pin(runner.execute(&mut observe))).await;
+    process.print(&format!("EXIT {}: {}", ending.exit.code(), ending.summary));
+    ending.exit
+}
