@@ -279,7 +279,8 @@ impl Checker {
         let mut peers = self
             .machines
             .iter()
-            .filter(|(name, machine)| *name != node && machine.0.is_control_plane == is_control_plane);
+            .filter(|(name, _)| *name != node && !self.is_removed(name))
+            .filter(|(_, machine)| machine.0.is_control_plane == is_control_plane);
         if !is_control_plane {
             let rebooting = peers.filter(|(name, _)| self.is_rebooting(name)).count();
             // The limit belongs to one run.

@@ -53,16 +53,18 @@ impl Checker {
         self.programs.serviced.insert(node);
     }
 
+    /// Returns whether the node's etcd member has been removed. It has no vote until its machine is up again.
+    pub(super) fn is_removed(&self, node: &str) -> bool {
+        let Since(machine, since) = &self.machines[node];
+        !machine.is_up && self.programs.removed.get(node).is_some_and(|at| at >= since)
+    }
+
     /// A member may be taken out if all the others are up, or if those that are make a quorum.
     pub(super) fn check_quorum_without(&mut self, node: &str, action: &str) {
-        // A removed member has no vote until its machine is up again.
-        let is_removed = |name: &str, machine: &Since<MachineState>| {
-            !machine.0.is_up && self.programs.removed.get(name).is_some_and(|at| *at >= machine.1)
-        };
         let members = || {
             self.machines
                 .iter()
-                .filter(|(name, machine)| machine.0.is_control_plane && !is_removed(name, machine))
+                .filter(|(name, machine)| machine.0.is_control_plane && !self.is_removed(name))
         };
         let is_missing = |(name, machine): &(&String, &Since<MachineState>)| {
             *name != node && (self.is_rebooting(name) || !machine.0.is_up && self.is_seen(machine.1))

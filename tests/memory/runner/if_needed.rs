@@ -6,6 +6,7 @@ use crate::test_env::TestEnv;
 use crate::window::{align_to_minute, daily_window};
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{RunChange, RunEvent};
+use pitstop::engine::CommandSpec;
 use std::time::Duration;
 
 const NIGHTLY: &str = "roll --all --if-needed";
@@ -92,6 +93,29 @@ async fn a_node_that_cannot_be_drained_does_not_hold_the_others() {
         assert!(summary.contains("worker-1"), "{night}: {summary}");
         assert_cluster_is_free(&env).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_that_is_due_does_not_let_a_blocked_node_hold_the_others() {
+    let mut env = TestEnv::new(&format!("{CLUSTER}{UNDRAINABLE}"));
+    let log = env.dir.path().join("hooks");
+    let hook = |name: &str| {
+        let argv = ["sh", "-c", &format!("echo {name} >>{}", log.display())].map(str::to_owned).into();
+        Some(CommandSpec { argv, timeout: Duration::from_hours(24) })
+    };
+    let service = &mut env.backends.settings.service;
+    (service.before, service.after) = (hook("before"), hook("after"));
+    let mark = |node| env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
+    mark("worker-1");
+    for (night, due) in [("monday", "worker-2"), ("tuesday", "worker-3")] {
+        mark(due);
+        let mut job = TestJob::scheduled(&env, night, NIGHTLY);
+        job.expect_on("cp-1", Exit::Findings).await;
+        job.fail();
+    }
+    assert_eq!(reboots(&env, WORKERS), [0, 1, 1]);
+    assert_eq!(std::fs::read_to_string(log).expect("a log"), "before\nafter\nbefore\n");
+    assert_cluster_is_free(&env).await;
 }
 
 #[tokio::test(start_paused = true)]

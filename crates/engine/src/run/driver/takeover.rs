@@ -110,6 +110,8 @@ fn take_over(
     roll: Option<RollContext>,
 ) -> Result<Run, Failure> {
     let watched = record.lock.clone().filter(|_| record.is_lock_idle);
+    // A Job that stops stores its copy and then releases the lock itself.
+    let is_left_by_job = record.copy.is_some() && record.last_header().job.is_some();
     // The run of a node inherits the settings that its roll has restored.
     let (journal, mut record, approved) = if roll.is_some() {
         Journal::reopen(&record.path).map(|(journal, record)| (journal, record, BTreeSet::new()))?
@@ -152,7 +154,7 @@ fn take_over(
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;
-        let locked = driver.reacquire_lock().await;
+        let locked = driver.reacquire_lock(is_left_by_job).await;
         let owns_run = locked.is_ok();
         if owns_run && aborts && (record.is_imported() || record.checkpoint.locked.is_some()) {
             // The run may have released its lock, and others would continue a copy that does not show the abort.
@@ -218,7 +220,7 @@ impl Driver {
     /// Reacquires the lock that an earlier process of this run held, before anything is changed.
     ///
     /// That process may only be suspended, and losing the lock is how it detects the takeover.
-    async fn reacquire_lock(&self) -> Result<(), Failure> {
+    async fn reacquire_lock(&self, is_left_by_job: bool) -> Result<(), Failure> {
         let plan = &self.shared.plan;
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
         let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
@@ -227,11 +229,12 @@ impl Driver {
             if is_assigned_to_run(&ctx).await? {
                 // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
                 crate::run::dispatch::execute(&ctx).await?;
-            } else if self
-                .shared
-                .events
-                .with_view(RunView::changes)
-                .is_some_and(|it| it.contains(&Change::TakeLock))
+            } else if !is_left_by_job
+                && self
+                    .shared
+                    .events
+                    .with_view(RunView::changes)
+                    .is_some_and(|it| it.contains(&Change::TakeLock))
             {
                 self.shared.doubts.may_be_undone.store(true, Ordering::Relaxed);
             }

@@ -66,7 +66,7 @@ impl Pod<'_> {
                 Err(failure) => self.arguments.notify(&format!("ignored: {}", failure.message)),
             }
         }
-        if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
+        if let Some(own) = records.iter().find(|record| self.is_own_run(record) && !self.has_closed(record)) {
             return match self.resumption.filter(|_| !self.has_driven(own)) {
                 Some(resumption) => Box::pin(self.adopt(own, resumption)).await,
                 None => Box::pin(self.rejoin(own)).await,

@@ -6,13 +6,15 @@ use super::{Ending, Pod};
 use crate::plan::brakes;
 use crate::plan::restore;
 use crate::session::job::admission::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
+use crate::session::{self, Launch, Proposal};
 use crate::store::journal::Record;
+use crate::store::remote_runs;
 use pitstop_backend::clock::now;
 use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::undo::plan_undo;
 use pitstop_domain::{
-    Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, RunResult, RunState, RunView, StepKind,
-    StepView,
+    Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, RunChange, RunCommand, RunEvent, RunResult,
+    RunState, RunView, StepKind, StepView,
 };
 use std::collections::BTreeSet;
 
@@ -40,7 +42,12 @@ impl Pod<'_> {
         let is_unlocked = |record: &&Record| abandoned.as_ref().is_none_or(|lock| is_for(lock, record));
         let mut previous = self.find_unfinished_roll(records).await?.filter(is_unlocked);
         // Continuing would retry the same nodes night after night, and never look at the others again.
-        if previous.is_some_and(has_only_postponed_nodes) && find_obstacle(records, None).is_none() {
+        if let Some(record) = previous.filter(|record| has_only_postponed_nodes(record))
+            && find_obstacle(records, None).is_none()
+        {
+            if is_hook_due(record) {
+                return Box::pin(self.close_roll(record)).await;
+            }
             previous = None;
         }
         ensure_no_changed_nodes(backends, records, previous.filter(|record| !is_paused(record))).await?;
@@ -60,6 +67,44 @@ impl Pod<'_> {
             Some(record) => self.resume_run(&record).await,
             None => Ok(Beginning::Wait),
         }
+    }
+
+    /// Aborts a roll that will not be continued, which runs its `after` hook. The pod then looks at the cluster again.
+    async fn close_roll(&self, record: &Record) -> Result<Beginning, Failure> {
+        let Some(record) = self.claim(record).await?.filter(can_continue) else { return Ok(Beginning::Wait) };
+        self.arguments
+            .notify(&format!("ending run {}, which has only postponed nodes left", record.header.run));
+        let permit = Proposal::abort(self.backends, &record)?.grant(self.policy, self.confirmation())?;
+        let mut run = session::abort(self.backends.clone(), &record, permit, Launch::default())?;
+        // Without a sender of commands, the run ends if a step fails.
+        drop(run.commands);
+        while run.events.recv().await.is_some() {}
+        // A second attempt could repeat the hook without end.
+        let stored = remote_runs::find(self.backends, record.header.run.as_str()).await?;
+        if stored.is_some_and(|stored| !has_abort(&stored)) {
+            let abort = crate::cmd!("pitstop runs abort {}", record.header.run);
+            return Err(failure!(Denied, "run {} could not be ended", record.header.run)
+                .with_hint(format!("run {abort}")));
+        }
+        Ok(Beginning::Wait)
+    }
+
+    /// Returns whether this Job has completed [`Self::close_roll`] for the run, and still has to start its own.
+    pub(super) fn has_closed(&self, record: &Record) -> bool {
+        let is_by_user =
+            |event: &RunEvent| matches!(event.change, RunChange::Decided { command: RunCommand::Abort, .. });
+        let is_undone = |view: &RunView| {
+            view.state == RunState::Aborted && view.ended.is_some() && !view.has_failed_undo()
+        };
+        self.identity.is_scheduled
+            && record.header.job.as_ref() != Some(&self.identity.job_uid)
+            && record.last_header().job.as_ref() == Some(&self.identity.job_uid)
+            && record.view.as_ref().is_some_and(is_undone)
+            && record
+                .events
+                .iter()
+                .any(|event| matches!(event.change, RunChange::Resumed { aborts: true, .. }))
+            && !record.events.iter().any(is_by_user)
     }
 
     /// Returns the latest run that a Job with the same arguments started, if this Job should continue it.
@@ -153,8 +198,7 @@ fn can_continue(record: &Record) -> bool {
         && !has_abort(record)
 }
 
-/// Returns whether a roll of the nodes that needed a reboot has postponed all that remain, and left no change
-/// and no hook that is due.
+/// Returns whether a roll of the nodes that needed a reboot has postponed all that remain, and left no change.
 fn has_only_postponed_nodes(record: &Record) -> bool {
     let Some(view) = &record.view else { return false };
     let Some(roll) = &view.roll else { return false };
@@ -164,7 +208,13 @@ fn has_only_postponed_nodes(record: &Record) -> bool {
         && !open.is_empty()
         && open.iter().all(|node_run| node_run.postponed > 0)
         && record.leftovers().iter().all(|left| left.change.is_none())
-        && !plan_undo(view).steps.iter().any(|step| step.kind == StepKind::After)
+}
+
+fn is_hook_due(record: &Record) -> bool {
+    record
+        .view
+        .as_ref()
+        .is_some_and(|view| plan_undo(view).steps.iter().any(|step| step.kind == StepKind::After))
 }
 
 fn is_for(lock: &LeaseRow, record: &Record) -> bool {
