@@ -59,7 +59,7 @@ struct Month {
     /// Whether the last Job failed.
     has_failed: bool,
     needs: BTreeMap<String, Need>,
-    /// When the webhook was told of a problem.
+    /// When each notification of a problem was sent.
     notices: Arc<Mutex<Vec<Duration>>>,
     violations: Vec<Violation>,
 }

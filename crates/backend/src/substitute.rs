@@ -1,4 +1,4 @@
-//! Lets a simulation stand in for local programs, such as hooks and `ipmitool`, which cannot run in virtual time.
+//! Lets a simulation replace local programs, such as hooks and `ipmitool`, which cannot run in virtual time.
 
 use futures::future::BoxFuture;
 use std::cell::RefCell;

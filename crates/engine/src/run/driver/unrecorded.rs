@@ -122,7 +122,7 @@ impl Leftovers<'_> {
         if !is_meant_to_stay {
             found.extend(rows.iter().filter_map(|row| self.unrecorded_cordon(&view, row, known)));
         }
-        // A query sets no taints, unless an earlier process went on to the roll.
+        // A query sets no taints, unless an earlier process started the roll.
         if is_roll || view.roll.is_some() && self.is_resumed {
             found.extend(unrecorded_taints(&rows, known));
         }
