@@ -18,9 +18,30 @@ pub struct Doubts {
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
     /// The requests to create a host pod that have no response, and when each was sent.
     unanswered: Mutex<Vec<(TemporaryChange, Instant)>>,
+    /// The same for the requests that change a PDB, a scale or an autoscaler.
+    unanswered_settings: Mutex<Vec<(TemporaryChange, Instant)>>,
 }
 
 impl Doubts {
+    /// Records a request that makes `change`, until it is answered.
+    pub(crate) fn request_setting(&self, change: &TemporaryChange) {
+        self.unanswered_settings.lock().push((change.clone(), Instant::now()));
+    }
+
+    /// Records the response to the latest request for `change`.
+    pub(crate) fn answer_setting(&self, change: &TemporaryChange) {
+        let mut unanswered = self.unanswered_settings.lock();
+        if let Some(latest) = unanswered.iter().rposition(|(requested, _)| requested == change) {
+            unanswered.remove(latest);
+        }
+    }
+
+    /// Returns whether a request without a response can still make `change`.
+    pub(crate) fn may_take_effect(&self, change: &TemporaryChange) -> bool {
+        let unanswered = self.unanswered_settings.lock();
+        unanswered.iter().any(|(requested, sent)| requested == change && sent.elapsed() < REQUEST_LIFETIME)
+    }
+
     /// Records a request to create `pod`. No precondition can keep it from taking effect after the pod's deletion.
     pub(crate) fn request_pod(&self, pod: TemporaryChange) {
         self.unanswered.lock().push((pod, Instant::now()));

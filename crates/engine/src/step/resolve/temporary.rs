@@ -12,6 +12,8 @@ const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RevertOutcome {
     Reverted(String),
+    /// The object has its original value.
+    Unchanged(String),
     /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the explanation.
     Superseded(String),
 }
@@ -94,9 +96,18 @@ fn revert_failure(result: StepResult, change: &TemporaryChange, reason: &str) ->
 
 /// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
 pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
-    let outcome = ctx.retry("reverting", || try_revert(ctx, change)).await;
+    let outcome = loop {
+        let may_take_effect = ctx.shared.doubts.may_take_effect(change);
+        let outcome = ctx.retry("reverting", || try_revert(ctx, change)).await;
+        // Writing the same value would not change the object's version, so nothing can stop a delayed request.
+        if !may_take_effect || !matches!(outcome, Ok(RevertOutcome::Unchanged(_))) {
+            break outcome;
+        }
+        ctx.set_status("waiting for a request that has had no response".to_owned());
+        tokio::time::sleep(ctx.settings().timing.poll).await;
+    };
     let message = match outcome {
-        Ok(RevertOutcome::Reverted(message)) => message,
+        Ok(RevertOutcome::Reverted(message) | RevertOutcome::Unchanged(message)) => message,
         Ok(RevertOutcome::Superseded(message)) => {
             ctx.warn(message.clone()).await;
             message
@@ -130,7 +141,7 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
         return Ok(RevertOutcome::Superseded(format!("PDB {key} was deleted and recreated; not reverted")));
     }
     if current.spec == *before {
-        return Ok(RevertOutcome::Reverted(format!("PDB {key} is already at {before}")));
+        return Ok(RevertOutcome::Unchanged(format!("PDB {key} is already at {before}")));
     }
     if current.spec != *ours {
         return Ok(RevertOutcome::Superseded(format!(
@@ -151,7 +162,7 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
         return Ok(RevertOutcome::Superseded(format!("{owner} was deleted and recreated; not reverted")));
     }
     if current.replicas == *before {
-        return Ok(RevertOutcome::Reverted(format!("{owner} is already scaled to {before}")));
+        return Ok(RevertOutcome::Unchanged(format!("{owner} is already scaled to {before}")));
     }
     if current.replicas != *ours {
         return Ok(RevertOutcome::Superseded(format!(
@@ -175,7 +186,7 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
         return Ok(RevertOutcome::Superseded(format!("{key} was deleted and recreated; not reverted")));
     }
     if current.min == *before {
-        return Ok(RevertOutcome::Reverted(format!("{key} minReplicas is already {original_min}")));
+        return Ok(RevertOutcome::Unchanged(format!("{key} minReplicas is already {original_min}")));
     }
     if current.min != Some(*ours) {
         return Ok(RevertOutcome::Superseded(format!(
