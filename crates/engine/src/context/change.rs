@@ -4,6 +4,7 @@
 //! [`StepContext::begin_changes`] is the only function that journals an intent.
 
 use crate::context::StepContext;
+use crate::context::doubts::setting_of;
 use crate::context::journal_copy;
 use crate::store::checkpoint::Checkpoint;
 use crate::store::journal::JournalLine;
@@ -13,7 +14,7 @@ use futures::future::BoxFuture;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::change::Inverse;
-use pitstop_domain::{Change, Failure, FailureKind, RunChange, TemporaryChange};
+use pitstop_domain::{Change, Failure, FailureKind, RunChange};
 
 /// Journals a change. A backend awaits it immediately before it sends the request, and sends nothing if it fails.
 pub type BeforeSend<'a> = BoxFuture<'a, Result<(), Error>>;
@@ -54,19 +55,15 @@ impl StepContext {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         self.begin_changes(std::slice::from_ref(change), direction).await?;
-        let setting = match change {
-            Change::Borrow(TemporaryChange::HostPod { .. } | TemporaryChange::NodesMarked { .. }) => None,
-            Change::Borrow(setting) => Some(setting),
-            _ => None,
-        };
+        let setting = setting_of(change);
         if let Some(setting) = setting {
-            self.shared.doubts.request_setting(setting);
+            self.shared.doubts.request(setting);
         }
         let result = request.await;
         let is_unanswered =
             |error: &Error| matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable);
         if let Some(setting) = setting.filter(|_| !result.as_ref().is_err_and(is_unanswered)) {
-            self.shared.doubts.answer_setting(setting);
+            self.shared.doubts.answer(setting);
         }
         self.record_result(change, &result);
         if result.is_ok() {

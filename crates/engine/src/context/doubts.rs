@@ -1,7 +1,9 @@
 //! What a run may have left in the cluster although its journal does not say so. A roll shares this with its node runs.
 
+use crate::store::journal::AnnouncedChange;
 use parking_lot::Mutex;
-use pitstop_domain::{NodeName, TemporaryChange};
+use pitstop_backend::clock::now;
+use pitstop_domain::{Change, NodeName, TemporaryChange};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -16,48 +18,68 @@ pub struct Doubts {
     pub(crate) may_be_undone: AtomicBool,
     /// The nodes whose conditions could not be removed.
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
-    /// The requests to create a host pod that have no response, and when each was sent.
-    unanswered: Mutex<Vec<(TemporaryChange, Instant)>>,
-    /// The same for the requests that change a PDB, a scale or an autoscaler.
-    unanswered_settings: Mutex<Vec<(TemporaryChange, Instant)>>,
+    /// The requests that have no response. No precondition keeps one from taking effect after its change was reverted.
+    unanswered: Mutex<Vec<Unanswered>>,
+}
+
+struct Unanswered {
+    change: TemporaryChange,
+    expires: Instant,
+}
+
+impl Unanswered {
+    fn can_take_effect(&self) -> bool {
+        Instant::now() < self.expires
+    }
+}
+
+/// Returns the setting of a PDB, a scale or an autoscaler that `change` makes.
+pub(crate) fn setting_of(change: &Change) -> Option<&TemporaryChange> {
+    match change {
+        Change::Borrow(TemporaryChange::HostPod { .. } | TemporaryChange::NodesMarked { .. }) => None,
+        Change::Borrow(setting) => Some(setting),
+        _ => None,
+    }
 }
 
 impl Doubts {
     /// Records a request that makes `change`, until it is answered.
-    pub(crate) fn request_setting(&self, change: &TemporaryChange) {
-        self.unanswered_settings.lock().push((change.clone(), Instant::now()));
+    pub(crate) fn request(&self, change: &TemporaryChange) {
+        self.expect(change, REQUEST_LIFETIME);
+    }
+
+    /// Records the settings that earlier processes of the run have requested, and not seen made.
+    pub(crate) fn inherit(&self, changes: &[AnnouncedChange]) {
+        for announced in changes.iter().filter(|it| !matches!(it.result, Some((_, true, _)))) {
+            if let Some(setting) = setting_of(&announced.change) {
+                self.expect(setting, REQUEST_LIFETIME.saturating_sub(now().since(announced.at)));
+            }
+        }
+    }
+
+    fn expect(&self, change: &TemporaryChange, lifetime: Duration) {
+        self.unanswered
+            .lock()
+            .push(Unanswered { change: change.clone(), expires: Instant::now() + lifetime });
     }
 
     /// Records the response to the latest request for `change`.
-    pub(crate) fn answer_setting(&self, change: &TemporaryChange) {
-        let mut unanswered = self.unanswered_settings.lock();
-        if let Some(latest) = unanswered.iter().rposition(|(requested, _)| requested == change) {
+    pub(crate) fn answer(&self, change: &TemporaryChange) {
+        let mut unanswered = self.unanswered.lock();
+        if let Some(latest) = unanswered.iter().rposition(|request| request.change == *change) {
             unanswered.remove(latest);
         }
     }
 
     /// Returns whether a request without a response can still make `change`.
     pub(crate) fn may_take_effect(&self, change: &TemporaryChange) -> bool {
-        let unanswered = self.unanswered_settings.lock();
-        unanswered.iter().any(|(requested, sent)| requested == change && sent.elapsed() < REQUEST_LIFETIME)
-    }
-
-    /// Records a request to create `pod`. No precondition can keep it from taking effect after the pod's deletion.
-    pub(crate) fn request_pod(&self, pod: TemporaryChange) {
-        self.unanswered.lock().push((pod, Instant::now()));
-    }
-
-    /// Records the response to the latest request for `pod`.
-    pub(crate) fn answer_pod(&self, pod: &TemporaryChange) {
-        let mut unanswered = self.unanswered.lock();
-        if let Some(latest) = unanswered.iter().rposition(|(requested, _)| requested == pod) {
-            unanswered.remove(latest);
-        }
+        self.unanswered.lock().iter().any(|request| request.change == *change && request.can_take_effect())
     }
 
     /// Returns the pods that a request without a response may have created, each with whether it still can.
     pub(crate) fn unanswered_pods(&self) -> Vec<(TemporaryChange, bool)> {
         let unanswered = self.unanswered.lock();
-        unanswered.iter().map(|(pod, sent)| (pod.clone(), sent.elapsed() < REQUEST_LIFETIME)).collect()
+        let pods = unanswered.iter().filter(|request| request.change.is_host_pod());
+        pods.map(|request| (request.change.clone(), request.can_take_effect())).collect()
     }
 }

@@ -112,13 +112,13 @@ async fn start(ctx: &StepContext, pods: &HostPods, node: &NodeName, name: &str) 
         ctx.shared.sync_journal_copy(ctx.index, false).await;
         let owner = short_digest(ctx.shared.lock_owner().as_str());
         let identity = HostPodIdentity { node, name, run: ctx.shared.run.as_str(), owner: &owner };
-        ctx.shared.doubts.request_pod(pod.clone());
+        ctx.shared.doubts.request(&pod);
         let created =
             ctx.cluster().create_host_pod(&service.hosts.pod, identity, lifetime, ctx.permit()).await;
         let is_unanswered =
             |error: &Error| matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable);
         if !created.as_ref().is_err_and(is_unanswered) {
-            ctx.shared.doubts.answer_pod(&pod);
+            ctx.shared.doubts.answer(&pod);
         }
         created
     };

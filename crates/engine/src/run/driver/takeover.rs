@@ -145,6 +145,7 @@ fn take_over(
         .with_checkpoint(record.checkpoint.clone())
         .with_roll(roll);
     shared.idle_lock = watched;
+    shared.doubts.inherit(&record.changes);
     restore_decisions(&shared, &record, &view);
     let mut driver = Driver::new(Arc::new(shared), channels, mode);
     driver.resume_actions = resume_actions;
