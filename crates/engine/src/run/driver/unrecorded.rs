@@ -260,11 +260,9 @@ impl Leftovers<'_> {
         if is_known || !uses_lock {
             return None;
         }
-        // A roll with `--if-needed` releases the lock after its query, and looks stopped to others until it takes it again.
-        let has_released =
-            shared.events.any_step(StepKind::Unlock, |step| !step.is_undo && step.attempts > 0);
-        let is_missing = shared.events.any_step(StepKind::Lock, |step| !step.state.is_done_or_skipped());
-        let may_be_second_user = self.is_resumed || has_released || self.is_selected() && is_missing;
+        // Once the lock is released, also by an abort or after the query of `--if-needed`, the run can look stopped to others.
+        let has_locked = shared.events.any_step(StepKind::Lock, |step| step.attempts > 0);
+        let may_be_second_user = self.is_resumed || has_locked || self.is_selected();
         let fetch = shared.backends.cluster.fetch_lease(&shared.backends.settings.lease_namespace);
         let show = cmd!("pitstop runs show {}", shared.run);
         match tokio::time::timeout(READ_TIMEOUT, fetch).await {
