@@ -86,8 +86,27 @@ fn member_step(node: &NodeName) -> Step {
 pub(crate) async fn preflight(ctx: &StepContext) -> StepResult {
     let gates = checks(ctx.backends(), &ctx.shared.plan.nodes).boxed().await;
     require(ctx, &gates).await?;
+    ensure_all_planned(ctx).await?;
     control_plane::baseline(ctx).await?;
     Ok(Outcome::Done(summarize_passed(&gates, "")))
+}
+
+/// Fails if the plan lacks a requested member, because etcd could not be read at the time or has changed since.
+async fn ensure_all_planned(ctx: &StepContext) -> Result<(), Failure> {
+    let plan = &ctx.shared.plan;
+    let clusters = ctx.retry("querying etcd status", || read(ctx.backends())).await?;
+    let members = checks::DefragTarget::on(&clusters, &plan.nodes);
+    let has_step = |node: &&NodeName| {
+        plan.steps.iter().any(|step| step.kind == StepKind::Defragment && step.node.as_ref() == Some(*node))
+    };
+    let requested = members.iter().filter_map(|target| target.member.node.as_ref()).chain(&plan.nodes);
+    let missing: BTreeSet<&NodeName> = requested.filter(|node| !has_step(node)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let nodes = pitstop_domain::text::join(missing, ", ");
+    Err(failure!(Denied, "no etcd member was known on {nodes} when this run was planned")
+        .with_hint("abort this run, and start a new one"))
 }
 
 /// Takes the maintenance lock, unless etcd is full and cannot store it.
