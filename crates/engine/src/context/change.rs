@@ -4,7 +4,7 @@
 //! [`StepContext::begin_changes`] is the only function that journals an intent.
 
 use crate::context::StepContext;
-use crate::context::doubts::setting_of;
+use crate::context::doubts::is_unanswered;
 use crate::context::journal_copy;
 use crate::store::checkpoint::Checkpoint;
 use crate::store::journal::JournalLine;
@@ -55,15 +55,12 @@ impl StepContext {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         self.begin_changes(std::slice::from_ref(change), direction).await?;
-        let setting = setting_of(change);
-        if let Some(setting) = setting {
-            self.shared.doubts.request(setting);
-        }
+        self.shared.doubts.request(change);
         let result = request.await;
-        let is_unanswered =
-            |error: &Error| matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable);
-        if let Some(setting) = setting.filter(|_| !result.as_ref().is_err_and(is_unanswered)) {
-            self.shared.doubts.answer(setting);
+        match &result {
+            Ok(_) => self.shared.doubts.confirm(change),
+            Err(error) if is_unanswered(error) => {}
+            Err(_) => self.shared.doubts.answer(change),
         }
         self.record_result(change, &result);
         if result.is_ok() {
@@ -182,8 +179,8 @@ impl StepContext {
 
     fn write_result(&self, change: &Change, error: Option<&Error>, is_durable: bool) {
         let (done, message) = (error.is_none(), error.map(ToString::to_string).unwrap_or_default());
-        let line =
-            JournalLine::Result { at: now(), step: self.index, change: change.journal_key(), done, message };
+        let (change, unanswered) = (change.journal_key(), error.is_some_and(is_unanswered));
+        let line = JournalLine::Result { at: now(), step: self.index, change, done, message, unanswered };
         self.shared.events.record_or_buffer(&line, is_durable);
     }
 

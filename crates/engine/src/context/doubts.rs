@@ -2,8 +2,9 @@
 
 use crate::store::journal::AnnouncedChange;
 use parking_lot::Mutex;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Change, NodeName, TemporaryChange};
+use pitstop_domain::{Change, FailureKind, NodeName, TemporaryChange};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -18,12 +19,12 @@ pub struct Doubts {
     pub(crate) may_be_undone: AtomicBool,
     /// The nodes whose conditions could not be removed.
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
-    /// The requests that have no response. No precondition keeps one from taking effect after its change was reverted.
+    /// The requests that have no response. One can take effect after an undo has found nothing to revert.
     unanswered: Mutex<Vec<Unanswered>>,
 }
 
 struct Unanswered {
-    change: TemporaryChange,
+    change: Change,
     expires: Instant,
 }
 
@@ -33,53 +34,84 @@ impl Unanswered {
     }
 }
 
-/// Returns the setting of a PDB, a scale or an autoscaler that `change` makes.
-pub(crate) fn setting_of(change: &Change) -> Option<&TemporaryChange> {
-    match change {
-        Change::Borrow(TemporaryChange::HostPod { .. } | TemporaryChange::NodesMarked { .. }) => None,
-        Change::Borrow(setting) => Some(setting),
-        _ => None,
-    }
+/// Returns whether a request that failed with `error` may still reach the cluster.
+pub(crate) fn is_unanswered(error: &Error) -> bool {
+    matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable)
+}
+
+/// Returns whether `change` would stay in the cluster if it took effect after an undo. A silence expires by itself.
+fn needs_undo(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Cordon(_) | Change::Exclude(_) | Change::Mark(_) | Change::TakeLock | Change::Borrow(_)
+    )
 }
 
 impl Doubts {
     /// Records a request that makes `change`, until it is answered.
-    pub(crate) fn request(&self, change: &TemporaryChange) {
+    pub(crate) fn request(&self, change: &Change) {
         self.expect(change, REQUEST_LIFETIME);
     }
 
-    /// Records the settings that earlier processes of the run have requested, and not seen made.
+    /// Records the requests of earlier processes of the run that have had no response.
     pub(crate) fn inherit(&self, changes: &[AnnouncedChange]) {
-        for announced in changes.iter().filter(|it| !matches!(it.result, Some((_, true, _)))) {
-            if let Some(setting) = setting_of(&announced.change) {
-                self.expect(setting, REQUEST_LIFETIME.saturating_sub(now().since(announced.at)));
+        for announced in changes {
+            self.expect(&announced.change, REQUEST_LIFETIME.saturating_sub(now().since(announced.at)));
+            match announced.result {
+                Some((_, true, _)) => self.confirm(&announced.change),
+                _ if announced.is_unanswered => {}
+                _ => self.answer(&announced.change),
             }
         }
     }
 
-    fn expect(&self, change: &TemporaryChange, lifetime: Duration) {
-        self.unanswered
-            .lock()
-            .push(Unanswered { change: change.clone(), expires: Instant::now() + lifetime });
+    fn expect(&self, change: &Change, lifetime: Duration) {
+        if needs_undo(change) {
+            let request = Unanswered { change: change.clone(), expires: Instant::now() + lifetime };
+            self.unanswered.lock().push(request);
+        }
     }
 
     /// Records the response to the latest request for `change`.
-    pub(crate) fn answer(&self, change: &TemporaryChange) {
+    pub(crate) fn answer(&self, change: &Change) {
         let mut unanswered = self.unanswered.lock();
         if let Some(latest) = unanswered.iter().rposition(|request| request.change == *change) {
             unanswered.remove(latest);
         }
     }
 
+    /// Records that `change` has taken effect.
+    ///
+    /// The object now has a new version, so the other requests for it fail their precondition. A pod's creation has none.
+    pub(crate) fn confirm(&self, change: &Change) {
+        match change {
+            Change::Borrow(pod) if pod.is_host_pod() => self.answer(change),
+            _ => self.unanswered.lock().retain(|request| request.change != *change),
+        }
+    }
+
+    /// Returns the changes that a request without a response can still make.
+    pub(crate) fn outstanding(&self) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for request in self.unanswered.lock().iter() {
+            if request.can_take_effect() && !changes.contains(&request.change) {
+                changes.push(request.change.clone());
+            }
+        }
+        changes
+    }
+
     /// Returns whether a request without a response can still make `change`.
     pub(crate) fn may_take_effect(&self, change: &TemporaryChange) -> bool {
-        self.unanswered.lock().iter().any(|request| request.change == *change && request.can_take_effect())
+        self.outstanding().contains(&Change::Borrow(change.clone()))
     }
 
     /// Returns the pods that a request without a response may have created, each with whether it still can.
     pub(crate) fn unanswered_pods(&self) -> Vec<(TemporaryChange, bool)> {
-        let unanswered = self.unanswered.lock();
-        let pods = unanswered.iter().filter(|request| request.change.is_host_pod());
-        pods.map(|request| (request.change.clone(), request.can_take_effect())).collect()
+        let pod = |request: &Unanswered| match &request.change {
+            Change::Borrow(pod) if pod.is_host_pod() => Some((pod.clone(), request.can_take_effect())),
+            _ => None,
+        };
+        self.unanswered.lock().iter().filter_map(pod).collect()
     }
 }

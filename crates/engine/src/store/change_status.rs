@@ -118,6 +118,10 @@ async fn evaluate_change(
         },
         Change::Cordon(node) => evaluate_node(cluster, node, |row| cordon_state(row, runs)).await?,
         Change::Exclude(node) => evaluate_node(cluster, node, exclusion_state).await?,
+        Change::Mark(node) => {
+            let taint = TemporaryChange::NodesMarked { nodes: vec![node.clone()] };
+            taint.state_for(&fetch_object_state(cluster, &taint).await?)
+        }
         Change::Tidy(node) => {
             let state = |row: &NodeRow| {
                 let is_marked = row.has_stale_marks

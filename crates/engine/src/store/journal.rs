@@ -111,6 +111,9 @@ pub enum JournalLine {
         done: bool,
         #[serde(rename = "words")]
         message: String,
+        /// Whether the request failed without a response, so that it may still take effect.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        unanswered: bool,
     },
     #[serde(rename = "memory")]
     Checkpoint {

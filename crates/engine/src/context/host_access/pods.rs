@@ -105,22 +105,13 @@ async fn is_usable(ctx: &StepContext, pods: &HostPods, name: &str) -> bool {
 async fn start(ctx: &StepContext, pods: &HostPods, node: &NodeName, name: &str) -> Result<(), Failure> {
     let service = &ctx.settings().service;
     let lifetime = LIFETIME + service.patch.as_ref().map_or(Duration::ZERO, |patch| patch.timeout);
-    let pod = pod_change(ctx, node);
-    let change = Change::Borrow(pod.clone());
+    let change = Change::Borrow(pod_change(ctx, node));
     let create = || async {
         // A user who aborts the run from another machine must be able to find the pod.
         ctx.shared.sync_journal_copy(ctx.index, false).await;
         let owner = short_digest(ctx.shared.lock_owner().as_str());
         let identity = HostPodIdentity { node, name, run: ctx.shared.run.as_str(), owner: &owner };
-        ctx.shared.doubts.request(&pod);
-        let created =
-            ctx.cluster().create_host_pod(&service.hosts.pod, identity, lifetime, ctx.permit()).await;
-        let is_unanswered =
-            |error: &Error| matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable);
-        if !created.as_ref().is_err_and(is_unanswered) {
-            ctx.shared.doubts.answer(&pod);
-        }
-        created
+        ctx.cluster().create_host_pod(&service.hosts.pod, identity, lifetime, ctx.permit()).await
     };
     let created = ctx.retry("creating the host pod", || ctx.apply_change(&change, create())).await?;
     let key = created.key.clone();

@@ -44,6 +44,9 @@ impl Driver {
             return RunState::Interrupted;
         }
         let leftovers = Leftovers { shared: &self.shared, is_resumed: self.is_resumed() };
+        if !leftovers.await_unanswered().boxed().await {
+            return RunState::Interrupted;
+        }
         leftovers.adopt_unrecorded_taints().boxed().await;
         let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         self.control.begin_undo();
@@ -115,6 +118,8 @@ impl Driver {
             complete_handover(shared, step).await;
         }
         let audit = Leftovers { shared, is_resumed: self.is_resumed() };
+        // Read first, so that the reads below find a request that takes effect meanwhile.
+        let unanswered = audit.find_unanswered(end).boxed().await;
         audit.untaint_if_parked(end).boxed().await;
         let mut leftovers = audit.finalize_leftovers(end).await;
         let uncleared = self.status.finish(shared, end).await;
@@ -130,6 +135,10 @@ impl Driver {
         // Read last, so that the result is as recent as possible.
         let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
         leftovers.extend(late);
+        // Any other leftover already calls for an abort, which waits for these requests.
+        if leftovers.is_empty() {
+            leftovers = unanswered;
+        }
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         shared.events.emit(RunChange::Finished { state: end, left, open }).await;

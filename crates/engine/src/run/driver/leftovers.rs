@@ -113,7 +113,7 @@ impl Leftovers<'_> {
         }
     }
 
-    async fn fetch_change_state(&self, change: &Change) -> LeftoverState {
+    pub(super) async fn fetch_change_state(&self, change: &Change) -> LeftoverState {
         let backends = &self.shared.backends;
         let namespace = &backends.settings.lease_namespace;
         let runs = self.shared.events.with_view(RunView::run_ids).unwrap_or_default();

@@ -24,6 +24,7 @@ mod selection;
 mod status;
 mod stop_reason;
 mod takeover;
+mod unanswered;
 mod unattended;
 mod unrecorded;
 mod window;

@@ -23,6 +23,8 @@ pub struct AnnouncedChange {
     /// The time of the response, whether the change succeeded, and the error message. `None` if no response was
     /// recorded.
     pub result: Option<(Stamp, bool, String)>,
+    /// Whether the cluster has not responded, because the request timed out or its process ended.
+    pub is_unanswered: bool,
 }
 
 /// A parsed journal.
@@ -337,18 +339,25 @@ fn apply_line(record: &mut Record, line: JournalLine) {
             if let Some(view) = record.view.as_mut().filter(|_| change.is_recorded()) {
                 view.record(step, &change, false);
             }
-            record.changes.push(AnnouncedChange { step, change: change.clone(), at, result: None });
+            record.changes.push(AnnouncedChange {
+                step,
+                change: change.clone(),
+                at,
+                result: None,
+                is_unanswered: true,
+            });
             // The status is best effort, and leaves nothing to follow up.
             if !matches!(change, Change::Publish(_)) {
                 record.unanswered.push(change);
             }
         }
-        JournalLine::Result { at, step, change, done, message } => {
+        JournalLine::Result { at, step, change, done, message, unanswered } => {
             let pending = |announced: &&mut AnnouncedChange| {
                 announced.change.journal_key() == change && announced.result.is_none()
             };
             if let Some(announced) = record.changes.iter_mut().rev().find(pending) {
                 announced.result = Some((at, done, message));
+                announced.is_unanswered = unanswered;
                 if let Some(view) = record.view.as_mut().filter(|_| done && announced.change.is_recorded()) {
                     view.record(step, &announced.change, true);
                 }

@@ -115,8 +115,14 @@ fn counts_each_evicted_pod_once() {
                 true,
             )
             .unwrap();
-        let line =
-            JournalLine::Result { at: Stamp(3001), step: 1, change, done: true, message: String::new() };
+        let line = JournalLine::Result {
+            at: Stamp(3001),
+            step: 1,
+            change,
+            done: true,
+            message: String::new(),
+            unanswered: false,
+        };
         journal.write(&line, true).unwrap();
         let checkpoint = Box::default();
         journal.write(&JournalLine::Checkpoint { at: Stamp(3002), checkpoint }, true).unwrap();

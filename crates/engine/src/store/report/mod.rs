@@ -260,7 +260,7 @@ fn build_timeline(record: &Record) -> Vec<ReportLine> {
     let mut entries: Vec<ReportLine> =
         record.events.iter().flat_map(|event| self::timeline_entries(view, event)).collect();
     let mut refusals = Vec::new();
-    for AnnouncedChange { step, change, at, result } in &record.changes {
+    for AnnouncedChange { step, change, at, result, .. } in &record.changes {
         let (label, change) = (step_label(view, *step), change.describe());
         entries.push(ReportLine { at: *at, text: format!("{label}: requested to {change}") });
         if let Some((at, false, message)) = result {

@@ -46,7 +46,14 @@ fn write_request(journal: &Journal, at: i64, change: &str, response: Option<Resu
         .expect("written");
     let Some(response) = response else { return };
     let message = response.err().unwrap_or_default().to_owned();
-    let line = JournalLine::Result { at: Stamp(at + 5), step: 1, change, done: message.is_empty(), message };
+    let line = JournalLine::Result {
+        at: Stamp(at + 5),
+        step: 1,
+        change,
+        done: message.is_empty(),
+        message,
+        unanswered: false,
+    };
     journal.write(&line, false).expect("written");
 }
 

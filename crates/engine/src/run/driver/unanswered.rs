@@ -1,0 +1,74 @@
+//! Accounts for requests that have had no response, and can therefore take effect after a run has ended.
+
+use super::leftovers::Leftovers;
+use crate::setup::cancel::unless_cancelled;
+use pitstop_domain::{Change, Leftover, LeftoverState, RunState, RunView, cmd};
+
+impl Leftovers<'_> {
+    /// Returns the changes that can still take effect, each with its state in the cluster.
+    async fn read_unanswered(&self) -> Vec<(Change, LeftoverState)> {
+        let (doubts, plan) = (&self.shared.doubts, &self.shared.plan);
+        let is_own = |change: &Change| match change {
+            // A roll shares its doubts with its node runs.
+            Change::TakeLock => plan.parent.is_none(),
+            Change::Borrow(pod) if pod.is_host_pod() => plan.parent.is_none(),
+            // The step that reverts a setting waits for its request.
+            Change::Borrow(_) => false,
+            _ => change.is_within(&plan.nodes),
+        };
+        let mut found = Vec::new();
+        for change in doubts.outstanding().into_iter().filter(is_own) {
+            match self.fetch_change_state(&change).await {
+                LeftoverState::Still => doubts.confirm(&change),
+                // Another user has changed the object, so the request fails its precondition.
+                LeftoverState::Changed(_) => {}
+                state => found.push((change, state)),
+            }
+        }
+        found
+    }
+
+    /// Waits until each request without a response has taken effect or expired, so that an undo finds its change.
+    ///
+    /// Returns `false` if the run was interrupted. An unreadable cluster ends the wait, and [`Self::find_unanswered`] reports it.
+    pub(super) async fn await_unanswered(&self) -> bool {
+        let shared = self.shared;
+        let wait = async {
+            let mut is_announced = false;
+            while let Some((change, _)) =
+                self.read_unanswered().await.into_iter().find(|(_, state)| *state == LeftoverState::PutBack)
+            {
+                if !std::mem::replace(&mut is_announced, true) {
+                    let step = shared.events.with_view(RunView::current).flatten().unwrap_or(0);
+                    let text = format!(
+                        "waiting up to a minute for a request that has had no response: {}",
+                        change.describe()
+                    );
+                    shared.events.note(step, text).await;
+                }
+                tokio::time::sleep(shared.backends.settings.timing.poll).await;
+            }
+        };
+        if shared.doubts.outstanding().is_empty() {
+            return true;
+        }
+        unless_cancelled(&shared.stop, unless_cancelled(&shared.hand_over, wait)).await.flatten().is_some()
+    }
+
+    /// Reports the changes that a run which has stopped may still make.
+    pub(super) async fn find_unanswered(&self, end: RunState) -> Vec<Leftover> {
+        let shared = self.shared;
+        if end == RunState::Done || shared.plan.parent.is_some() {
+            return Vec::new();
+        }
+        let next = match end {
+            RunState::Aborted => format!("in a minute, run {}", cmd!("pitstop check")),
+            _ => format!("run {}", cmd!("pitstop runs abort {}", shared.run)),
+        };
+        let leftover = |(change, _): (Change, LeftoverState)| Leftover {
+            description: format!("a request without a response may still {}; {next}", change.describe()),
+            change: Some(change),
+        };
+        self.read_unanswered().await.into_iter().map(leftover).collect()
+    }
+}
