@@ -39,7 +39,7 @@ pub(crate) fn is_unanswered(error: &Error) -> bool {
     matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable)
 }
 
-/// Returns whether `change` would stay in the cluster if it took effect after an undo. A silence expires by itself.
+/// Returns whether `change` would stay in the cluster if it took effect after an undo. A silence has an expiry time.
 fn needs_undo(change: &Change) -> bool {
     matches!(
         change,

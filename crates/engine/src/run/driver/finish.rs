@@ -135,7 +135,7 @@ impl Driver {
         // Read last, so that the result is as recent as possible.
         let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
         leftovers.extend(late);
-        // Any other leftover already calls for an abort, which waits for these requests.
+        // The later abort of a stopped run waits for these requests. An aborted run with other leftovers omits them.
         if leftovers.is_empty() {
             leftovers = unanswered;
         }
