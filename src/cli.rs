@@ -9,6 +9,7 @@ use crate::domain::{Kind, ProbeTarget, Stamp};
 use applicability::hide_others;
 use clap::builder::FalseyValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use start::operand;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -36,8 +37,8 @@ pub use roll::{Intervals, RollFlags, UpgradeFlags};
 pub use runner::RunnerCommand;
 pub use runs::{DecisionArgs, EarlierRunArgs, Runs};
 pub use start::{
-    Action, ExecutionFlags, KindFlags, PlanArgs, PodFlags, RehearseArgs, RunArgs, RunTarget, ShorthandArgs,
-    StartFlags,
+    Action, ExecutionFlags, KindArgs, KindFlags, PlanArgs, PodFlags, RehearseArgs, RunArgs, RunTarget,
+    ShorthandArgs, StartFlags,
 };
 
 const ABOUT: &str = "Kubernetes node maintenance, one confirmed step at a time";
@@ -152,8 +153,13 @@ pub enum CliCommand {
     /// Preview a run without changing anything
     Plan(PlanArgs),
     /// Simulate a run to see its duration and blockers
+    #[command(visible_alias = "simulate")]
     Rehearse(RehearseArgs),
-    /// Start any kind of run without the console
+    /// Start any kind of run; the same as pitstop KIND
+    #[command(name = "run", hide = true)]
+    RunKind(KindArgs),
+    /// The run that `run KIND` or a shorthand such as `drain` expands to.
+    #[command(skip)]
     Run(RunArgs),
     /// Mark nodes as unschedulable
     #[command(mut_args = hide_others(Action::Run(Kind::Cordon)))]
@@ -179,6 +185,20 @@ pub enum CliCommand {
     /// Defragment etcd, one member at a time
     #[command(mut_args = hide_others(Action::Run(Kind::Defrag)))]
     Defrag(ShorthandArgs),
+    /// Apply a remedy for a PodDisruptionBudget that blocks a drain
+    #[command(mut_args = hide_others(Action::Run(Kind::Resolve)))]
+    #[command(mut_args = operand("NAMESPACE/NAME", "The PodDisruptionBudget", complete::nothing()))]
+    Resolve(ShorthandArgs),
+    /// Power-cycle a machine through its management controller (BMC)
+    #[command(mut_args = hide_others(Action::Run(Kind::PowerCycle)))]
+    PowerCycle(ShorthandArgs),
+    /// Power off a machine so that a lost node cannot rejoin
+    #[command(mut_args = hide_others(Action::Run(Kind::PowerOff)))]
+    PowerOff(ShorthandArgs),
+    /// Migrate to another cluster, step by step
+    #[command(mut_args = hide_others(Action::Run(Kind::Move)), mut_arg("yes", |arg| arg.hide(true)))]
+    #[command(mut_args = operand("CONTEXT", "Kubeconfig context of the new cluster", complete::contexts()))]
+    Move(ShorthandArgs),
     /// Follow a rolling update by any tool until it ends
     Watch {
         /// Watch only the nodes with these labels, such as one node pool
@@ -206,6 +226,7 @@ pub enum CliCommand {
         command: Runs,
     },
     /// Start or resume a run inside a Kubernetes Job
+    #[command(hide = true)]
     Runner {
         /// The run to start or resume
         #[command(subcommand)]

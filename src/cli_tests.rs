@@ -141,11 +141,37 @@ fn shorthand_expands_to_run_command() {
         ("reboot cp-1 --patch-timeout 5m", "run reboot cp-1 --patch-timeout 5m"),
         ("roll --all --max-unavailable 2 --keep-going", "run roll --all --max-unavailable 2 --keep-going"),
         ("replace w1 --node-interval 5", "run replace w1 --node-interval 5"),
+        ("resolve a/b --remedy surge --pod a/b-0", "run resolve a/b --remedy surge --pod a/b-0"),
+        ("power-cycle w1 --next-boot pxe", "run power-cycle w1 --next-boot pxe"),
+        ("power-off w1 --next-boot disk --yes", "run power-off w1 --next-boot disk --yes"),
+        ("move green --keep-old 2d", "run move green --keep-old 2d"),
     ] {
         let [short, long] =
             [shorthand, expanded].map(|line| format!("{:?}", parse_run(&format!("pitstop {line}"))));
         assert_eq!(short, long);
     }
+}
+
+#[test]
+fn commands_keep_the_flags_of_their_kind() {
+    use crate::domain::{NextBoot, Remedy};
+    let resolve = parse_run("pitstop resolve shop/web --remedy surge --pod shop/web-0");
+    assert_eq!((resolve.target.kind, resolve.remedy), (Action::Run(Kind::Resolve), Some(Remedy::Surge)));
+    assert!(resolve.target.nodes == ["shop/web"] && resolve.pods.pods == ["shop/web-0"]);
+    let power = parse_run("pitstop power-off w1 --next-boot pxe");
+    assert_eq!((power.target.kind, power.own.next_boot), (Action::Run(Kind::PowerOff), Some(NextBoot::Pxe)));
+    assert_eq!(parse_run("pitstop move green --keep-old 2d").own.keep_old, Duration::from_hours(48));
+    for line in ["pitstop resolve shop/web -l a=b", "pitstop drain w1 --remedy surge"] {
+        assert_eq!(parse(line).unwrap_err().kind(), ErrorKind::ArgumentConflict, "{line}");
+    }
+}
+
+#[test]
+fn simulate_is_rehearse() {
+    let command = parse("pitstop simulate drain w1 --times 3").unwrap().command;
+    assert!(matches!(command, Some(CliCommand::Rehearse(RehearseArgs { times: 3, .. }))), "{command:?}");
+    let refused = parse("pitstop simulate drain w1 --node-interval 1m").unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::ArgumentConflict);
 }
 
 #[test]
@@ -189,7 +215,6 @@ fn usage_errors_suggest_a_fix() {
         ),
         ("pitstop plna drain w1", "did you mean plan?", "pitstop --help"),
         ("pitstop completion bash", "did you mean completions?", "pitstop --help"),
-        ("pitstop power-cycle w1", "use pitstop run power-cycle", "pitstop --help"),
         ("pitstop run drian w1", "did you mean drain?", "pitstop run --help"),
         ("pitstop drain w1 -A", "nodes are not namespaced", "pitstop drain --help"),
         ("pitstop drain w1 \u{2013}yes", "use --yes", "pitstop drain --help"),

@@ -175,6 +175,11 @@ pub(super) fn users() -> ArgValueCandidates {
     })
 }
 
+/// Completes nothing, not even file names.
+pub(super) fn nothing() -> ArgValueCandidates {
+    ArgValueCandidates::new(Vec::<CompletionCandidate>::new)
+}
+
 /// Completes node names from the cluster.
 pub(super) fn nodes() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {

@@ -1,7 +1,7 @@
 //! Arguments of the commands that plan or start a run: `pitstop run KIND`, `pitstop plan KIND` and kubectl-style
 //! shorthands such as `pitstop drain NODE`.
 //!
-//! Each shorthand expands to the equivalent `run`. The `applicability` module declares which flags each kind takes.
+//! `run KIND` and the shorthands share their flags, and expand to `RunArgs`. The `applicability` module declares which flags each kind takes.
 
 use super::{
     AcceptFlags, CliCommand, DetachFlags, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags,
@@ -10,7 +10,8 @@ use super::{
 use crate::domain::kinds::Kind;
 use crate::domain::{Failure, FailureKind, LockChoice, NextBoot, Remedy};
 use clap::builder::PossibleValue;
-use clap::{Args, ValueEnum};
+use clap::{Arg, Args, ValueEnum};
+use clap_complete::engine::ArgValueCandidates;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::LazyLock;
@@ -127,12 +128,6 @@ pub struct KindFlags {
     pub next_boot: Option<NextBoot>,
 }
 
-impl Default for KindFlags {
-    fn default() -> Self {
-        Self { keep_old: Duration::from_hours(14 * 24), next_boot: None }
-    }
-}
-
 /// The flags that describe a run, in any form.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ExecutionFlags {
@@ -208,24 +203,26 @@ impl StartFlags {
     }
 }
 
+/// The run to start, in whichever form it was given.
+#[derive(Debug, Clone)]
+pub struct RunArgs {
+    pub target: RunTarget,
+    pub start: StartFlags,
+    pub how: ExecutionFlags,
+    pub own: KindFlags,
+    pub remedy: Option<Remedy>,
+    pub pods: PodFlags,
+    pub detach: DetachFlags,
+}
+
 /// Arguments of `pitstop run`.
 #[derive(Debug, Clone, Args)]
-pub struct RunArgs {
+pub struct KindArgs {
+    /// Action to perform
+    #[arg(value_enum)]
+    pub kind: Action,
     #[command(flatten)]
-    pub target: RunTarget,
-    #[command(flatten)]
-    pub start: StartFlags,
-    #[command(flatten)]
-    pub how: ExecutionFlags,
-    #[command(flatten)]
-    pub own: KindFlags,
-    /// Remedy to apply, as listed by plan resolve
-    #[arg(long, value_name = "NAME", value_parser = parse_remedy, add = complete::remedies(), help_heading = "Resolve options")]
-    pub remedy: Option<Remedy>,
-    #[command(flatten)]
-    pub pods: PodFlags,
-    #[command(flatten)]
-    pub detach: DetachFlags,
+    pub args: ShorthandArgs,
 }
 
 /// Arguments of `pitstop rehearse`.
@@ -260,6 +257,17 @@ pub struct NodeSelection {
     pub selector: Option<String>,
 }
 
+/// Returns a function that describes the operand of a command that takes something other than nodes.
+pub(super) fn operand(
+    name: &'static str,
+    help: &'static str,
+    candidates: ArgValueCandidates,
+) -> impl Fn(Arg) -> Arg {
+    move |arg| {
+        if arg.get_id() == "nodes" { arg.value_name(name).help(help).add(candidates.clone()) } else { arg }
+    }
+}
+
 /// Arguments of a shorthand such as `pitstop drain`.
 #[derive(Debug, Clone, Args)]
 pub struct ShorthandArgs {
@@ -270,31 +278,30 @@ pub struct ShorthandArgs {
     #[command(flatten)]
     pub how: ExecutionFlags,
     #[command(flatten)]
+    pub own: KindFlags,
+    /// Remedy to apply, as listed by plan resolve
+    #[arg(long, value_name = "NAME", value_parser = parse_remedy, add = complete::remedies(), help_heading = "Resolve options")]
+    pub remedy: Option<Remedy>,
+    #[command(flatten)]
+    pub pods: PodFlags,
+    #[command(flatten)]
     pub detach: DetachFlags,
 }
 
 impl ShorthandArgs {
-    /// Returns the arguments of `pitstop run KIND`.
+    /// Returns the run of `kind` that these arguments describe.
     pub(super) fn expand(self, kind: Action) -> RunArgs {
-        let Self { nodes: NodeSelection { nodes, selector }, start, how, detach } = self;
-        let target = RunTarget { kind, nodes, selector };
-        RunArgs {
-            target,
-            start,
-            how,
-            own: KindFlags::default(),
-            remedy: None,
-            pods: PodFlags::default(),
-            detach,
-        }
+        let Self { nodes: NodeSelection { nodes, selector }, start, how, own, remedy, pods, detach } = self;
+        RunArgs { target: RunTarget { kind, nodes, selector }, start, how, own, remedy, pods, detach }
     }
 }
 
 impl CliCommand {
-    /// Expands a shorthand such as `drain` to the equivalent `run` command. Other commands are returned unchanged.
+    /// Expands `run KIND` or a shorthand such as `drain` to `Run`. Other commands are returned unchanged.
     #[must_use]
     pub fn expand_shorthand(self) -> Self {
         Self::Run(match self {
+            Self::RunKind(KindArgs { kind, args }) => args.expand(kind),
             Self::Cordon(args) => args.expand(Action::Run(Kind::Cordon)),
             Self::Uncordon(args) => args.expand(Action::Run(Kind::Uncordon)),
             Self::Defrag(args) => args.expand(Action::Run(Kind::Defrag)),
@@ -303,6 +310,10 @@ impl CliCommand {
             Self::Roll(args) => args.expand(Action::Run(Kind::Roll)),
             Self::Upgrade(args) => args.expand(Action::Upgrade),
             Self::Replace(args) => args.expand(Action::Run(Kind::Replace)),
+            Self::Resolve(args) => args.expand(Action::Run(Kind::Resolve)),
+            Self::PowerCycle(args) => args.expand(Action::Run(Kind::PowerCycle)),
+            Self::PowerOff(args) => args.expand(Action::Run(Kind::PowerOff)),
+            Self::Move(args) => args.expand(Action::Run(Kind::Move)),
             other => return other,
         })
     }

@@ -106,7 +106,7 @@ fn no_resources_found() -> Exit {
 
 fn move_request(target: &RunTarget, flags: &KindFlags, is_confirmed: bool) -> Result<Request, Failure> {
     let invalid = |message: &str| {
-        Failure::new(FailureKind::Local, message).with_hint(crate::cmd!("pitstop run move CONTEXT"))
+        Failure::new(FailureKind::Local, message).with_hint(crate::cmd!("pitstop move CONTEXT"))
     };
     match target.nodes.as_slice() {
         _ if is_confirmed => Err(invalid("each step of a migration is manual; remove --yes")),

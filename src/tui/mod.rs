@@ -74,7 +74,7 @@ impl fmt::Debug for ConsoleOptions {
 pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
     let terminal_failure = |error: io::Error| {
         Failure::new(FailureKind::Local, format!("could not initialize the terminal: {error}"))
-            .with_hint("the console requires an interactive terminal; use `pitstop run` in scripts")
+            .with_hint("the console requires an interactive terminal; for scripts, see pitstop --help")
     };
     let guard = terminal::TerminalGuard::enter(&options.setup).map_err(terminal_failure)?;
     let backend = CrosstermBackend::new(BufWriter::with_capacity(1 << 16, io::stdout()));

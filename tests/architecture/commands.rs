@@ -11,7 +11,7 @@ const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug
 const OFFLINE: [&str; 6] = ["demo", "sim", "replay", "completions", "man", "--help"];
 
 /// Literals that are not printed commands, by path prefix and text.
-const EXEMPT: [(&str, &str); 15] = [
+const EXEMPT: [(&str, &str); 14] = [
     // Templates that are passed to `command::render`.
     ("crates/domain/src/kinds", "\"kubectl "),
     ("crates/domain/src/kinds", "\"pitstop "),
@@ -27,7 +27,6 @@ const EXEMPT: [(&str, &str); 15] = [
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),
     ("crates/console/src", "kubectl debug"),
     ("src/tui", "kubectl debug"),
-    ("src/tui/mod.rs", "use `pitstop run`"),
     ("src/commands/headless/watch/probes.rs", "written by pitstop watch --baseline"),
 ];
 

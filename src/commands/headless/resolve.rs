@@ -242,7 +242,7 @@ fn format_analysis(
     }
     lines.extend(offers.iter().flat_map(|offer| format_offer(offer, is_verbose)));
     if offers.iter().any(|offer| offer.may_run) {
-        let command = crate::cmd!("pitstop run resolve {} --remedy NAME", analysis.budget);
+        let command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
         lines.extend([String::new(), "to apply a remedy, run".to_owned()]);
         lines.extend(wrap_command("  ", &command, width()));
     }
@@ -298,10 +298,10 @@ pub async fn run(
     let Some(remedy) = args.remedy else {
         let names: Vec<&str> =
             Remedy::ALL.into_iter().filter(|one| one.is_automated()).map(Remedy::name).collect();
-        return Err(usage_error(format!("run resolve requires --remedy (one of {})", names.join(", ")))
+        return Err(usage_error(format!("resolve requires --remedy (one of {})", names.join(", ")))
             .with_hint(format!(
                 "run {} to list applicable remedies",
-                crate::cmd!("pitstop plan resolve NAMESPACE/NAME")
+                crate::cmd!("pitstop plan resolve {}", budget)
             )));
     };
     let mut analysis =
