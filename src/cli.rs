@@ -205,7 +205,7 @@ pub enum CliCommand {
         #[arg(short = 'l', long, value_name = "SELECTOR")]
         selector: Option<String>,
         /// Target kubelet version [default: detected from the nodes]
-        #[arg(long, value_name = "VERSION")]
+        #[arg(long, visible_alias = "to", value_name = "VERSION")]
         to_version: Option<String>,
         /// Start of the update, as an RFC 3339 time or an age such as 2h; nodes that became Ready since then count as
         /// done

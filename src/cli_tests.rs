@@ -167,6 +167,44 @@ fn commands_keep_the_flags_of_their_kind() {
 }
 
 #[test]
+fn both_names_set_the_number_of_nodes_at_once() {
+    use crate::domain::roll::MaxUnavailable::{Nodes, Percent};
+    for (line, parallel, max_unavailable) in [
+        ("drain w1 w2 --max-unavailable 2", 2, Nodes(1)),
+        ("run --max-unavailable=3 drain w1 --max-unavailable 2", 2, Nodes(1)),
+        ("roll --parallel 20% --all", 1, Percent(20)),
+        ("upgrade v1.35.1 --parallel=3", 1, Nodes(3)),
+    ] {
+        let how = parse_run(&format!("pitstop {line}")).how;
+        assert_eq!((how.drain.parallel, how.roll.max_unavailable), (parallel, max_unavailable), "{line}");
+    }
+    let job_args = parse_run("pitstop roll --all --parallel 2 --detach").detach.job_args;
+    assert_eq!(job_args, ["roll", "--max-unavailable=2", "--all"]);
+    for (line, kind) in [
+        ("drain w1 --max-unavailable 20%", ErrorKind::ValueValidation),
+        ("drain w1 --max-unavailable 1 --parallel 2", ErrorKind::ArgumentConflict),
+        ("roll --all --max-unavailable 1 --parallel 2", ErrorKind::ArgumentConflict),
+        ("reboot w1 --parallel 2", ErrorKind::ArgumentConflict),
+        ("roll --all --parallel", ErrorKind::InvalidValue),
+    ] {
+        assert_eq!(parse(&format!("pitstop {line}")).unwrap_err().kind(), kind, "{line}");
+    }
+}
+
+#[test]
+fn both_names_set_the_target_version() {
+    for flag in ["--to ", "--to-version ", "--to-version="] {
+        assert_eq!(
+            parse_run(&format!("pitstop upgrade {flag}v1.35.1")).how.upgrade.to,
+            "v1.35.1".parse().ok()
+        );
+        let command = parse(&format!("pitstop watch {flag}v1.35.1")).unwrap().command;
+        let Some(CliCommand::Watch { to_version, .. }) = command else { panic!("{command:?}") };
+        assert_eq!(to_version.as_deref(), Some("v1.35.1"));
+    }
+}
+
+#[test]
 fn simulate_is_rehearse() {
     let command = parse("pitstop simulate drain w1 --times 3").unwrap().command;
     assert!(matches!(command, Some(CliCommand::Rehearse(RehearseArgs { times: 3, .. }))), "{command:?}");

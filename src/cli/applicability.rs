@@ -35,6 +35,9 @@ const ROLL: Group =
     &["all", "max-unavailable", "canary", "no-canary", "canary-pause", "keep-going", "approve-control-plane"];
 const LOAD_BALANCERS: &str = "exclude-from-load-balancers";
 
+/// Two flags for the number of nodes to work on at once. A kind that takes one also accepts the other's name for it.
+pub(super) const SYNONYMS: [&str; 2] = ["parallel", "max-unavailable"];
+
 const DECLARATIONS: &[(Action, &[Group])] = &[
     (Action::Run(Kind::Cordon), &[SELECTOR]),
     (Action::Run(Kind::Uncordon), &[SELECTOR]),
@@ -103,6 +106,11 @@ impl Action {
         declared.chain([&COMMON]).any(|group| group.contains(&flag))
     }
 
+    /// Returns whether this kind of run takes `flag` under that name or its synonym.
+    pub(super) fn accepts(self, flag: &str) -> bool {
+        self.takes(flag) || SYNONYMS.contains(&flag) && SYNONYMS.iter().any(|name| self.takes(name))
+    }
+
     /// Returns the name of the action on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
@@ -136,7 +144,7 @@ impl UnusedFlag {
 
 /// The command line of one run.
 pub(super) struct RunLine<'a> {
-    action: Action,
+    pub(super) action: Action,
     command: &'a Command,
     matches: &'a ArgMatches,
     is_in_job: bool,
@@ -179,7 +187,14 @@ impl<'a> RunLine<'a> {
         if flag == "no-drain" && self.action.is_roll() {
             return None;
         }
-        let takers = DECLARATIONS.iter().filter(|(action, _)| action.takes(flag));
+        // A synonym keeps its name only if both were given.
+        if self.action.accepts(flag) {
+            return unused(
+                format!("is given twice, as --{}", SYNONYMS.join(" and --")),
+                self.is_harmless(flag),
+            );
+        }
+        let takers = DECLARATIONS.iter().filter(|(action, _)| action.accepts(flag));
         let mut takers: Vec<String> = takers.map(|(action, _)| action.name()).collect();
         let last = takers.pop().unwrap_or_default();
         let takers = if takers.is_empty() { last } else { format!("{} and {last}", takers.join(", ")) };

@@ -48,7 +48,7 @@ pub struct DrainFlags {
     /// When rebooting one worker or a cluster's only node, skip the drain; its pods stop with the node
     #[arg(long)]
     pub no_drain: bool,
-    /// Drain up to N nodes concurrently; PodDisruptionBudgets still apply
+    /// Drain up to N nodes at once; all stay cordoned [alias: --max-unavailable]
     #[arg(long, default_value_t = 1, value_name = "N", allow_negative_numbers = true)]
     pub parallel: i64,
     /// Remove a node that stays drained from external load balancers first; only pitstop uncordon returns it to them

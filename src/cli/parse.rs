@@ -1,6 +1,6 @@
 //! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
 
-use super::applicability::RunLine;
+use super::applicability::{RunLine, SYNONYMS};
 use super::{Action, Cli};
 use crate::commands::headless::print_notice;
 use crate::domain::Version;
@@ -42,7 +42,8 @@ impl Cli {
             let text = format!("{arg} starts with a Unicode dash; use --{flag}");
             return Err(command.error(ErrorKind::UnknownArgument, text));
         }
-        let mut matches = command.try_get_matches_from_mut(normalize_args(args, &command))?;
+        let args = rename_synonym(normalize_args(args, &command), &command);
+        let mut matches = command.try_get_matches_from_mut(args)?;
         let checked = RunLine::find(&command, &matches).map(|line| line.check()).transpose();
         let unused =
             checked.map_err(|text| command.error(ErrorKind::ArgumentConflict, text))?.unwrap_or_default();
@@ -93,7 +94,7 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
         };
         if is_version(arg)
             && out.iter().any(|arg| arg == "upgrade")
-            && out.last().is_some_and(|last| last != "--to")
+            && out.last().is_some_and(|last| last != "--to" && last != "--to-version")
         {
             out.push("--to".into());
         }
@@ -121,6 +122,34 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
     }
     out.extend(args.cloned());
     out
+}
+
+/// Gives `--parallel` or `--max-unavailable` the name that the kind of run declares, unless both were given.
+///
+/// They cannot be aliases, because `run` and `plan` parse both, and only one of them takes a percentage.
+fn rename_synonym(args: Vec<OsString>, command: &Command) -> Vec<OsString> {
+    let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
+    let find = |name: &str| -> Vec<usize> {
+        let is_named = |arg: &str| arg.strip_prefix("--").and_then(|arg| arg.split('=').next()) == Some(name);
+        (0..end).filter(|index| args[*index].to_str().is_some_and(is_named)).collect()
+    };
+    let [first, second] = SYNONYMS;
+    let (given, other) = match (find(first).is_empty(), find(second).is_empty()) {
+        (false, true) => (first, second),
+        (true, false) => (second, first),
+        _ => return args,
+    };
+    let (mut renamed, mut without) = (args.clone(), args.clone());
+    for index in find(given).into_iter().rev() {
+        let arg = args[index].to_string_lossy();
+        renamed[index] = arg.replacen(given, other, 1).into();
+        let length = if arg.contains('=') { 1 } else { 2 };
+        without.drain(index..without.len().min(index + length));
+    }
+    let mut command = command.clone();
+    let Ok(matches) = command.try_get_matches_from_mut(without) else { return args };
+    let takes_other = RunLine::find(&command, &matches).is_some_and(|line| line.action.takes(other));
+    if takes_other { renamed } else { args }
 }
 
 /// The spellings of `true` that kubectl accepts.

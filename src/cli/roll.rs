@@ -24,7 +24,7 @@ pub struct Intervals {
 #[command(next_help_heading = "Upgrade options")]
 pub struct UpgradeFlags {
     /// Target version, such as v1.36.3
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, visible_alias = "to-version", value_name = "VERSION")]
     pub to: Option<Version>,
     /// Also reboot each node, which applies pending system updates
     #[arg(long, requires = "to")]
@@ -38,7 +38,7 @@ pub struct RollFlags {
     /// Action for each node: reboot, drain-only, or command:NAME for a command in the configuration
     #[arg(long, default_value = "reboot", value_name = "ACTION")]
     pub action: RollAction,
-    /// Number or percentage of the selected workers to update at once, excluding those already down
+    /// Number or percentage of the selected workers to update at once, excluding those already down [alias: --parallel]
     #[arg(long, default_value = "1", value_name = "N|P%")]
     pub max_unavailable: MaxUnavailable,
     /// Update one worker first, then wait for confirmation (the default)

@@ -8,7 +8,7 @@ fn limit_that_does_not_apply_is_refused_in_every_form() {
     for (kind, flag) in [
         ("reboot", "--action drain-only"),
         ("reboot", "--approve-control-plane"),
-        ("drain", "--max-unavailable 1"),
+        ("reboot", "--max-unavailable 1"),
         ("drain", "--node-interval 1m"),
     ] {
         let name = flag.split(' ').next().expect("a name");
