@@ -31,6 +31,7 @@ pub use accept::AcceptFlags;
 pub use applicability::UnusedFlag;
 pub use detach::{DetachFlags, ResumeDetachFlags};
 pub use drain::{DrainFlags, DryRun};
+pub use help::{COMMAND_GROUPS, render_global_flags};
 pub use parse::{format_usage_error, requests_json};
 pub use patch::PatchFlags;
 pub use roll::{Intervals, RollFlags, UpgradeFlags};
@@ -300,6 +301,8 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
+    /// List the global flags, which every command accepts
+    Options,
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for; use kubectl to complete the kubectl plugin in any shell

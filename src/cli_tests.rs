@@ -120,16 +120,48 @@ fn rejects_unsupported_arguments() {
     assert!(parse("pitstop demo --speed 0").is_err());
 }
 
+/// Renders the help of the command at `path` as `--help` does.
+fn help_of(path: &str, width: usize) -> String {
+    let command = help::condense(Cli::build_command()).term_width(width);
+    let help = command.try_get_matches_from(split_args(&format!("pitstop {path} --help"))).unwrap_err();
+    assert_eq!(help.kind(), ErrorKind::DisplayHelp, "{path}");
+    help.to_string()
+}
+
 #[test]
 fn help_texts() {
-    let mut command = Cli::build_command().term_width(100);
-    command.build();
-    let mut pages = vec![command.render_long_help().to_string()];
-    for name in ["plan", "run", "drain", "snapshot", "sim", "runs", "completions"] {
-        let page = command.find_subcommand_mut(name).unwrap();
-        pages.push(page.render_help().to_string());
+    let pages = ["", "plan", "run", "drain", "resolve", "snapshot", "sim", "runs", "completions"];
+    insta::assert_snapshot!(pages.map(|path| help_of(path, 100)).join("\n=====\n"));
+}
+
+#[test]
+fn every_visible_command_is_in_one_group() {
+    let root = Cli::command();
+    let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
+    let mut grouped = COMMAND_GROUPS.map(|(_, names)| names).concat();
+    visible.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, visible);
+}
+
+#[test]
+fn help_of_drain_is_short() {
+    let help = help_of("drain", 100);
+    assert!(help.lines().count() <= 70, "{help}");
+}
+
+#[test]
+fn global_flags_are_listed_only_by_options() {
+    let (root, options, drain) = (Cli::command(), render_global_flags(), help_of("drain", 100));
+    let lists = |help: &str, flag: &str| {
+        let rows = help.lines().filter(|line| line.trim_start().starts_with('-'));
+        rows.flat_map(|row| row.split_whitespace().take(2)).any(|word| word == flag)
+    };
+    for long in root.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(clap::Arg::get_long) {
+        let flag = format!("--{long}");
+        assert!(lists(&options, &flag) && !lists(&drain, &flag), "{flag}");
     }
-    insta::assert_snapshot!(pages.join("\n=====\n"));
 }
 
 #[test]
@@ -298,7 +330,7 @@ fn generates_man_page_for_every_command() {
     assert!(
         page("pitstop-drain.1").contains(".SH EXAMPLES\n.nf\n") && page("pitstop.1").contains(".SH FILES")
     );
-    assert!(page("pitstop-drain.1").contains("User to impersonate"), "flags that -h hides are described");
+    assert!(page("pitstop-drain.1").contains("User to impersonate"), "global flags are described");
     assert!(page("pitstop-runs-resume.1").contains(".TH pitstop-runs-resume 1"));
     let rendered = manual::render_page(&["runs".to_owned(), "resume".to_owned()]).unwrap();
     assert_eq!(rendered, page("pitstop-runs-resume.1").trim_end());

@@ -117,6 +117,12 @@ impl Action {
     }
 }
 
+/// Returns whether `flag` belongs to a kind that has a command of its own, such as `drain`.
+pub(super) fn belongs_to_a_command(flag: &str) -> bool {
+    let commands = DECLARATIONS.iter().filter(|(action, _)| *action != Action::Restore);
+    commands.flat_map(|(_, groups)| *groups).any(|group| group.contains(&flag))
+}
+
 /// Returns a function that hides a flag from the help of `action` if it does not take it.
 pub(super) fn hide_others(action: Action) -> impl Fn(Arg) -> Arg {
     move |arg| match arg.get_long() {

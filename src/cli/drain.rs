@@ -36,7 +36,7 @@ pub struct DrainFlags {
     #[arg(long, default_value_t = 0, value_name = "SECONDS", allow_negative_numbers = true)]
     pub skip_wait_for_delete_timeout: i64,
     /// Ignored; lists are always fetched in pages of 500
-    #[arg(long, value_name = "N", hide_default_value = true)]
+    #[arg(long, value_name = "N", hide = true)]
     pub chunk_size: Option<i64>,
     /// After the cordon, wait for matching pods to finish; "auto" selects run-to-completion and do-not-disrupt pods; repeatable
     #[arg(long, value_name = "SELECTOR")]

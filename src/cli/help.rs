@@ -1,14 +1,26 @@
-//! Adds descriptions, examples and exit codes to the help of each command.
+//! Adds descriptions, examples and exit codes to the help of each command, and lays it out for a terminal.
 //!
 //! The text is in `help.txt`. `== COMMAND` starts a command's entry with an optional description, and `-- TITLE` starts a
 //! section. An empty section repeats the first one with the same title.
 
+use super::Cli;
+use super::applicability::belongs_to_a_command;
 use clap::{Arg, Command};
 
 const TEXT: &str = include_str!("help.txt");
 
-/// The global flags that `-h` lists. `--help` lists all of them.
-const COMMON_FLAGS: [&str; 4] = ["verbose", "read_only", "context", "kubeconfig"];
+/// The headings and commands of the main help, most important first.
+pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
+    ("Core tasks", &["reboot", "watch", "resolve"]),
+    ("Before a change", &["check", "plan", "rehearse", "explain"]),
+    ("Nodes", &["cordon", "uncordon", "drain", "roll", "upgrade", "replace", "power-cycle", "power-off"]),
+    ("etcd and migration", &["snapshot", "defrag", "compare", "move"]),
+    ("Earlier and detached runs", &["runs", "replay"]),
+    ("Practice", &["demo", "sim", "capture"]),
+    ("Setup", &["info", "options", "completions", "man"]),
+];
+
+const GLOBAL_FLAGS_NOTE: &str = "For global flags such as --context and --read-only, run pitstop options.";
 
 /// The additional help of one command.
 #[derive(Debug, Default)]
@@ -46,16 +58,75 @@ pub(super) fn annotate(mut command: Command, path: &str) -> Command {
     let style = *command.get_styles().get_header();
     let sections: Vec<String> =
         sections.iter().map(|(title, body)| format!("{style}{title}:{style:#}\n{body}")).collect();
-    let shorten = |arg: Arg| {
-        let is_rare = arg.is_global_set() && !COMMON_FLAGS.contains(&arg.get_id().as_str());
-        // Man pages omit the short description of a flag that is hidden from the short help.
-        match arg.get_long_help().or(arg.get_help()).filter(|_| is_rare).cloned() {
-            Some(help) => arg.hide_short_help(true).long_help(help),
-            None => arg,
-        }
-    };
-    command.after_help(sections.join("\n\n")).mut_args(shorten).mut_subcommands(|subcommand| {
+    command.after_help(sections.join("\n\n")).mut_subcommands(|subcommand| {
         let path = format!("{path} {}", subcommand.get_name());
         annotate(subcommand, &path)
     })
+}
+
+/// Lays out the annotated help of `root` for `--help`. Man pages and completions use it unchanged.
+pub(super) fn condense(root: Command) -> Command {
+    let style = *root.get_styles().get_header();
+    let template = format!(
+        "{{before-help}}{{usage-heading}} {{usage}}\n\n{}{style}Options:{style:#}\n{{options}}{{after-help}}",
+        list_commands(&root)
+    );
+    condense_command(root).help_template(template)
+}
+
+/// Lists the commands under the headings of their groups.
+fn list_commands(root: &Command) -> String {
+    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
+    let mut text = String::new();
+    for (title, names) in COMMAND_GROUPS {
+        text.push_str(&format!("{header}{title}:{header:#}\n"));
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
+            let aliases: String =
+                command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
+            text.push_str(&format!("  {literal}{name:width$}{literal:#}  {about}{aliases}\n"));
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// Limits the help of `command` and its subcommands to their own flags, in one layout for `-h` and `--help`.
+///
+/// clap spaces out every flag if anything has a long description, so none may remain.
+fn condense_command(command: Command) -> Command {
+    let about = command.get_long_about().or(command.get_about()).cloned().unwrap_or_default();
+    let sections = command.get_after_help().cloned().unwrap_or_default();
+    let has_kind = command.get_arguments().any(|arg| arg.get_id() == "kind");
+    let condense_arg = |arg: Arg| {
+        let is_listed_elsewhere =
+            arg.is_global_set() || has_kind && arg.get_long().is_some_and(belongs_to_a_command);
+        if is_listed_elsewhere { arg.hide(true) } else { inline_values(arg) }
+    };
+    command
+        .long_about(None::<&str>)
+        .before_help(about)
+        .after_help(format!("{}\n\n{GLOBAL_FLAGS_NOTE}", sections.ansi()))
+        .help_template("{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}")
+        .mut_args(condense_arg)
+        .mut_subcommands(condense_command)
+}
+
+/// Replaces the list of an argument's values and their descriptions with their names.
+fn inline_values(arg: Arg) -> Arg {
+    let values = arg.get_possible_values();
+    if arg.is_hide_possible_values_set() || values.iter().all(|value| value.get_help().is_none()) {
+        return arg;
+    }
+    let names: Vec<&str> = values.iter().map(|value| value.get_name()).collect();
+    let help = format!("{} [values: {}]", arg.get_help().cloned().unwrap_or_default(), names.join(", "));
+    arg.help(help).hide_possible_values(true)
+}
+
+/// Renders the output of `pitstop options`.
+pub fn render_global_flags() -> String {
+    let template = "Every command accepts these flags:\n\n{options}";
+    let root = Cli::build_command().disable_help_flag(true).disable_version_flag(true);
+    root.help_template(template).render_help().to_string()
 }

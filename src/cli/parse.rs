@@ -29,7 +29,7 @@ impl Cli {
     /// # Errors
     /// Fails if the arguments are invalid, limit the run in a way that does not apply to it, or request help.
     pub fn parse_args(args: &[OsString]) -> Result<Self, clap::Error> {
-        let mut command = Self::build_command();
+        let mut command = super::help::condense(Self::build_command());
         let program = args.first().and_then(|arg| Path::new(arg).file_name());
         if program.is_some_and(|name| name.to_string_lossy().starts_with("kubectl-")) {
             command = command.bin_name("kubectl pitstop");

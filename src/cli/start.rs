@@ -68,6 +68,11 @@ impl Action {
     pub fn is_roll(self) -> bool {
         self == Self::Run(Kind::Roll) || self == Self::Upgrade
     }
+
+    /// Returns `true` if `rehearse` supports the action.
+    pub(super) fn can_be_simulated(self) -> bool {
+        Kind::try_from(self).is_ok_and(|kind| kind.rules().can_be_rehearsed)
+    }
 }
 
 impl TryFrom<Action> for Kind {
@@ -227,6 +232,7 @@ pub struct KindArgs {
 
 /// Arguments of `pitstop rehearse`.
 #[derive(Debug, Clone, Args)]
+#[command(mut_args = describe_simulated_kinds)]
 pub struct RehearseArgs {
     #[command(flatten)]
     pub target: RunTarget,
@@ -244,6 +250,16 @@ pub struct RehearseArgs {
     pub output: Output,
     #[command(flatten)]
     pub how: ExecutionFlags,
+}
+
+/// Limits the help of the `KIND` argument to the kinds that can be simulated.
+fn describe_simulated_kinds(arg: Arg) -> Arg {
+    if arg.get_id() != "kind" {
+        return arg;
+    }
+    let simulated = Action::value_variants().iter().filter(|action| action.can_be_simulated());
+    let names: Vec<String> = simulated.copied().map(Action::name).collect();
+    arg.help(format!("Action to simulate: {}", names.join(", "))).hide_possible_values(true)
 }
 
 /// Selects nodes by name or label.

@@ -17,7 +17,9 @@ pub use start::RunFlags;
 use crate::backend::clock;
 use crate::backend::kube::{kubeconfig_names, observe_logins};
 use crate::backend::store::Location;
-use crate::cli::{Cli, CliCommand, DemoOptions, GlobalFlags, Output, RehearseArgs, StartTime, manual};
+use crate::cli::{
+    Cli, CliCommand, DemoOptions, GlobalFlags, Output, RehearseArgs, StartTime, manual, render_global_flags,
+};
 use crate::commands::compare::Side;
 use crate::commands::headless::run::{self, RunOptions};
 use crate::commands::headless::status::Painter;
@@ -98,6 +100,7 @@ pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Failure> {
     }
     match command {
         Some(CliCommand::Completions { shell }) => print_line(&shell.script()?).map(|()| Exit::Done),
+        Some(CliCommand::Options) => print_line(render_global_flags().trim_end()).map(|()| Exit::Done),
         Some(CliCommand::Explain { names, output }) => explain::explain(&names, output.into()),
         Some(CliCommand::Man { dir: Some(dir), .. }) => manual::write_pages(&dir).map(|()| Exit::Done),
         Some(CliCommand::Man { command, dir: None }) => {

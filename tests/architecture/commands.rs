@@ -8,7 +8,7 @@ const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug
     get label logs patch port-forward replace rollout run scale set taint top uncordon version wait";
 
 /// Subcommands that use no cluster, so they may be constant text.
-const OFFLINE: [&str; 6] = ["demo", "sim", "replay", "completions", "man", "--help"];
+const OFFLINE: [&str; 7] = ["demo", "sim", "replay", "options", "completions", "man", "--help"];
 
 /// Literals that are not printed commands, by path prefix and text.
 const EXEMPT: [(&str, &str); 14] = [

@@ -86,6 +86,19 @@ fn shell_completes_names() {
 }
 
 #[test]
+fn shell_completes_commands_and_global_flags() {
+    let home = tempfile::tempdir().unwrap();
+    for (line, expected) in
+        [("res", "resolve\t"), ("drain --kubec", "--kubeconfig\t"), ("plan drain --for", "--force\t")]
+    {
+        let mut command = pitstop(home.path());
+        command.env("PITSTOP_COMPLETE", "fish");
+        let (code, output) = run(command, &format!("-- pitstop {line}"));
+        assert!(code == Some(0) && output.starts_with(expected), "{line}: {output}");
+    }
+}
+
+#[test]
 fn failed_check_points_to_its_explanation_once() {
     let served = ServedCluster::start("one-member-down");
     for args in ["check", "plan reboot worker-1", "reboot worker-1 --yes"] {

@@ -3,7 +3,7 @@
 use crate::markdown::slug;
 use crate::{is_updating, read, root};
 use clap::{Arg, Command};
-use pitstop::cli::Cli;
+use pitstop::cli::{COMMAND_GROUPS, Cli};
 use pitstop::commands::explain::{Entry, KINDS, entries};
 use pitstop::commands::headless::text::capitalize;
 use pitstop::console::dialog::resolve::shortcut_key;
@@ -58,9 +58,11 @@ fn argument_row(arg: &Arg) -> [String; 2] {
     let name: Vec<String> = flags.chain((!is_switch).then_some(value)).collect();
     let mut help =
         inline(&arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default());
+    let aliases = arg.get_visible_aliases().unwrap_or_default();
     let values = arg.get_possible_values();
     let values = values.iter().filter(|value| !value.is_hide_set() && !arg.is_hide_possible_values_set());
-    let notes: [(&str, Vec<String>); 3] = [
+    let notes: [(&str, Vec<String>); 4] = [
+        ("Alias", aliases.iter().map(|alias| format!("--{alias}")).collect()),
         ("Values", values.filter(|_| !is_switch).map(|value| value.get_name().to_owned()).collect()),
         (
             "Default",
@@ -78,50 +80,159 @@ fn argument_row(arg: &Arg) -> [String; 2] {
     [format!("`{}`", name.join(" ")), help]
 }
 
-/// Describes a command and its subcommands. Global flags are listed only for the program itself.
-fn command_section(command: &mut Command, path: &str) -> String {
-    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
-    let about: Vec<String> =
-        about.split("\n\n").map(|text| inline(text.trim_end_matches('.')) + ".").collect();
-    let usage = command.render_usage().to_string().replace("Usage: ", "").replace("\n       ", "\n");
-    let mut text = format!("\n## {path}\n\n{}\n\n```text\n{usage}\n```\n", about.join(" "));
-    let link = |sub: &Command| {
-        [heading_link(&format!("{path} {}", sub.get_name())), inline(&sub.get_about().unwrap().to_string())]
-    };
-    if command.has_subcommands() {
-        text += &table(
-            ["Command", "Description"],
-            command.get_subcommands().filter(|it| !it.is_hide_set()).map(link),
-        );
+/// A flag and the commands that take it with the same description.
+struct Flag {
+    long: String,
+    heading: String,
+    row: [String; 2],
+    commands: Vec<String>,
+}
+
+impl Flag {
+    fn is_shared(&self) -> bool {
+        self.commands.len() > 1
     }
+}
+
+/// Returns the arguments to describe. Global flags belong to the program itself, and a hidden command has none.
+fn listed_arguments<'a>(command: &'a Command, path: &str) -> Vec<&'a Arg> {
     let is_listed = |arg: &&Arg| {
         !arg.is_hide_set() && arg.get_id() != "help" && (path == "pitstop" || !arg.is_global_set())
     };
-    let rows: Vec<_> = command.get_arguments().filter(is_listed).map(argument_row).collect();
-    if !rows.is_empty() {
-        text += &table([if path == "pitstop" { "Global flag" } else { "Argument" }, "Description"], rows);
+    command.get_arguments().filter(is_listed).filter(|_| !command.is_hide_set()).collect()
+}
+
+/// Returns the path and definition of every command in the order of `--help`, followed by the hidden ones.
+fn all_commands(root: &Command) -> Vec<(String, &Command)> {
+    let grouped = COMMAND_GROUPS.iter().flat_map(|(_, names)| *names);
+    let grouped = grouped.map(|name| root.find_subcommand(name).unwrap());
+    let mut all = Vec::new();
+    for command in grouped.chain(root.get_subcommands().filter(|it| it.is_hide_set())) {
+        let path = format!("pitstop {}", command.get_name());
+        all.push((path.clone(), command));
+        let subcommands = command.get_subcommands().filter(|_| !command.is_hide_set());
+        all.extend(subcommands.map(|sub| (format!("{path} {}", sub.get_name()), sub)));
     }
+    all
+}
+
+fn collect_flags(commands: &[(String, &Command)]) -> Vec<Flag> {
+    let mut flags: Vec<Flag> = Vec::new();
+    for (path, command) in commands {
+        for arg in listed_arguments(command, path) {
+            let (Some(long), row) = (arg.get_long(), argument_row(arg)) else { continue };
+            if let Some(flag) = flags.iter_mut().find(|flag| flag.row == row) {
+                flag.commands.push(path.clone());
+            } else {
+                let heading = arg.get_help_heading().unwrap_or("Common options").to_owned();
+                flags.push(Flag { long: long.to_owned(), heading, row, commands: vec![path.clone()] });
+            }
+        }
+    }
+    flags
+}
+
+/// Groups flags by their heading, in the order in which the headings first appear.
+fn by_heading<'a>(flags: impl Iterator<Item = &'a Flag>) -> Vec<Vec<&'a Flag>> {
+    let mut groups: Vec<Vec<&Flag>> = Vec::new();
+    for flag in flags {
+        match groups.iter_mut().find(|group| group[0].heading == flag.heading) {
+            Some(group) => group.push(flag),
+            None => groups.push(vec![flag]),
+        }
+    }
+    groups
+}
+
+/// Describes the flags that several commands take. If a flag's description varies, its rarer forms list their commands.
+fn shared_flags_section(shared: &[Flag]) -> String {
+    let row = |flag: &Flag| {
+        let [name, help] = flag.row.clone();
+        let variants = shared.iter().filter(|other| other.long == flag.long);
+        if variants.max_by_key(|other| other.commands.len()).is_some_and(|usual| usual.row == flag.row) {
+            return [name, help];
+        }
+        [format!("{name} of `{}`", flag.commands.join("`, `").replace("pitstop ", "")), help]
+    };
+    let mut text = "\n## Shared flags\n".to_owned();
+    for mut group in by_heading(shared.iter()) {
+        group.sort_by(|a, b| a.long.cmp(&b.long));
+        text += &format!("\n### {}\n", group[0].heading);
+        text += &table(["Flag", "Description"], group.into_iter().map(row));
+    }
+    text
+}
+
+/// Describes a command's arguments, and links to those that it shares with other commands.
+fn arguments_section(command: &Command, path: &str, shared: &[Flag]) -> String {
+    let rows = listed_arguments(command, path).into_iter().map(argument_row);
+    let rows: Vec<_> = rows.filter(|row| shared.iter().all(|flag| flag.row != *row)).collect();
+    let header = [if path == "pitstop" { "Global flag" } else { "Argument" }, "Description"];
+    let mut text = if rows.is_empty() { String::new() } else { table(header, rows) };
+    let groups = by_heading(shared.iter().filter(|flag| flag.commands.iter().any(|it| it == path)));
+    if !groups.is_empty() {
+        text.push('\n');
+    }
+    for group in groups {
+        let (heading, names) = (&group[0].heading, group.iter().map(|flag| flag.long.as_str()));
+        let names = names.collect::<Vec<_>>().join("`, `--");
+        text += &format!("- [{heading}](#{}): `--{names}`\n", slug(heading));
+    }
+    text
+}
+
+/// Describes a command. `index` lists its subcommands.
+fn command_section(command: &Command, path: &str, index: &str, shared: &[Flag]) -> String {
+    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
+    let about: Vec<String> =
+        about.split("\n\n").map(|text| inline(text.trim_end_matches('.')) + ".").collect();
+    let aliases: String = command.get_visible_aliases().map(|alias| format!(" Alias: `{alias}`.")).collect();
+    let usage = command.clone().render_usage().to_string().replace("Usage: ", "").replace("\n       ", "\n");
+    let mut text = format!("\n## {path}\n\n{}{aliases}\n\n```text\n{usage}\n```\n{index}", about.join(" "));
+    text += &arguments_section(command, path, shared);
     let sections = format!("\n{}", command.get_after_help().map(ToString::to_string).unwrap_or_default());
     let lines: Vec<&str> = sections.trim().lines().collect();
     for section in lines.chunk_by(|_, next| next.is_empty() || next.starts_with(' ')) {
         let body: Vec<&str> =
             section[1..].iter().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
-        let language = if section[0] == "Examples:" { "sh" } else { "text" };
-        text += &format!("\n{}\n\n```{language}\n{}\n```\n", section[0], body.join("\n").trim_end());
-    }
-    for sub in command.get_subcommands_mut().filter(|sub| !sub.is_hide_set()) {
-        let path = format!("{path} {}", sub.get_name());
-        text += &command_section(sub, &path);
+        let body = body.join("\n");
+        text += &match section[0] {
+            "Examples:" => format!("\n```sh\n{}\n```\n", body.trim_end()),
+            title => format!("\n{title}\n\n```text\n{}\n```\n", body.trim_end()),
+        };
     }
     text
 }
 
+fn command_links<'a>(path: &str, names: impl IntoIterator<Item = &'a str>) -> String {
+    let link = |name| format!("[`{name}`](#{})", slug(&format!("{path} {name}")));
+    names.into_iter().map(link).collect::<Vec<_>>().join(", ")
+}
+
 #[test]
 fn commands() {
-    let mut command = Cli::build_command().disable_help_subcommand(true);
-    command.build();
-    let intro = "# Commands and flags\n\nThe same text is available from `pitstop COMMAND --help` and `pitstop man`.\n";
-    assert_current("commands.md", &(intro.to_owned() + &command_section(&mut command, "pitstop")));
+    let mut root = Cli::build_command().disable_help_subcommand(true);
+    root.build();
+    let commands = all_commands(&root);
+    let shared: Vec<Flag> = collect_flags(&commands).into_iter().filter(Flag::is_shared).collect();
+    let groups = COMMAND_GROUPS
+        .map(|(title, names)| [title.to_owned(), command_links("pitstop", names.iter().copied())]);
+    let mut page = "# Commands and flags\n\nThe same text is available from `pitstop COMMAND --help`, `pitstop options` \
+        and `pitstop man`.\nFlags that several commands take are described under [Shared flags](#shared-flags).\n"
+        .to_owned();
+    page += &command_section(&root, "pitstop", &table(["Group", "Commands"], groups), &shared);
+    for (path, command) in commands {
+        let index = if command.has_subcommands() && !command.is_hide_set() {
+            format!(
+                "\nCommands: {}\n",
+                command_links(&path, command.get_subcommands().map(Command::get_name))
+            )
+        } else {
+            String::new()
+        };
+        page += &command_section(command, &path, &index, &shared);
+    }
+    assert_current("commands.md", &(page + &shared_flags_section(&shared)));
 }
 
 fn key_table(bindings: &[&Binding]) -> String {

@@ -254,6 +254,7 @@ fn informational_commands_work_without_cluster() {
         assert!(lossy_text(&output.stdout).contains(expected), "{args:?}");
     };
     assert_prints(&["completions", "bash"], "_pitstop");
+    assert_prints(&["options"], "--kubeconfig");
     assert_prints(&["man"], ".TH pitstop");
     assert_prints(&["info", "--sample-config"], "maintenance_namespace");
     assert_prints(&["info"], "journals");
