@@ -26,6 +26,7 @@ mod roll;
 mod runner;
 mod runs;
 mod start;
+mod suggest;
 
 pub use accept::AcceptFlags;
 pub use applicability::UnusedFlag;

@@ -283,12 +283,12 @@ fn usage_errors_suggest_a_fix() {
             "did you mean --ignore-daemonsets?",
             "pitstop plan --help",
         ),
-        ("pitstop plna drain w1", "did you mean plan?", "pitstop --help"),
-        ("pitstop completion bash", "did you mean completions?", "pitstop --help"),
-        ("pitstop run drian w1", "did you mean drain?", "pitstop run --help"),
+        ("pitstop plna drain w1", "did you mean pitstop plan?", "pitstop --help"),
+        ("pitstop completion bash", "did you mean pitstop completions?", "pitstop --help"),
+        ("pitstop run drian w1", "did you mean pitstop drain?", "pitstop run --help"),
         ("pitstop drain w1 -A", "nodes are not namespaced", "pitstop drain --help"),
         ("pitstop drain w1 \u{2013}yes", "use --yes", "pitstop drain --help"),
-        ("pitstop runs shwo", "did you mean show?", "pitstop runs --help"),
+        ("pitstop runs shwo", "did you mean pitstop runs show?", "pitstop runs --help"),
     ] {
         let message = format_usage_error(&parse(line).unwrap_err(), &split_args(line));
         assert!(

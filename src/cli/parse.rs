@@ -1,11 +1,12 @@
 //! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
 
+use super::Cli;
 use super::applicability::{RunLine, SYNONYMS};
-use super::{Action, Cli};
+use super::suggest::FailedLine;
 use crate::commands::headless::print_notice;
 use crate::domain::Version;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgAction, Command, CommandFactory, FromArgMatches, ValueEnum};
+use clap::error::ErrorKind;
+use clap::{ArgAction, Command, CommandFactory, FromArgMatches};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::Path;
@@ -171,11 +172,12 @@ pub fn format_usage_error(error: &clap::Error, args: &[OsString]) -> String {
     let text = error.to_string();
     let first: Vec<&str> = text.split("\n\n").next().unwrap_or_default().split_whitespace().collect();
     let mut message = first.join(" ");
-    if let Some(args) = suggest_fix(error) {
-        message.push_str("; ");
-        message.push_str(&args);
+    let root = Cli::command();
+    let line = FailedLine::new(&root, error, args);
+    if let Some(suggestion) = line.suggest() {
+        message.push_str(&format!("; {suggestion}"));
     }
-    format!("{message} (see {} --help)", command_path(args, error))
+    format!("{message} (see {} --help)", [&["pitstop"][..], line.path.as_slice()].concat().join(" "))
 }
 
 /// Returns whether `args` select JSON output, even if they cannot be parsed.
@@ -183,43 +185,4 @@ pub fn requests_json(args: &[OsString]) -> bool {
     let args: Vec<&str> = args.iter().filter_map(|arg| arg.to_str()).take_while(|arg| *arg != "--").collect();
     args.iter().any(|arg| matches!(*arg, "-ojson" | "-o=json" | "--output=json"))
         || args.windows(2).any(|pair| matches!(pair, ["-o" | "--output", "json"]))
-}
-
-/// Returns the program name and the recognized subcommands in `args`, such as `pitstop runs show`.
-fn command_path(args: &[OsString], error: &clap::Error) -> String {
-    let unknown = match error.get(ContextKind::InvalidSubcommand) {
-        Some(ContextValue::String(arg)) => arg.as_str(),
-        _ => "",
-    };
-    let (definition, mut names) = (Cli::command(), vec!["pitstop"]);
-    let mut command = &definition;
-    for arg in args.iter().skip(1).take_while(|arg| *arg != unknown) {
-        if let Some(found) = command.find_subcommand(arg) {
-            names.push(found.get_name());
-            command = found;
-        }
-    }
-    names.join(" ")
-}
-
-/// Suggests a fix for a usage error.
-fn suggest_fix(error: &clap::Error) -> Option<String> {
-    let context_value = |kind| match error.get(kind) {
-        Some(ContextValue::String(value)) => Some(value.clone()),
-        // clap lists the closest match last.
-        Some(ContextValue::Strings(values)) => values.last().cloned(),
-        _ => None,
-    };
-    let invalid_arg = context_value(ContextKind::InvalidArg).unwrap_or_default();
-    if error.kind() == ErrorKind::UnknownArgument && matches!(invalid_arg.as_str(), "-A" | "--all-namespaces")
-    {
-        return Some("nodes are not namespaced; a drain evicts pods in all namespaces".to_owned());
-    }
-    let command = context_value(ContextKind::InvalidSubcommand).unwrap_or_default();
-    if Action::from_str(&command, true).is_ok() {
-        return Some(format!("use {}", crate::cmd!("pitstop run {}", command)));
-    }
-    let suggestions =
-        [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::SuggestedValue];
-    Some(format!("did you mean {}?", suggestions.into_iter().find_map(context_value)?))
 }
