@@ -16,7 +16,8 @@ mod unapplied;
 mod unmatched;
 
 pub use file::{
-    ClusterConfig, Config, EtcdConfig, KeyPreset, RunnerConfig, SnapshotConfig, Span, ThemeName, TimingConfig,
+    ClusterConfig, Config, EtcdConfig, KeyPreset, ReadOnly, RunnerConfig, SnapshotConfig, Span, ThemeName,
+    TimingConfig,
 };
 pub use notify::{NotifyConfig, WindowConfig};
 pub use paths::{config_path, holder_identity, resolve_path, state_dir};

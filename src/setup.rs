@@ -23,6 +23,7 @@ use std::sync::Arc;
 pub struct Environment {
     pub config: Config,
     pub kube: KubeOptions,
+    /// Whether every context is read-only.
     pub is_read_only: bool,
     pub state_dir: PathBuf,
     /// Overrides the configured snapshot destination.
@@ -84,9 +85,10 @@ impl Environment {
 
     /// Applies the global flags to `config`.
     pub fn with_config(global: &GlobalFlags, config: Config) -> Self {
+        let is_read_only = global.read_only || config.read_only.is_everywhere();
         Self {
-            is_read_only: global.read_only || config.read_only,
-            kube: KubeOptions { read_only: global.read_only || config.read_only, ..kube_options(global) },
+            is_read_only,
+            kube: KubeOptions { read_only: is_read_only, ..kube_options(global) },
             state_dir: crate::config::state_dir(),
             snapshot_to: None,
             intervals: Intervals::default(),
@@ -175,14 +177,30 @@ impl Environment {
         service
     }
 
-    /// Returns the authorization policy for `context`.
-    pub fn policy(&self, context: &str) -> Policy {
+    /// Returns the authorization policy that applies before a context is selected.
+    pub fn base_policy(&self) -> Policy {
         Policy {
             read_only: self.is_read_only,
             protected: self.config.protected.clone(),
-            context: context.to_owned(),
+            context: String::new(),
         }
     }
+
+    /// Returns the authorization policy for `cluster`, which is read-only if its client is.
+    pub fn policy(&self, cluster: &Cluster) -> Policy {
+        let base = self.base_policy();
+        Policy {
+            read_only: base.read_only || cluster.is_read_only(),
+            context: cluster.context().to_owned(),
+            ..base
+        }
+    }
+}
+
+/// Returns the glob in the `read_only` of `config` that applies to the context of `cluster`.
+pub(crate) fn read_only_glob<'a>(config: &'a Config, cluster: &Cluster) -> Option<&'a str> {
+    let target = cluster.command_target();
+    config.read_only_glob(cluster.context(), target.known_contexts.as_deref().unwrap_or_default())
 }
 
 /// Loads the kubeconfig and builds all backends without contacting the cluster.
@@ -194,6 +212,9 @@ pub async fn build_backends(environment: &Environment) -> Result<Backends, Failu
         // The watches need the namespace, which is known only once the context is resolved.
         kube.maintenance_namespace = Some(settings.maintenance_namespace.clone());
         cluster = Cluster::connect(&kube).await?;
+    }
+    if read_only_glob(&environment.config, &cluster).is_some() {
+        cluster = cluster.read_only();
     }
     assemble_backends(environment, cluster, &settings)
 }

@@ -42,7 +42,7 @@ pub(super) async fn decide(
 ) -> Result<Exit, Failure> {
     let environment = Environment::new(global)?;
     let backends = connect(&environment).await?;
-    let policy = environment.policy(backends.cluster.context());
+    let policy = environment.policy(&backends.cluster);
     let options = run_options(global, &environment, args.yes, false, args.output)?;
     if let Some(view) = attach::reach(&backends, &args.id, |text| print_notice(&text)).await {
         // A confirmation names the step that is waiting.

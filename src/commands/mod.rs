@@ -255,7 +255,7 @@ async fn snapshot(
     let request = start::new_request(Kind::Snapshot, &[], DrainOptions::default(), LockChoice::Take);
     let backends = connect(&environment).await?;
     node_cache::set_control_plane_hosts(&backends, &start::parse_node_names(hosts)?);
-    let policy = environment.policy(backends.cluster.context());
+    let policy = environment.policy(&backends.cluster);
     run::run(backends, &policy, request, &options).await
 }
 

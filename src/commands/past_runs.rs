@@ -53,13 +53,13 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
             let context = Some(record.header.context.clone());
             let environment = Environment::new(&GlobalFlags { context, ..global.clone() })?;
             let backends = build_backends(&environment).await?;
-            let policy = environment.policy(backends.cluster.context());
+            let policy = environment.policy(&backends.cluster);
             handover::hand_over(&backends, &policy, &record, output.into()).await
         }
         Runs::Unlock { yes, output } => {
             let environment = Environment::new(global)?;
             let backends = build_backends(&environment).await?;
-            let policy = environment.policy(backends.cluster.context());
+            let policy = environment.policy(&backends.cluster);
             let options = run_options(global, &environment, yes, false, output)?;
             Box::pin(run::unlock(backends, &policy, &options)).await
         }
@@ -175,7 +175,7 @@ async fn take_over(
     crate::setup::set_command_target(&run_global);
     let environment = Environment { patch, ..Environment::new(&run_global)? };
     let backends = build_backends(&environment).await?;
-    let policy = environment.policy(backends.cluster.context());
+    let policy = environment.policy(&backends.cluster);
     let options = run_options(global, &environment, args.yes, false, args.output)?;
     if let Some(view) = Box::pin(attach::reach(&backends, &args.id, |text| print_notice(&text))).await {
         let command = if aborts {

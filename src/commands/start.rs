@@ -9,7 +9,7 @@ use crate::cli::{
 use crate::commands::headless::plan::PreviewOptions;
 use crate::commands::headless::resolve::{self, ResolveArgs};
 use crate::commands::headless::run::RunOptions;
-use crate::commands::headless::{Exit, plan, print_notice, restore, run};
+use crate::commands::headless::{Exit, Format, plan, print_notice, restore, run};
 use crate::domain::guard::check_node_count;
 use crate::domain::selector;
 use crate::domain::typo::unknown_node;
@@ -20,7 +20,7 @@ use crate::domain::{
 use crate::engine::Backends;
 use crate::engine::fetch_available_upgrades;
 use crate::engine::service::missing_program_error;
-use crate::setup::Environment;
+use crate::setup::{Environment, read_only_glob};
 use std::collections::BTreeSet;
 
 /// Implements `pitstop plan`.
@@ -33,7 +33,7 @@ pub(super) async fn plan(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, F
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     let (target, backends) = (&flags.target, connect(&environment).await?);
     let options = PreviewOptions { format: output.into(), is_verbose: global.verbose, is_strict: strict };
-    let policy = environment.policy(backends.cluster.context());
+    let policy = environment.policy(&backends.cluster);
     if target.kind == Action::Restore {
         if restore_flags.require_quorum_lost {
             return restore::require_quorum_lost(&backends).await;
@@ -78,7 +78,15 @@ pub(super) async fn run(global: &GlobalFlags, args: RunArgs) -> Result<Exit, Fai
     let options = run_options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
     let options = RunOptions { is_strict: start.strict, ..options };
     let backends = connect(&environment).await?;
-    let policy = environment.policy(backends.cluster.context());
+    let policy = environment.policy(&backends.cluster);
+    if let Some(glob) = read_only_glob(&environment.config, &backends.cluster)
+        && options.format == Format::Text
+    {
+        print_notice(&format!(
+            "{} is read-only, because read_only in the configuration lists {glob:?}",
+            policy.context
+        ));
+    }
     if flags.target.kind == Action::Run(Kind::Resolve) {
         let args = flags.to_resolve_args(remedy, pods)?;
         return Box::pin(resolve::run(backends, &policy, &args, &options)).await;

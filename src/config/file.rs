@@ -35,7 +35,7 @@ pub struct Config {
     /// Key preset: `pitstop` or `k9s`.
     pub keys: KeyPreset,
     pub ascii: bool,
-    pub read_only: bool,
+    pub read_only: ReadOnly,
     /// Disables mouse capture.
     pub no_mouse: bool,
     /// Notification settings.
@@ -53,6 +53,36 @@ pub struct Config {
     /// The path of the file that was loaded, if any.
     #[serde(skip)]
     pub path: Option<PathBuf>,
+}
+
+/// The contexts in which all changes are refused.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(untagged, expecting = "read_only must be true, false or an array of contexts")]
+pub enum ReadOnly {
+    Everywhere(bool),
+    /// Glob patterns of contexts.
+    Contexts(Vec<String>),
+}
+
+impl Default for ReadOnly {
+    fn default() -> Self {
+        Self::Everywhere(false)
+    }
+}
+
+impl ReadOnly {
+    /// Returns `true` if every context is read-only.
+    pub fn is_everywhere(&self) -> bool {
+        *self == Self::Everywhere(true)
+    }
+
+    /// Returns the glob patterns of individual contexts.
+    pub(super) fn globs(&self) -> &[String] {
+        match self {
+            Self::Everywhere(_) => &[],
+            Self::Contexts(globs) => globs,
+        }
+    }
 }
 
 /// The `[runner]` table.

@@ -78,11 +78,25 @@ impl Contexts<'_> {
 }
 
 impl Config {
+    /// Returns the glob in `read_only` that applies to `context`. One that seems to misspell it applies too.
+    pub fn read_only_glob(&self, context: &str, in_kubeconfig: &[String]) -> Option<&str> {
+        let contexts = Contexts { current: context, in_kubeconfig, elsewhere: &self.other_contexts };
+        let applies = |glob: &&String| {
+            matches_context(std::slice::from_ref(*glob), context)
+                || !contexts.is_matched(glob) && contexts.resembles_current(glob)
+        };
+        self.read_only.globs().iter().find(applies).map(String::as_str)
+    }
+
     /// Returns a failure for each safeguard that applies neither to `context` nor to another known one.
     pub fn unapplied_safeguards(&self, context: &str, in_kubeconfig: &[String]) -> Vec<Failure> {
         let contexts = Contexts { current: context, in_kubeconfig, elsewhere: &self.other_contexts };
         let mut failures = self.unapplied_tables(&contexts);
         failures.extend(self.unapplied_entries(&contexts));
+        for glob in self.read_only.globs().iter().filter(|glob| !contexts.is_matched(glob)) {
+            failures
+                .push(contexts.failure(format!("{glob:?} in read_only matches no context"), "correct it"));
+        }
         // The sample protects `*prod*`, which many kubeconfigs lack, so only an evident mistake counts.
         let is_protected = !self.protected.is_empty() && matches_context(&self.protected, context);
         let is_mistake = |glob: &&String| !contexts.is_matched(glob) && contexts.resembles_current(glob);

@@ -9,10 +9,11 @@ const WINDOW: &str =
     "[[cluster.'prod-eu'.window]]\ndays = ['mon-fri']\nfrom = '02:00'\nto = '03:00'\nzone = 'UTC'\n";
 
 /// One correct configuration for each safeguard.
-const SAFEGUARDS: [&str; 13] = [
+const SAFEGUARDS: [&str; 14] = [
     WINDOW,
     "protected = ['prod-eu']\n",
     "read_only = true\n",
+    "read_only = ['prod-eu']\n",
     "[[health_check]]\nname = 'db'\ncommand = ['check', '{node}']\ncontexts = ['prod-eu']\n",
     "[[cluster.'prod-eu'.health_check]]\nname = 'db'\npromql = 'up'\nat_least = 1\n",
     "[[probe]]\nurl = 'http://web.test'\ncontexts = ['prod-eu']\n",
@@ -46,8 +47,8 @@ fn effect(text: &str) -> Option<String> {
     if !config.unapplied_safeguards(CONTEXT, &[]).is_empty() || !service.miswritten_commands().is_empty() {
         return None;
     }
-    let policy =
-        Policy { read_only: config.read_only, protected: config.protected.clone(), context: CONTEXT.into() };
+    let read_only = config.read_only.is_everywhere() || config.read_only_glob(CONTEXT, &[]).is_some();
+    let policy = Policy { read_only, protected: config.protected.clone(), context: CONTEXT.into() };
     let (probes, components) = (config.probes(CONTEXT), config.components(CONTEXT));
     let limits = (policy.is_protected(), policy.read_only, table.timing(), table.etcd.backup);
     Some(format!("{limits:?} {service:?} {probes:?} {components:?}"))
@@ -119,4 +120,29 @@ fn own_table_that_lacks_a_safeguard_of_the_fallback_is_reported() {
     assert!(config(&format!("{fallback}[cluster.prod-eu]\n")).not_inherited(CONTEXT).is_some());
     assert_eq!(config(&format!("{fallback}{WINDOW}")).not_inherited(CONTEXT), None);
     assert_eq!(config(&fallback).not_inherited(CONTEXT), None);
+}
+
+#[test]
+fn read_only_applies_to_its_contexts_and_fails_closed() {
+    let kubeconfig = [CONTEXT, "prod-eu2", "staging"];
+    let outcome = |glob: &str| {
+        let text = format!("read_only = ['{glob}']");
+        let is_read_only = config(&text).read_only_glob(CONTEXT, &kubeconfig.map(str::to_owned)).is_some();
+        (is_read_only, defects(&text, &kubeconfig))
+    };
+    for (glob, expected) in [
+        (CONTEXT, (true, 0)),
+        ("PROD-*", (true, 0)),
+        ("staging", (false, 0)),
+        ("prod-eu2", (false, 0)),
+        ("prod_eu", (true, 1)),
+        ("prdo-eu", (true, 1)),
+        ("live", (false, 1)),
+    ] {
+        assert_eq!(outcome(glob), expected, "{glob}");
+    }
+    assert_eq!(defects("other_contexts = ['live']\nread_only = ['live']", &kubeconfig), 0);
+    for text in ["read_only = 'prod-eu'", "[cluster.prod-eu]\nread_only = true"] {
+        assert!(parse(text, Path::new("c.toml")).is_err(), "{text}");
+    }
 }

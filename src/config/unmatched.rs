@@ -28,18 +28,22 @@ fn describe(subject: &str, noun: &str, name: &str, known: &[String]) -> String {
 }
 
 impl Config {
-    /// Returns the globs of `protected` and of all `contexts` keys that match none of `contexts`.
+    /// Returns the globs of `protected`, `read_only` and all `contexts` keys that match none of `contexts`.
     fn unmatched_patterns(&self, contexts: &[String]) -> Vec<ContextPattern<'_>> {
         let probes = self.probe.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.probe));
         let components =
             self.component.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.component));
         let checks =
             self.health_check.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.health_check));
-        let mut settings = vec![("protected".to_owned(), &self.protected)];
+        let mut settings = vec![
+            ("protected".to_owned(), self.protected.as_slice()),
+            ("read_only".to_owned(), self.read_only.globs()),
+        ];
         let mut add = |kind, name: &str, globs| settings.push((format!("contexts of {kind} {name}"), globs));
-        probes.for_each(|probe| add("probe", &probe.spec.name, &probe.contexts));
-        components.for_each(|component| add("component", &component.spec.name, &component.contexts));
-        checks.for_each(|health| add("health check", &health.check.name, &health.contexts));
+        probes.for_each(|probe| add("probe", &probe.spec.name, probe.contexts.as_slice()));
+        components
+            .for_each(|component| add("component", &component.spec.name, component.contexts.as_slice()));
+        checks.for_each(|health| add("health check", &health.check.name, health.contexts.as_slice()));
         let patterns = settings.into_iter().flat_map(|(setting, globs)| {
             globs.iter().map(move |glob| ContextPattern { setting: setting.clone(), glob })
         });

@@ -70,6 +70,8 @@ struct App<'t, B: Backend, O> {
     node_shell: Option<NodeShell>,
     kubeconfig: Option<PathBuf>,
     config: Option<PathBuf>,
+    /// Whether every context is read-only.
+    is_always_read_only: bool,
 }
 
 /// Runs the console until it quits and returns the final model.
@@ -93,6 +95,7 @@ where
     let mut app = App {
         recorder: Recorder::new(&model),
         background: BackgroundDetector::new(model.setup.auto_theme),
+        is_always_read_only: model.setup.policy.read_only,
         state_dir: options.state_dir,
         notifier: options.notifier,
         title: String::new(),
@@ -211,6 +214,9 @@ where
     fn handle_task_result(&mut self, result: TaskResult) {
         match result {
             TaskResult::Connected(connected) => {
+                if let Ok(backends) = &connected {
+                    self.set_read_only(self.is_always_read_only || backends.cluster.is_read_only());
+                }
                 let msg = self.executor.handle_connected(connected, &self.model);
                 self.dispatch(msg);
             }
@@ -228,6 +234,15 @@ where
                     self.dispatch(msg);
                 }
             }
+        }
+    }
+
+    /// Applies the read-only setting of the context that the console is about to join.
+    fn set_read_only(&mut self, is_read_only: bool) {
+        let was_read_only = std::mem::replace(&mut self.model.setup.policy.read_only, is_read_only);
+        // No message carries the setting, so a replay knows it only from the recording's first state.
+        if was_read_only != is_read_only && self.model.setup.policy.context.is_empty() {
+            self.recorder = Recorder::new(&self.model);
         }
     }
 

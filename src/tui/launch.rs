@@ -46,7 +46,7 @@ async fn launch(
         auto_theme: resolve_theme(global, &environment, &env) == ThemeName::Auto,
         has_mouse: !(global.no_mouse || environment.config.no_mouse),
         preset: keymap_preset(global.keys.unwrap_or(environment.config.keys)),
-        policy: environment.policy(""),
+        policy: environment.base_policy(),
         drain: DrainOptions::default(),
         confirms_actions: environment.config.confirm == crate::domain::config::ConfirmMode::Actions,
         holder: crate::config::holder_identity(),

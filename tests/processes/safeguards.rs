@@ -5,6 +5,7 @@ mod configuration;
 mod flags;
 mod leftovers;
 mod previews;
+mod read_only;
 
 use crate::served::ServedCluster;
 use pitstop::backend::{Cluster, KubeOptions};

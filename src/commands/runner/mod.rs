@@ -89,7 +89,7 @@ impl Runner {
         backends.settings.holder = job.identity.holder();
         backends.settings.runner = Some(job.identity.clone());
         Ok(Self {
-            policy: environment.policy(backends.cluster.context()),
+            policy: environment.policy(&backends.cluster),
             flags,
             notifier: environment.notifier(true)?,
             wait: environment.config.runner.wait.0,

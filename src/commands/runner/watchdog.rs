@@ -15,7 +15,7 @@ pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
     let namespace = required_variable(&|name| std::env::var(name).ok(), "PITSTOP_POD_NAMESPACE")?;
     let environment = Environment::new(global)?;
     let (backends, notifier) = (connect(&environment).await?, environment.notifier(true)?);
-    let policy = environment.policy(backends.cluster.context());
+    let policy = environment.policy(&backends.cluster);
     let watchdog = Watchdog { backends: &backends, policy: &policy, namespace: &namespace };
     let alarms = Box::pin(watchdog.inspect()).await?;
     if alarms.is_empty() {

@@ -1,0 +1,70 @@
+//! A context that the configuration makes read-only refuses changes, and other contexts do not.
+
+use super::{SMALL, Site, WORKER};
+use crate::terminal::Terminal;
+
+/// Starts a cluster with a second context, `prod`, which is read-only.
+fn site() -> Site {
+    let site = Site::new(SMALL);
+    let kubeconfig = std::fs::read_to_string(site.path("kubeconfig")).expect("a kubeconfig");
+    let prod = "contexts:\n- name: prod\n  context: {cluster: pitstop-sim, user: pitstop-sim-admin}\n";
+    std::fs::write(site.path("kubeconfig"), kubeconfig.replacen("contexts:\n", prod, 1)).expect("a file");
+    site.configure("read_only = ['prod']");
+    site
+}
+
+#[test]
+fn commands_change_only_other_contexts() {
+    let site = site();
+    for args in ["cordon worker-1", "drain worker-1", "run reboot worker-1", "roll --all"] {
+        assert_eq!(site.refuses(&format!("--context prod {args} --yes")).code, 2, "{args}");
+    }
+    assert_eq!(site.run("--context prod plan drain worker-1").code, 0);
+    assert_eq!(site.run("--context prod plan drain worker-1 --strict").code, 2);
+    assert_eq!(site.run("cordon worker-1 --yes").code, 0);
+    assert!(site.node(WORKER).cordoned);
+}
+
+#[test]
+fn misspelled_context_is_read_only() {
+    let site = site();
+    site.configure("read_only = ['pitstop_sim']");
+    assert_eq!(site.refuses("cordon worker-1 --yes").code, 2);
+}
+
+#[test]
+fn runner_changes_nothing() {
+    let site = site();
+    let boot_id = site.node(WORKER).boot_id;
+    let mut command = site.served.command();
+    command.env("PITSTOP_TERMINATION_LOG", site.path("termination-log")).envs([
+        ("PITSTOP_POD_NAME", "first"),
+        ("PITSTOP_POD_NAMESPACE", "pitstop"),
+        ("PITSTOP_NODE_NAME", "worker-2"),
+        ("PITSTOP_JOB_NAME", "nightly"),
+        ("PITSTOP_JOB_UID", "1"),
+    ]);
+    let output =
+        command.args(["--context", "prod", "runner", "reboot", WORKER]).output().expect("pitstop runs");
+    let node = site.node(WORKER);
+    assert!(output.status.code() == Some(2) && node.boot_id == boot_id && !node.cordoned, "{output:?}");
+}
+
+#[test]
+fn console_follows_a_context_switch() {
+    let site = site();
+    let [kubeconfig, config] =
+        ["kubeconfig", "config.toml"].map(|name| site.path(name).display().to_string());
+    let args = ["--kubeconfig", &kubeconfig, "--config", &config, "--context", "prod"];
+    let mut terminal = Terminal::start(site.served.home(), 120, 40, &args);
+    terminal.wait_for_text("[read-only]");
+    terminal.send_keys(":ctx pitstop-sim\r");
+    terminal.wait_until_gone("[read-only]");
+    terminal.send_keys(":ctx prod\r");
+    terminal.wait_for_text("[read-only]");
+    terminal.wait_for_text(WORKER);
+    terminal.send_keys("C");
+    terminal.wait_for_text("this console is read-only");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
+}
