@@ -22,6 +22,7 @@ mod hazards;
 mod hosts;
 #[path = "../support/large_roll.rs"]
 mod large_roll;
+mod late_arrival;
 mod node_state;
 mod overdue_lock;
 mod owners;

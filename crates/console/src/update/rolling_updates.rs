@@ -69,7 +69,6 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     if !model.known.cluster.was_listed(TableKind::Nodes) {
         return Vec::new();
     }
-    (model.watch.looked, model.watch.is_news) = (model.now, false);
     let mut rolling_update = std::mem::take(&mut model.watch.rolling_update);
     if let Some(saved) = model.watch.earlier.take()
         && saved.is_same_cluster(&model.known.cluster.nodes)
@@ -80,6 +79,8 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     }
     let before = rolling_update.began();
     rolling_update.observe(model.now, &model.known.cluster);
+    // The first observation is deferred until the pods are listed, and must then be repeated promptly.
+    (model.watch.looked, model.watch.is_news) = (model.now, rolling_update.last_observed().is_none());
     if rolling_update.began() != before {
         (model.watch.logged, model.watch.kept) = (0, (0, model.watch.kept.1));
     }

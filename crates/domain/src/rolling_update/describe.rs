@@ -168,6 +168,11 @@ impl RollingUpdate {
                 let suffix = if track.readiness == Readiness::Ready { "" } else { ", not Ready" };
                 format!("new{suffix}; has not replaced a node")
             }
+            NodePhase::Waiting | NodePhase::Cordoned | NodePhase::Draining
+                if let Some(pod) = &track.tool_pod =>
+            {
+                pod.describe()
+            }
             NodePhase::Waiting => describe_waiting(track),
             NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),
             NodePhase::Down | NodePhase::Failed => self.describe_down(track, now),

@@ -5,6 +5,11 @@ use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::{Actor, ClusterState, NodeName, Stamp};
 use std::collections::BTreeSet;
 
+/// Returns whether the tool goes through the nodes, as opposed to servicing one on request.
+pub(super) fn is_rolling_tool(actor: &Actor) -> bool {
+    matches!(actor.tool.as_str(), "kured" | "system-upgrade-controller" | "Cluster API")
+}
+
 impl RollingUpdate {
     /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools. Falls back
     /// to whoever cordoned the nodes.
@@ -21,9 +26,7 @@ impl RollingUpdate {
             .filter(|_| self.selector.is_none() || self.tracks.values().any(|track| track.marks.is_listed));
         // A lease that cannot be read may still be held.
         self.is_led = run.is_some() || (self.is_led && !self.is_live);
-        let is_rolling_tool =
-            |tool: &str| matches!(tool, "kured" | "system-upgrade-controller" | "Cluster API");
-        self.has_actor = self.is_led || actors.iter().any(|actor| is_rolling_tool(&actor.tool));
+        self.has_actor = self.is_led || actors.iter().any(|actor| is_rolling_tool(actor));
         let mut names: BTreeSet<String> = BTreeSet::new();
         if let (Some(lease), Some(_)) = (lease, run) {
             names.insert(format!("pitstop ({})", lease.holder));

@@ -31,6 +31,7 @@ mod scope;
 mod surge;
 mod target;
 mod timeline;
+mod tool_pod;
 mod tracker;
 
 pub use describe::format_hour_minute;
@@ -44,6 +45,7 @@ pub use pod_counts::PodCounts;
 pub use report::{NodeReport, RoleCount, RollingReport, RollingStatus};
 pub use target::{UpdateTarget, WatchArgs};
 pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
+pub use tool_pod::FailingToolPod;
 pub use tracker::NodeTracker;
 
 use super::text::natural_cmp;

@@ -16,6 +16,8 @@ const BLOCK_STALL_AFTER: Duration = Duration::from_mins(1);
 /// How long a block lasts before it appears in the timeline. Shorter blocks are normal during a drain.
 const BLOCK_REPORT_AFTER: Duration = Duration::from_secs(10);
 const TERMINATION_STALL_AFTER: Duration = Duration::from_mins(1);
+/// How long the pod of an update tool may fail. An image pull often succeeds on the second attempt.
+const TOOL_POD_STALL_AFTER: Duration = Duration::from_secs(30);
 const QUIET_AFTER: Duration = Duration::from_secs(30);
 const STALL_FACTOR: u32 = 3;
 const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -140,6 +142,13 @@ impl RollingUpdate {
                 never: block.never.clone(),
                 ..stall(block.since, format!("{name} is {}, {}", track.phase, block.describe()))
             });
+        }
+        // While a node reboots, its pods fail for that reason alone.
+        if let Some(pod) = track.tool_pod.as_ref().filter(|_| may_drain) {
+            let since = pod.since.map_or(track.since, |since| since.max(track.since));
+            if now.since(since) > TOOL_POD_STALL_AFTER {
+                return Some(stall(since, format!("{name} is {}, and {}", track.phase, pod.describe())));
+            }
         }
         if let Some((pod, deadline)) = &track.load.lingering
             && may_drain

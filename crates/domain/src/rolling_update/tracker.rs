@@ -8,6 +8,7 @@ use super::markers::UpdateMarkers;
 use super::phase::{NodePhase, Role};
 use super::surge::Arrival;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
+use super::tool_pod::FailingToolPod;
 use crate::roll::ZONE_LABEL;
 use crate::text::{pluralize, prefixed};
 use crate::time::format_duration;
@@ -114,6 +115,9 @@ pub struct NodeTracker {
     /// Whether an autoscaler removed the node during the update without replacing it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_retired: bool,
+    /// The pod through which a tool works on the node, if it is failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tool_pod: Option<Box<FailingToolPod>>,
 }
 
 impl NodeTracker {
@@ -196,7 +200,11 @@ impl NodeTracker {
         if self.is_retired {
             return;
         }
-        let ObserveContext { cluster, last, now, .. } = *ctx;
+        let ObserveContext { cluster, mut last, now, .. } = *ctx;
+        if self.observe_tools(cluster) {
+            // The cordon began before the previous observation, which took it to be unrelated.
+            last = Stamp(0);
+        }
         let row = cluster.nodes.get(&self.name);
         if let Some(row) = row {
             self.read_row(row);

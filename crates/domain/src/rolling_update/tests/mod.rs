@@ -1,6 +1,7 @@
 //! A simulated cluster for testing how rolling updates are observed.
 
 mod drivers;
+mod late;
 mod managed;
 mod outages;
 mod progress;
