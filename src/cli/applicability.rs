@@ -67,7 +67,7 @@ const DECLARATIONS: &[(Action, &[Group])] = &[
         Action::Upgrade,
         &[SELECTOR, LOCK, ACCEPT, OUTAGE, INTERVALS, EVICTION, DRAIN, PATCH, DETACH, ROLL, &["to", "reboot"]],
     ),
-    (Action::Run(Kind::Resolve), &[EVICTION, &["remedy", "pod"]]),
+    (Action::Run(Kind::Resolve), &[EVICTION, &["remedy", "pod", "ahead"]]),
     (Action::Run(Kind::PowerCycle), &[SELECTOR, LOCK, ACCEPT, &["next-boot"]]),
     (Action::Run(Kind::PowerOff), &[SELECTOR, LOCK, ACCEPT, &["next-boot"]]),
     (Action::Run(Kind::Replace), &[SELECTOR, LOCK, ACCEPT, INTERVALS]),

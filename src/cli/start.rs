@@ -97,6 +97,9 @@ pub struct PodFlags {
     /// Pod to evict; can be repeated [default: the covered pods on cordoned nodes]
     #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve options")]
     pub pods: Vec<String>,
+    /// Resolve a block that a rolling update has not reached yet; a surge then lasts until the update has passed
+    #[arg(long, conflicts_with = "pods", help_heading = "Resolve options")]
+    pub ahead: bool,
 }
 
 /// Parses a remedy name. The error lists the valid names.

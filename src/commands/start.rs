@@ -154,7 +154,13 @@ impl RunFlags {
 
     fn to_resolve_args(&self, remedy: Option<Remedy>, pods: PodFlags) -> Result<ResolveArgs, Failure> {
         let budgets = self.target.nodes.clone();
-        Ok(ResolveArgs { budgets, remedy, pods: pods.pods, drain: self.drain.options()? })
+        Ok(ResolveArgs {
+            budgets,
+            remedy,
+            pods: pods.pods,
+            is_ahead: pods.ahead,
+            drain: self.drain.options()?,
+        })
     }
 
     /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a selector.

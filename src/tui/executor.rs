@@ -234,7 +234,7 @@ impl Executor {
                 None
             }
             Effect::Diagnose(budget) => {
-                self.diagnose(budget);
+                self.diagnose(budget, model);
                 None
             }
             Effect::Prepare(request) => self.prepare(request, model),
@@ -360,12 +360,17 @@ impl Executor {
     }
 
     /// Diagnoses a blocking PDB in the background and sends the result as a message.
-    fn diagnose(&self, budget: BudgetKey) {
+    fn diagnose(&self, budget: BudgetKey, model: &Model) {
+        let pending = crate::console::blocks::nodes_ahead_of(model, &budget);
         let Some(connection) = &self.connection else { return };
         let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {
             let work = async {
                 let pods = engine::step::resolve::remote::pods_awaiting_drain(&backends, &budget).await;
+                if pods.is_empty() && !pending.is_empty() {
+                    return Box::pin(engine::resolve::diagnose_ahead(&backends.cluster, &budget, pending))
+                        .await;
+                }
                 engine::resolve::diagnose_budget(&backends.cluster, &budget, &pods).await
             };
             let diagnosis = catch_panic(backends.cluster.command_target().scope(work)).await;

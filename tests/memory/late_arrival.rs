@@ -3,7 +3,9 @@
 use crate::screens::{self, NOW, cluster};
 use pitstop::console::model::Setup;
 use pitstop::console::{Model, Msg};
-use pitstop::domain::{Amount, BudgetConstraint, budget, Delta, Generation, Liveness, NodeRow, Observation, RollPace};
+use pitstop::domain::{
+    Amount, BudgetConstraint, Delta, Generation, Liveness, NodeRow, Observation, RollPace, budget,
+};
 use std::time::Duration;
 
 /// Returns the initial lists of a cluster whose manual upgrade is stuck at worker-2.
@@ -12,7 +14,8 @@ fn initial_lists() -> [Vec<Observation>; 3] {
     let stuck = NodeRow { cordoned: true, ..cluster::node("worker-2") };
     let nodes = vec![upgraded("cp-1"), upgraded("worker-1"), stuck, cluster::node("worker-3")];
     let pod = cluster::pod("billing", "invoices", 0, "worker-2");
-    let pdb = budget::sample_of("billing", "invoices", BudgetConstraint::MinAvailable(Amount::Pods(1)), [1, 1, 1]);
+    let pdb =
+        budget::sample_of("billing", "invoices", BudgetConstraint::MinAvailable(Amount::Pods(1)), [1, 1, 1]);
     [
         vec![Observation::Nodes(Delta::Reset(nodes))],
         vec![Observation::Pods(vec![Delta::Reset(vec![pod.into()])])],

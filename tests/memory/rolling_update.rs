@@ -248,3 +248,26 @@ fn console_shows_cordons_as_cordons() {
     assert!(screen.contains("individual nodes only") && screen.contains("cp-2 cordoned"), "{screen}");
     assert!(!screen.contains("rolling") && !screen.contains("stuck") && !screen.contains("next"), "{screen}");
 }
+
+#[test]
+fn block_that_is_resolved_ahead_never_stalls_the_update() {
+    let model = driver::with_console("roll-stuck", async |console, _| {
+        console.wait_for("will block").await;
+        console.type_text("B").await;
+        console.wait_for("Adds pods until the update has passed").await;
+        console.type_text("2").await;
+        console.wait_for_dialog("shop/web: surge?").await;
+        console.type_text("y6").await;
+        tokio::time::sleep(HOUR).await;
+        console.wait_for("complete: 12 of 12").await;
+        console.type_text("q").await;
+    });
+    let update = &model.watch.rolling_update;
+    assert_eq!(end_reason(update), Some(RollEnd::Complete));
+    let blocked = update.members().into_iter().map(|track| track.blocked).max();
+    assert!(blocked < Some(Duration::from_mins(1)), "{blocked:?}");
+    assert_eq!(first_event_time(update, TimelineEvent::Stuck, "worker-4"), None);
+    assert!(model.runs.iter().all(|run| run.state == pitstop::domain::RunState::Done && run.left.is_empty()));
+    let web = model.known.cluster.budgets().values().find(|budget| budget.key.name == "web").expect("a PDB");
+    assert_eq!(web.expected, 3, "the surge is reverted");
+}

@@ -2,7 +2,8 @@
 
 use super::panes;
 use crate::{Model, Pane};
-use pitstop_domain::remedy::budgets_on_dead_nodes;
+use pitstop_domain::remedy::{PendingNodes, budgets_on_dead_nodes};
+use pitstop_domain::rolling_update::ExpectedBlock;
 use pitstop_domain::{BudgetKey, BudgetRow, NodeName};
 use std::collections::BTreeMap;
 
@@ -25,16 +26,48 @@ pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
     pdbs
 }
 
+/// Returns the PDBs to resolve: those that block now, and then those that will block a rolling update.
+pub fn pdbs_to_resolve(model: &Model) -> Vec<BudgetKey> {
+    let mut pdbs = blocking_pdbs(model);
+    for block in expected_blocks(model) {
+        if !pdbs.contains(&block.budget) {
+            pdbs.push(block.budget.clone());
+        }
+    }
+    pdbs
+}
+
+/// Returns the blocks ahead of a rolling update. A run of this console forecasts and postpones its own nodes.
+fn expected_blocks(model: &Model) -> &[ExpectedBlock] {
+    if model.live_runs().any(|run| run.kind.rules().drains) {
+        &[]
+    } else {
+        model.watch.rolling_update.expected_blocks()
+    }
+}
+
+/// Returns the nodes that a rolling update has yet to finish if `budget` will block one of them.
+pub fn nodes_ahead_of(model: &Model, budget: &BudgetKey) -> PendingNodes {
+    if expected_blocks(model).is_empty() {
+        return PendingNodes::default();
+    }
+    model.watch.rolling_update.nodes_ahead_of(budget)
+}
+
 /// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking PDB of its
 /// own.
 pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
     let lists = &model.lists;
-    let first_blocking = blocking_pdbs(model).into_iter().next();
+    let first_blocking = pdbs_to_resolve(model).into_iter().next();
     match model.focus {
         Pane::RollingUpdate => {
             let node = lists.rolling_update.current(&panes::track_keys(model)).cloned();
-            let track = node.and_then(|node| model.watch.rolling_update.track(&node));
-            track.and_then(|track| Some(track.load.block.as_ref()?.budget.clone())).or(first_blocking)
+            let update = &model.watch.rolling_update;
+            let of_node = node.and_then(|node| match &update.track(&node)?.load.block {
+                Some(block) => Some(block.budget.clone()),
+                None => Some(update.expected_block_at(&node)?.budget.clone()),
+            });
+            of_node.or(first_blocking)
         }
         Pane::Budgets => {
             let selected = lists.budgets.current(&panes::budget_keys(model)).cloned();

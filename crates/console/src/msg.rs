@@ -164,7 +164,7 @@ pub enum Msg {
 pub enum Effect {
     Start {
         op: OpId,
-        request: Request,
+        request: Box<Request>,
         permit: Permit,
         automatic: bool,
     },

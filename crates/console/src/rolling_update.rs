@@ -35,6 +35,7 @@ pub enum RollAnnouncement {
     #[default]
     Nothing,
     Found,
+    WillBlock,
     Stuck,
     Ended,
 }
@@ -49,6 +50,7 @@ impl RollWatch {
             (RollStage::Idle, _) => RollAnnouncement::Nothing,
             (RollStage::Ended { .. }, _) => RollAnnouncement::Ended,
             (_, RollPace::Stuck(_)) => RollAnnouncement::Stuck,
+            _ if !self.rolling_update.expected_blocks().is_empty() => RollAnnouncement::WillBlock,
             _ => RollAnnouncement::Found,
         }
     }

@@ -211,6 +211,13 @@ impl PodRow {
         Some(base.unwrap_or(owner))
     }
 
+    /// Returns the container's waiting reason if it indicates an error, such as `CrashLoopBackOff`.
+    pub fn container_error(&self) -> Option<&str> {
+        let reason = self.waiting.as_deref()?;
+        let code = reason.split(':').next().unwrap_or(reason);
+        crate::forecast::CONTAINER_ERRORS.contains(&code).then_some(reason)
+    }
+
     /// Returns the name of the pod's workload, or its own name if it has no owner.
     pub fn application(&self) -> &str {
         self.workload().unwrap_or(&self.key.name)

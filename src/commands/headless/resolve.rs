@@ -15,7 +15,7 @@ use crate::domain::{
 };
 use crate::engine::prepare;
 use crate::engine::prepare::Readiness;
-use crate::engine::resolve::{diagnose_budget, preview_diagnosis, restrict_skips};
+use crate::engine::resolve::{diagnose_ahead, diagnose_budget, preview_diagnosis, restrict_skips};
 use crate::engine::{Backends, Caller, PlanInput};
 use serde::Serialize;
 
@@ -28,6 +28,8 @@ pub struct ResolveArgs {
     pub remedy: Option<Remedy>,
     /// The values of `--pod`, each as `NAMESPACE/NAME`.
     pub pods: Vec<String>,
+    /// The value of `--ahead`.
+    pub is_ahead: bool,
     pub drain: DrainOptions,
 }
 
@@ -64,6 +66,19 @@ impl ResolveArgs {
         };
         self.pods.iter().map(name).collect()
     }
+}
+
+/// Diagnoses `budget` for the nodes that the rolling update in progress has not reached.
+async fn analyze_ahead(backends: &Backends, budget: &BudgetKey) -> Result<Analysis, Failure> {
+    let update = Box::pin(crate::engine::rolling_updates::observe_once(backends)).await?;
+    let pending = update.nodes_ahead_of(budget);
+    if pending.is_empty() {
+        let message = format!("PDB {budget} is not expected to block a rolling update");
+        let hint =
+            format!("keep {} running to follow an update, or omit --ahead", crate::cmd!("pitstop watch"));
+        return Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
+    }
+    Box::pin(diagnose_ahead(&backends.cluster, budget, pending)).await
 }
 
 fn parse_namespaced_name(text: &str) -> Option<(String, String)> {
@@ -151,8 +166,11 @@ async fn explain(
     let limits = objections.map(|objections| &objections.limits[..]);
     let budget = args.budget()?;
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
-    let mut analysis =
-        preview_diagnosis(&backends.cluster, &budget, &args.targets(backends, &budget).await?).await?;
+    let mut analysis = if args.is_ahead {
+        analyze_ahead(backends, &budget).await?
+    } else {
+        preview_diagnosis(&backends.cluster, &budget, &args.targets(backends, &budget).await?).await?
+    };
     let input = PlanInput::fetch(backends).await?;
     restrict_skips(&mut analysis, &input.cluster, &backends.settings);
     let lock = crate::engine::prepare::lock_holder(
@@ -242,7 +260,10 @@ fn format_analysis(
     }
     lines.extend(offers.iter().flat_map(|offer| format_offer(offer, is_verbose)));
     if offers.iter().any(|offer| offer.may_run) {
-        let command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
+        let mut command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
+        if !analysis.pending.is_empty() {
+            command += " --ahead";
+        }
         lines.extend([String::new(), "to apply a remedy, run".to_owned()]);
         lines.extend(wrap_command("  ", &command, width()));
     }
@@ -304,8 +325,11 @@ pub async fn run(
                 crate::cmd!("pitstop plan resolve {}", budget)
             )));
     };
-    let mut analysis =
-        diagnose_budget(&backends.cluster, &budget, &args.targets(&backends, &budget).await?).await?;
+    let mut analysis = if args.is_ahead {
+        analyze_ahead(&backends, &budget).await?
+    } else {
+        diagnose_budget(&backends.cluster, &budget, &args.targets(&backends, &budget).await?).await?
+    };
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
@@ -386,8 +410,7 @@ mod tests {
         let args = |budgets: &[&str], pods: &[&str]| ResolveArgs {
             budgets: budgets.iter().map(|text| (*text).to_owned()).collect(),
             pods: pods.iter().map(|text| (*text).to_owned()).collect(),
-            remedy: None,
-            drain: DrainOptions::default(),
+            ..ResolveArgs::default()
         };
         let budget = args(&["shop/web"], &[]).budget().unwrap();
         assert_eq!(budget.to_string(), "shop/web");

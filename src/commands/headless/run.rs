@@ -67,7 +67,7 @@ pub async fn run(
     request: Request,
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
-    run_with_rows(backends, policy, request, options, Vec::new()).await
+    Box::pin(run_with_rows(backends, policy, request, options, Vec::new())).await
 }
 
 /// Like [`run`], with additional labeled rows in the summary.

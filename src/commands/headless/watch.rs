@@ -8,7 +8,7 @@
 //! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being drained.
 //! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
-//! - `suggestion`, with `text`: a longer pause between nodes may help.
+//! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
 //! - `components`, with `text`: some components are incomplete at the end.
 //! - `account`: the last line, with the fields of `RollingReport`. Node durations are in seconds.
 
@@ -26,7 +26,8 @@ use crate::backend::kube::observe;
 use crate::domain::checklist::{self, ComponentSpec};
 use crate::domain::probe::suggest_longer_interval;
 use crate::domain::rolling_update::{
-    NodePhase, RollingReport, RollingStatus, TimelineEntry, TimelineEvent, WatchArgs, format_hour_minute,
+    ExpectedBlock, NodePhase, RollingReport, RollingStatus, TimelineEntry, TimelineEvent, WatchArgs,
+    format_hour_minute,
 };
 use crate::domain::rollout::Rollouts;
 use crate::domain::time::format_duration;
@@ -252,6 +253,9 @@ impl Watcher {
             for entry in &lines {
                 self.emit_entry(entry)?;
             }
+            if lines.iter().any(|entry| entry.event == TimelineEvent::WillBlock) {
+                self.suggest_remedies(at)?;
+            }
             self.emit_status(at)?;
             self.suggest_longer_pause(at)?;
         }
@@ -355,11 +359,20 @@ impl Watcher {
             Ok(estimate) => {
                 let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
                 let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };
-                format!("ETA {ends}Z{slow}")
+                format!("ETA {ends}Z{}{slow}", estimate.condition())
             }
             Err(reason) => reason,
         };
-        format!("{done}/{total} ({}); {pace}{end}", self.rolling_update.describe_counts())
+        let block =
+            self.rolling_update.expected_blocks().first().map(|block| format!("{}; ", block.describe(at)));
+        let block = block.unwrap_or_default();
+        format!("{done}/{total} ({}); {pace}{block}{end}", self.rolling_update.describe_counts())
+    }
+
+    fn suggest_remedies(&self, at: Stamp) -> Result<(), Failure> {
+        let Some(block) = self.rolling_update.expected_blocks().first() else { return Ok(()) };
+        let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
+        self.emit_at(at, "suggestion", &format!("to prevent the block, run {command}"))
     }
 
     /// Suggests a longer pause between nodes, once, if the probes are worse than before the roll.
@@ -459,6 +472,7 @@ fn status_key(status: &RollingStatus, format: Format) -> String {
     };
     let ends = status.estimate.as_ref().map(|estimate| estimate.ends.0 / 60_000);
     let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
+    key.extend(status.will_block.iter().map(ExpectedBlock::place));
     if format == Format::Json {
         for node in status.now.iter().chain(&status.failed) {
             let block = node.block.as_ref().map(|block| &block.budget);

@@ -99,8 +99,14 @@ pub(super) fn resolve_permit(
     remedy: pitstop_domain::remedy::Remedy,
 ) -> Permit {
     let targets = Vec::new();
-    let resolution =
-        pitstop_domain::remedy::Resolution { budget, remedy, targets, is_unsure: false, healthy: None };
+    let resolution = pitstop_domain::remedy::Resolution {
+        budget,
+        remedy,
+        targets,
+        is_unsure: false,
+        healthy: None,
+        pending: pitstop_domain::remedy::PendingNodes::default(),
+    };
     let request = Request { resolve: Some(resolution), ..Request::new(Kind::Resolve, Vec::new()) };
     let input = GuardInput::default();
     grant(&Policy::default(), &request, input, Confirmation::Flag { context: None }).unwrap()

@@ -56,6 +56,9 @@ pub(super) fn title(request: &Request) -> String {
 pub(super) fn equivalent_command(request: &Request) -> String {
     let Some(resolution) = &request.resolve else { return String::new() };
     match resolution.targets.first() {
+        _ if !resolution.pending.is_empty() => {
+            crate::cmd!("pitstop run resolve {} --remedy {} --ahead", resolution.budget, resolution.remedy)
+        }
         Some(target) => crate::cmd!(
             "pitstop run resolve {} --remedy {} --pod {}",
             resolution.budget,
@@ -71,7 +74,11 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let Some(resolution) = &request.resolve else { return Vec::new() };
     let sequencing =
         if resolution.rounds() > 1 { "; one pod at a time, waiting for each replacement" } else { "" };
-    let mut facts = vec![Fact::plain("remedy", format!("{}{sequencing}", resolution.remedy.title()))];
+    let offer = model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy));
+    let title = offer
+        .filter(|_| !resolution.pending.is_empty())
+        .map_or(resolution.remedy.title(), |offer| &offer.title);
+    let mut facts = vec![Fact::plain("remedy", format!("{title}{sequencing}"))];
     for (index, target) in resolution.targets.iter().enumerate() {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
         let text = format!("{} on {}, {ready}", target.pod, target.node);
@@ -85,7 +92,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
             format!("emptyDir data {on_empty_dir}; pods without a controller {on_unmanaged}"),
         ));
     }
-    match model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy)) {
+    match offer {
         Some(offer) => facts.extend(offer_facts(offer)),
         None => {
             facts.push(Fact::with_tone(FactTone::Attention, "checks", "unknown; reopen the PDB's remedies"));

@@ -10,6 +10,7 @@ pub(super) fn facts(model: &Model) -> Vec<Fact> {
         let tone = match line.event {
             TimelineEvent::Failed => FactTone::Bad,
             TimelineEvent::Blocked
+            | TimelineEvent::WillBlock
             | TimelineEvent::Stuck
             | TimelineEvent::Unwatched
             | TimelineEvent::Flapped

@@ -34,6 +34,7 @@ pub const COLUMNS: &[TrackColumn] = &[
         let tone = match track.phase {
             NodePhase::Failed => Tone::Bad,
             phase if phase.is_unfinished() && track.load.block.is_some() => Tone::Bad,
+            _ if model.watch.rolling_update.expected_block_at(&track.name).is_some() => Tone::Warn,
             NodePhase::Waiting | NodePhase::Done => Tone::Muted,
             _ => Tone::Text,
         };

@@ -208,7 +208,7 @@ fn start_all(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
         let op = OpId(model.next_op);
         model.next_op += 1;
         model.starting.insert(op, request.clone());
-        Effect::Start { op, request, permit, automatic: true }
+        Effect::Start { op, request: Box::new(request), permit, automatic: true }
     };
     requests.into_iter().zip(permits).map(start).collect()
 }
@@ -241,5 +241,5 @@ fn start(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
     }
     // The dialog confirms a single action completely. A reboot is confirmed step by step.
     let automatic = !request.kind.rules().confirms_each_step;
-    vec![Effect::Start { op, request, permit, automatic }]
+    vec![Effect::Start { op, request: Box::new(request), permit, automatic }]
 }

@@ -218,7 +218,7 @@ pub(super) fn handle_click(model: &mut Model, index: usize, is_double: bool) -> 
 
 fn next_blocking_budget(model: &Model) -> Option<BudgetKey> {
     let Some(Dialog::Remedies(page)) = model.dialog() else { return None };
-    let all = blocks::blocking_pdbs(model);
+    let all = blocks::pdbs_to_resolve(model);
     let index = all.iter().position(|budget| *budget == page.budget);
     let next = all.get(index.map_or(0, |index| (index + 1) % all.len().max(1)))?;
     (*next != page.budget).then(|| next.clone())

@@ -40,6 +40,7 @@ fn send_diagnosis(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         "commands": [], "traps": [], "restores": "the budget",
     });
     let analysis = Analysis {
+        pending: pitstop_domain::remedy::PendingNodes::default(),
         budget: budget.clone(),
         at: model.now,
         is_blocked: true,

@@ -122,6 +122,7 @@ fn log_timeline(model: &mut Model) {
     for line in lines {
         let level = match line.event {
             TimelineEvent::Blocked
+            | TimelineEvent::WillBlock
             | TimelineEvent::Stuck
             | TimelineEvent::Failed
             | TimelineEvent::Unwatched => Level::Warn,
@@ -129,6 +130,7 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::Target
             | TimelineEvent::Driver
             | TimelineEvent::Unblocked
+            | TimelineEvent::WillNotBlock
             | TimelineEvent::Moving
             | TimelineEvent::Ended => Level::Info,
             _ => continue,
@@ -141,14 +143,15 @@ fn log_timeline(model: &mut Model) {
     }
 }
 
-/// Announces once each that a rolling update was detected, is stuck or has ended.
+/// Announces once each that a rolling update was detected, will block, is stuck or has ended.
 fn announce(model: &mut Model) -> Vec<Effect> {
     let due = model.watch.due_announcement(model.now);
     let before = std::mem::replace(&mut model.watch.announced, due);
     if due == before {
         return Vec::new();
     }
-    let has_resumed = before == RollAnnouncement::Stuck && due == RollAnnouncement::Found;
+    let has_resumed = matches!(before, RollAnnouncement::Stuck | RollAnnouncement::WillBlock)
+        && due == RollAnnouncement::Found;
     // Do not announce a rolling update that ended before this process started.
     let ended_before_start = before == RollAnnouncement::Nothing && due == RollAnnouncement::Ended;
     // If this console ran the roll, the run reports its own end.

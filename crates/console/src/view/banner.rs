@@ -145,7 +145,8 @@ fn unfinished_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
 /// Builds the banner for a rolling update that was detected, is stuck or has ended, until it is viewed or dismissed. Its
 /// own pane shows only that it is stuck.
 pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
-    if featured_run(model).is_some() {
+    // A surge that is kept for the update lasts about as long as the update does.
+    if featured_run(model).is_some_and(|run| !run.keeps_surge() || is_urgent(model, run)) {
         return None;
     }
     let (roll, is_open) = (&model.watch.rolling_update, model.focus == Pane::RollingUpdate);
@@ -163,6 +164,12 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         let text = format!("{} Roll stuck{detail}", style.glyphs.warn);
         let resolve = stall.budget.is_some().then_some((Command::Block, "resolve"));
         let hints: Vec<_> = resolve.into_iter().chain(hints.into_iter().filter(|_| !is_open)).collect();
+        return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
+    }
+    if let Some(block) = roll.expected_blocks().first().filter(|_| is_open || message.is_some()) {
+        let text = format!("{} Roll {}", style.glyphs.warn, block.describe(model.now));
+        let others = hints.into_iter().filter(|_| !is_open);
+        let hints: Vec<_> = std::iter::once((Command::Block, "resolve")).chain(others).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
     let tone = match roll.stage {

@@ -132,11 +132,17 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool, max_width: us
     match rolling_update.pace(now) {
         RollPace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
         RollPace::Quiet(words) => push_line("stuck", Tone::Unknown, format!("unknown: {words}")),
-        RollPace::Moving => push_line("stuck", Tone::Muted, "no".to_owned()),
+        RollPace::Moving if rolling_update.expected_blocks().is_empty() => {
+            push_line("stuck", Tone::Muted, "no".to_owned());
+        }
         RollPace::Blind(since) => {
             push_line("stuck", Tone::Unknown, format!("unknown: {}", unobserved_reason(model, since)));
         }
-        RollPace::Idle => {}
+        RollPace::Moving | RollPace::Idle => {}
+    }
+    if let [block, others @ ..] = rolling_update.expected_blocks() {
+        let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
+        push_line("ahead", Tone::Warn, format!("{}{more}", block.describe(now)));
     }
     if rolling_update.is_rolling() && !rolling_update.is_tentative() {
         push_line("next", Tone::Text, upcoming_nodes(model));
@@ -241,6 +247,7 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
 fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
     let (glyph, tone) = match line.event {
         TimelineEvent::Blocked
+        | TimelineEvent::WillBlock
         | TimelineEvent::Stuck
         | TimelineEvent::Unwatched
         | TimelineEvent::Flapped

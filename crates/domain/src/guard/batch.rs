@@ -76,6 +76,7 @@ mod tests {
             targets: vec![target],
             is_unsure: false,
             healthy: Some(1),
+            pending: crate::remedy::PendingNodes::default(),
         })
     }
 

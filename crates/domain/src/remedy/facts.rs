@@ -5,7 +5,6 @@
 use super::impact::NodeImpact;
 use super::managers::Ownership;
 use crate::change::ObjectKey;
-use crate::forecast::CONTAINER_ERRORS;
 use crate::{
     Amount, BudgetRow, BudgetSpec, ClusterState, NodeName, NodeRow, Operator, PodKey, PodRow, Readiness,
     Shared, Stamp, Table, TableKind, Text,
@@ -47,9 +46,7 @@ impl CoveredPod {
 
     /// Returns the container's waiting reason if it indicates an error, such as `CrashLoopBackOff`.
     pub fn container_error(&self) -> Option<&str> {
-        let reason = self.row.waiting.as_deref()?;
-        let code = reason.split(':').next().unwrap_or(reason);
-        CONTAINER_ERRORS.contains(&code).then_some(reason)
+        self.row.container_error()
     }
 
     /// Returns whether the pod is unready but neither failing, terminating nor unschedulable.

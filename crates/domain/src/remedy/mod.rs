@@ -4,6 +4,7 @@
 //! `Offer` for each applicable `Remedy`. An offer lists its preconditions, its impact, the equivalent commands, the
 //! risks and what is reverted afterwards. A precondition that cannot be verified never counts as met.
 
+mod ahead;
 pub mod class;
 pub mod detect;
 pub mod facts;
@@ -17,6 +18,7 @@ pub mod ownership;
 pub mod placement;
 pub mod size;
 
+pub use ahead::PendingNodes;
 pub use class::{BlockClass, BlockFinding, Waiting};
 pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
@@ -129,6 +131,9 @@ pub struct Resolution {
     pub is_unsure: bool,
     /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record it.
     pub healthy: Option<i32>,
+    /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that ends at once.
+    #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
+    pub pending: PendingNodes,
 }
 
 impl Resolution {
@@ -152,6 +157,9 @@ pub struct Analysis {
     pub offers: Vec<Offer>,
     /// Notes on remedies that were ruled out and on data that could not be fetched.
     pub notes: Vec<String>,
+    /// The nodes that a rolling update has yet to finish, if the PDB will block it.
+    #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
+    pub pending: PendingNodes,
 }
 
 impl Analysis {
@@ -191,7 +199,8 @@ impl Analysis {
         }
         let is_unsure = self.offer(remedy).is_some_and(Offer::is_uncertain);
         let healthy = Some(self.healthy);
-        Resolution { budget: self.budget.clone(), remedy, targets, is_unsure, healthy }
+        let pending = if remedy == Remedy::Surge { self.pending.clone() } else { PendingNodes::default() };
+        Resolution { budget: self.budget.clone(), remedy, targets, is_unsure, healthy, pending }
     }
 }
 
@@ -253,6 +262,7 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         targets: targets.collect(),
         offers,
         notes,
+        pending: PendingNodes::default(),
     }
 }
 

@@ -35,8 +35,11 @@ impl RollingUpdate {
         })
     }
 
-    /// Formats a suffix such as `, ETA 14:32`, or returns an empty string if there is no estimate.
+    /// Formats a suffix such as `, ETA 14:32` or `, will block at worker-4`, or returns an empty string if neither is known.
     pub fn eta_suffix(&self, now: Stamp) -> String {
+        if let Some(node) = self.expected_blocks().first().and_then(|block| block.nodes.first()) {
+            return format!(", will block at {node}");
+        }
         prefixed(", ETA ", self.estimate(now).ok().map(|estimate| format_hour_minute(estimate.ends)))
     }
 
@@ -79,7 +82,11 @@ impl RollingUpdate {
         let blocked = matches!(self.pace(now), RollPace::Stuck(_));
         match self.estimate(now) {
             Ok(estimate) => {
-                let condition = if blocked { " if unblocked now" } else { "" };
+                let condition = if blocked && estimate.unless_blocked_by.is_empty() {
+                    " if unblocked now".to_owned()
+                } else {
+                    estimate.condition()
+                };
                 let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
                 let slow = if late == ends { String::new() } else { format!(", {late} if slow") };
                 format!("about {ends}{condition}{slow} ({})", estimate.basis)
@@ -172,6 +179,9 @@ impl RollingUpdate {
                 if let Some(pod) = &track.tool_pod =>
             {
                 pod.describe()
+            }
+            NodePhase::Waiting if let Some(block) = self.expected_block_at(&track.name) => {
+                format!("will be blocked by {} ({})", block.budget, block.why)
             }
             NodePhase::Waiting => describe_waiting(track),
             NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),

@@ -132,19 +132,14 @@ fn main_block(
     now: Stamp,
     cluster: &ClusterState,
 ) -> Option<BlockingBudget> {
-    let may_be_released = |budget: &BudgetRow| {
-        let (pod, ..) = blocked.iter().find(|(_, other, _)| other.key == budget.key)?;
-        let manager =
-            find_budget_manager(pod, cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod))?;
-        Some(matches!(manager.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally))
-    };
-    let permanent_reason = |budget: &BudgetRow, second: Option<&BudgetRow>| match second {
-        Some(_) => Some("two PDBs cover the same pod, so eviction always fails".to_owned()),
-        None => budget.permanent_block_reason().filter(|_| may_be_released(budget) != Some(true)),
-    };
     let blocked_count = |key: &BudgetKey| blocked.iter().filter(|(_, budget, _)| budget.key == *key).count();
+    // One pod per PDB is enough to find the operator that manages it.
+    let reason = |budget: &BudgetRow, second: Option<&BudgetRow>| {
+        let (pod, ..) = blocked.iter().find(|(_, other, _)| other.key == budget.key)?;
+        permanent_reason(pod, budget, second.is_some(), cluster)
+    };
     let (_, budget, second) = blocked.iter().max_by_key(|(_, budget, second)| {
-        let is_permanent = permanent_reason(budget, *second).is_some();
+        let is_permanent = reason(budget, *second).is_some();
         (is_permanent, blocked_count(&budget.key), std::cmp::Reverse(&budget.key))
     })?;
     let blocked_pods: Vec<&PodRow> =
@@ -159,6 +154,24 @@ fn main_block(
         held: blocked_pods.len() as u64,
         pods: blocked_pods.iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect(),
         since,
-        never: permanent_reason(budget, *second),
+        never: reason(budget, *second),
     })
+}
+
+/// Returns why `budget` will never allow the eviction of `pod`, or `None` if it may. Some operators release their own PDBs.
+pub(super) fn permanent_reason(
+    pod: &PodRow,
+    budget: &BudgetRow,
+    has_second_budget: bool,
+    cluster: &ClusterState,
+) -> Option<String> {
+    if has_second_budget {
+        return Some("two PDBs cover the same pod, so eviction always fails".to_owned());
+    }
+    let reason = budget.permanent_block_reason()?;
+    let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
+    let may_be_released = find_budget_manager(pod, neighbors).is_some_and(|manager| {
+        matches!(manager.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally)
+    });
+    (!may_be_released).then_some(reason)
 }

@@ -2,14 +2,14 @@
 //!
 //! For each role, the pending nodes are grouped into waves of the observed concurrency. Each wave takes the median
 //! update time plus the median interval; the pessimistic estimate uses the 90th percentiles. Time blocked by a PDB is
-//! excluded because future blocks cannot be predicted. A role without samples uses those of the other roles, and the
-//! estimate notes this.
+//! excluded, and the estimate lists the PDBs that must be resolved for it to hold. A role without samples uses those of the
+//! other roles, and the estimate notes this.
 
 use super::phase::{NodePhase, Role};
 use super::{NodeTracker, RollingUpdate};
 use crate::text::pluralize;
 use crate::time::format_duration;
-use crate::{NodeName, Stamp};
+use crate::{BudgetKey, NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +46,20 @@ pub struct Estimate {
     pub measured: usize,
     /// A description of how the estimate was derived.
     pub basis: String,
+    /// The PDBs that will block pending nodes. The times hold only if they are resolved first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unless_blocked_by: Vec<BudgetKey>,
+}
+
+impl Estimate {
+    /// Formats a suffix such as ` if PDB shop/web is resolved first`, or returns an empty string if no block is expected.
+    pub fn condition(&self) -> String {
+        match self.unless_blocked_by.as_slice() {
+            [] => String::new(),
+            [budget] => format!(" if PDB {budget} is resolved first"),
+            budgets => format!(" if {} PDBs are resolved first", budgets.len()),
+        }
+    }
 }
 
 /// Returns the median and the 90th percentile (nearest rank), or `None` if `values` is empty.
@@ -60,7 +74,7 @@ fn median_and_p90(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
 impl RollingUpdate {
     /// Returns the median and 90th percentile of the update time for `role`. If the role has no samples, uses all
     /// samples and sets the flag.
-    fn update_duration_for(&self, role: Role) -> Option<(Duration, Duration, bool)> {
+    pub(super) fn update_duration_for(&self, role: Role) -> Option<(Duration, Duration, bool)> {
         let stats = |filter: Option<Role>| {
             let samples = self.samples.iter().filter(|sample| filter.is_none_or(|role| sample.role == role));
             median_and_p90(samples.map(UpdateSample::unblocked_duration).collect())
@@ -93,7 +107,7 @@ impl RollingUpdate {
     }
 
     /// Returns the highest concurrency among the last five node updates of `role`.
-    fn concurrency(&self, role: Role) -> usize {
+    pub(super) fn concurrency(&self, role: Role) -> usize {
         let latest_first = self.together.iter().rev().filter(|(sample_role, _)| *sample_role == role);
         latest_first.take(5).map(|(_, busy)| *busy).max().unwrap_or(1).max(1)
     }
@@ -106,7 +120,7 @@ impl RollingUpdate {
         let measured = self.samples.len();
         let busy: Vec<&NodeTracker> = self.active_nodes();
         if busy.is_empty()
-            && !self.counted_nodes().any(|track| is_pending(track) || track.phase == NodePhase::Failed)
+            && !self.counted_nodes().any(|track| track.is_pending() || track.phase == NodePhase::Failed)
             && let Some(reason) = self.describe_final_wait()
         {
             return Err(reason);
@@ -134,7 +148,7 @@ impl RollingUpdate {
         }
         let mut is_first = busy.is_empty();
         for role in Role::ALL {
-            let pending = self.counted_nodes().filter(|one| one.role == role && is_pending(one)).count();
+            let pending = self.counted_nodes().filter(|one| one.role == role && one.is_pending()).count();
             if pending == 0 {
                 continue;
             }
@@ -153,7 +167,13 @@ impl RollingUpdate {
         }
         let note = if uses_fallback { "; no data yet for one role" } else { "" };
         let basis = format!("based on {}{}{note}", pluralize(measured, "node"), self.describe_pace());
-        Ok(Estimate { ends: now.plus(likely), late: now.plus(late.max(likely)), measured, basis })
+        Ok(self.qualify(now.plus(likely), now.plus(late), measured, basis))
+    }
+
+    /// Builds an estimate that names the blocks which it does not allow for.
+    fn qualify(&self, ends: Stamp, late: Stamp, measured: usize, basis: String) -> Estimate {
+        let unless_blocked_by = self.expected_blocks().iter().map(|block| block.budget.clone()).collect();
+        Estimate { ends, late: late.max(ends), measured, basis, unless_blocked_by }
     }
 
     /// Formats the pace as a suffix, such as `, 3m12s each + 60s pause`.
@@ -167,7 +187,7 @@ impl RollingUpdate {
         format!("{}{pause}{concurrency}", each.unwrap_or_default())
     }
 
-    fn last_completion(&self) -> Option<Stamp> {
+    pub(super) fn last_completion(&self) -> Option<Stamp> {
         self.counted_nodes().filter(|track| track.updates > 0).filter_map(|track| track.done_at).max()
     }
 
@@ -186,18 +206,14 @@ impl RollingUpdate {
         let measured = stamps.len();
         let (median, p90) = median_and_p90(gaps).filter(|_| measured > MIN_SAMPLES)?;
         let last = stamps.last().copied()?;
-        let pending = members.iter().filter(|track| is_pending(track) || track.phase.is_active()).count();
+        let pending = members.iter().filter(|track| track.is_pending() || track.phase.is_active()).count();
         let pending = u32::try_from(pending).ok()?;
         let idle = now.since(last);
         let ends = now.plus((median * pending).saturating_sub(idle.min(median)));
         let late = now.plus((p90 * pending).saturating_sub(idle.min(p90)));
         let basis = format!("based on the last {measured} nodes, one every {}", format_duration(median));
-        Some(Estimate { ends, late: late.max(ends), measured: 0, basis })
+        Some(self.qualify(ends, late, 0, basis))
     }
-}
-
-fn is_pending(track: &NodeTracker) -> bool {
-    track.phase == NodePhase::Waiting && !track.was_ill
 }
 
 #[cfg(test)]

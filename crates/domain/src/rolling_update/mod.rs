@@ -12,6 +12,7 @@
 //! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only some nodes
 //! are rebooted, it ends after a period of inactivity.
 
+mod ahead;
 mod batching;
 mod describe;
 mod drain;
@@ -25,6 +26,7 @@ mod observe;
 mod pace;
 mod phase;
 mod pod_counts;
+mod queue;
 mod replacement;
 mod report;
 mod scope;
@@ -34,6 +36,7 @@ mod timeline;
 mod tool_pod;
 mod tracker;
 
+pub use ahead::ExpectedBlock;
 pub use describe::format_hour_minute;
 pub use drain::{BlockingBudget, DrainProgress};
 pub use estimate::{Estimate, UpdateSample};
@@ -42,6 +45,7 @@ pub use markers::UpdateMarkers;
 pub use pace::{RollPace, Stall};
 pub use phase::{NodePhase, Role};
 pub use pod_counts::PodCounts;
+pub use queue::Turn;
 pub use report::{NodeReport, RoleCount, RollingReport, RollingStatus};
 pub use target::{UpdateTarget, WatchArgs};
 pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
@@ -145,6 +149,8 @@ pub struct RollingUpdate {
     reported_stall: Option<pace::StallKey>,
     /// When the first observation started to wait for the pod list.
     awaits_pods: Option<Stamp>,
+    #[serde(default, skip_serializing_if = "ahead::Outlook::is_empty")]
+    outlook: ahead::Outlook,
 }
 
 impl RollingUpdate {
@@ -160,8 +166,11 @@ impl RollingUpdate {
 
     /// Returns the nodes that are part of the update, in no particular order.
     pub fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        let included = self.tracks.values().filter(|track| !track.is_extra && !track.is_skipped);
-        included.filter(|track| !self.is_listed || track.was_listed || track.is_touched())
+        self.tracks.values().filter(|track| self.counts_node(track))
+    }
+
+    fn counts_node(&self, track: &NodeTracker) -> bool {
+        !track.is_extra && !track.is_skipped && (!self.is_listed || track.was_listed || track.is_touched())
     }
 
     fn is_driven_by(&self, tool: &str) -> bool {

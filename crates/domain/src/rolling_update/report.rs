@@ -1,7 +1,10 @@
 //! Machine-readable status and final report of a rolling update. The serialized field names are stable.
 
 use super::phase::{NodePhase, Role};
-use super::{BlockingBudget, Estimate, PodCounts, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
+use super::{
+    BlockingBudget, Estimate, ExpectedBlock, PodCounts, RollEnd, RollPace, RollStage, RollingUpdate,
+    UpdateTarget,
+};
 use crate::time::seconds;
 use crate::{NodeName, Stamp};
 use serde::Serialize;
@@ -65,6 +68,9 @@ pub struct RollingStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub surge: Vec<NodeName>,
     pub pace: RollPace,
+    /// The PDBs that will block nodes which have not been updated yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub will_block: Vec<ExpectedBlock>,
     /// Unready system-critical pods on nodes that are not being updated. They may delay the next node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unwell: Vec<String>,
@@ -144,6 +150,7 @@ impl RollingUpdate {
             failed: reports(self.in_phase(NodePhase::Failed)),
             surge: self.surge_nodes().map(|track| track.name.clone()).collect(),
             pace: self.pace(now),
+            will_block: self.expected_blocks().to_vec(),
             unwell: self.unwell.clone(),
             estimate: estimate.ok(),
             no_estimate,

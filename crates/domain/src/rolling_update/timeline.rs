@@ -32,6 +32,9 @@ pub enum TimelineEvent {
     Removed,
     Blocked,
     Unblocked,
+    /// A PDB will block nodes that the update has not reached.
+    WillBlock,
+    WillNotBlock,
     Stuck,
     Moving,
     /// No cluster data was available for a while.

@@ -2,7 +2,6 @@
 
 use super::NodeTracker;
 use super::driver::is_rolling_tool;
-use crate::forecast::CONTAINER_ERRORS;
 use crate::{Actor, ClusterState, PodKey, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +56,5 @@ fn failure_reason(pod: &PodRow) -> Option<&str> {
     if pod.ready || !pod.is_active() {
         return None;
     }
-    let reason = pod.waiting.as_deref()?;
-    let code = reason.split(':').next().unwrap_or(reason);
-    (CONTAINER_ERRORS.contains(&code) || pod.unschedulable_reason().is_some()).then_some(reason)
+    pod.container_error().or(pod.unschedulable_reason())
 }

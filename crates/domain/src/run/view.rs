@@ -127,6 +127,11 @@ impl RunView {
         Some(self.unanswered.hold.as_ref().map_or(HoldReason::Unknown, |hold| hold.reason))
     }
 
+    /// Returns whether the run is a surge that lasts until a rolling update has passed its pods.
+    pub fn keeps_surge(&self) -> bool {
+        self.resolve.as_ref().is_some_and(|resolution| !resolution.pending.is_empty())
+    }
+
     /// Returns the run's node if it has exactly one.
     pub fn single_node(&self) -> Option<&NodeName> {
         if let [node] = &self.nodes[..] { Some(node) } else { None }

@@ -2,8 +2,10 @@
 //!
 //! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every write.
 
+use super::settings::Backends;
+use pitstop_backend::clock::now;
 use pitstop_backend::state_file::write_atomic;
-use pitstop_domain::{Failure, RollingUpdate, Stamp};
+use pitstop_domain::{ClusterState, Failure, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -149,6 +151,22 @@ pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate
     let is_recent = stored.rolling_update.last_observed().is_some_and(|seen| now.since(seen) < MAX_AGE);
     (stored.format == FORMAT_VERSION && stored.context == context && is_recent)
         .then_some(stored.rolling_update)
+}
+
+/// Observes the cluster once, continuing the update that `watch` or the console has saved, if any.
+pub async fn observe_once(backends: &Backends) -> Result<RollingUpdate, Failure> {
+    let (cluster, settings) = (&backends.cluster, &backends.settings);
+    let (nodes, pods, budgets) =
+        futures::try_join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets())?;
+    let mut state = ClusterState::from_nodes(nodes);
+    state.set_budgets(budgets);
+    state.set_pods(pods);
+    state.actors = cluster.detect_rolling_updates().await.0;
+    let saved = load(&settings.state_dir, &settings.context, now());
+    let mut update =
+        saved.filter(|saved| saved.is_rolling() && saved.is_same_cluster(&state.nodes)).unwrap_or_default();
+    update.observe(now(), &state);
+    Ok(update)
 }
 
 #[cfg(test)]

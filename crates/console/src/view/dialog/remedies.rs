@@ -9,7 +9,7 @@ use crate::panes::block_reason;
 use crate::view::style::FrameStyle;
 use crate::view::text::{truncate, width, wrap};
 use crate::view::theme::Tone;
-use crate::{Model, MouseTarget};
+use crate::{Model, MouseTarget, blocks};
 use pitstop_domain::remedy::{BlockClass, Offer};
 use pitstop_domain::time::format_age;
 use pitstop_domain::{Analysis, Waiting};
@@ -57,7 +57,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
     // Keep the selected remedy visible.
     let height = usize::from(area.height).saturating_sub(6).max(1);
     let scroll = page.scroll.max((selected_line + 2).saturating_sub(height));
-    let title = format!("Eviction blocked by PDB {}", page.budget);
+    let title = title(model, page);
     let sheet =
         Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(scroll), bottom, max_width };
     let layout = sheet.draw(style, buf, area);
@@ -66,6 +66,16 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
             style.add_click_target(row, MouseTarget::Remedy(at));
         }
     }
+}
+
+/// Returns the title, with the PDB's position if there are several to resolve.
+fn title(model: &Model, page: &RemedyMenu) -> String {
+    let all = blocks::pdbs_to_resolve(model);
+    let index = all.iter().position(|budget| *budget == page.budget);
+    let position = index.filter(|_| all.len() > 1).map(|index| format!(" ({} of {})", index + 1, all.len()));
+    let is_ahead = index.is_some() && !blocks::blocking_pdbs(model).contains(&page.budget);
+    let state = if is_ahead { "The update will be blocked" } else { "Eviction blocked" };
+    format!("{state} by PDB {}{}", page.budget, position.unwrap_or_default())
 }
 
 fn wrapped_lines<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usize) -> Vec<Line<'a>> {

@@ -6,7 +6,14 @@ fn remedy_request(remedy: Remedy, is_unsure: bool) -> Request {
     let pod = crate::ids::PodKey { namespace: "shop".into(), name: "web-1".into(), uid: "u".into() };
     let target = crate::remedy::PodToMove { pod, node: "worker-1".into(), is_ready: true };
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
-    Request::from_resolution(Resolution { budget, remedy, targets: vec![target], is_unsure, healthy: None })
+    Request::from_resolution(Resolution {
+        budget,
+        remedy,
+        targets: vec![target],
+        is_unsure,
+        healthy: None,
+        pending: crate::remedy::PendingNodes::default(),
+    })
 }
 
 #[test]

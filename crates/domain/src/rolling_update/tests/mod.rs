@@ -1,5 +1,6 @@
 //! A simulated cluster for testing how rolling updates are observed.
 
+mod ahead;
 mod drivers;
 mod late;
 mod managed;

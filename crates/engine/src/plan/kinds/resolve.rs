@@ -34,14 +34,16 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
         _ => {
             let rounds = u32::try_from(resolution.rounds()).unwrap_or(1);
             let timeout = if remedy == Remedy::Wait { WAIT_TIMEOUT } else { REMEDY_TIMEOUT * rounds };
-            let command = cmd!("pitstop run resolve {} --remedy {}", budget, remedy);
+            let mut command = cmd!("pitstop run resolve {} --remedy {}", budget, remedy);
+            let mut title = remedy.title();
+            if !resolution.pending.is_empty() {
+                command += " --ahead";
+                title = "scale up until the rolling update has passed its pods";
+            }
             let undo = remedy
                 .makes_temporary_change()
                 .then(|| "temporary changes are reverted automatically".to_owned());
-            Step {
-                undo,
-                ..step(StepKind::Remedy, format!("{} ({budget})", remedy.title()), command, timeout)
-            }
+            Step { undo, ..step(StepKind::Remedy, format!("{title} ({budget})"), command, timeout) }
         }
     };
     if matches!(remedy, Remedy::SkipNode | Remedy::Wait | Remedy::SkipPod) {

@@ -6,6 +6,7 @@
 //! through the same code.
 
 mod access;
+mod ahead;
 mod eviction;
 mod out_of_service;
 mod read;
@@ -17,6 +18,7 @@ mod surge;
 mod temporary;
 mod wait;
 
+pub use ahead::diagnose_ahead;
 pub use read::fetch_budget_facts;
 pub(crate) use recovery::await_recovery;
 pub use skip_node::restrict_skips;
@@ -240,7 +242,7 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
     if is_blocking(&facts) || is_gone {
         return Ok(None);
     }
-    if !evicts || resolution.targets.is_empty() {
+    if !evicts || resolution.targets.is_empty() || !resolution.pending.is_empty() {
         let message =
             format!("{} is no longer blocking; a drain can evict its pods normally", resolution.budget);
         return Ok(Some(Outcome::not_needed(message)));

@@ -4,11 +4,11 @@
 //! restart has the owner replace all of its pods instead.
 
 use super::wait::{self, BudgetCheck};
-use super::{WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
+use super::{WAIT_TIMEOUT, ahead, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::{now, rfc3339};
 use pitstop_domain::change::ObjectKey;
-use pitstop_domain::remedy::facts::{Autoscaler, Workload};
+use pitstop_domain::remedy::facts::{Autoscaler, CoveredPod, Workload};
 use pitstop_domain::remedy::{BudgetFacts, analyze};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
@@ -56,15 +56,23 @@ pub(super) async fn resume(ctx: &StepContext, temporary: &TemporaryChange) -> St
 
 /// Evicts the targets that still exist, and waits until all pods of the PDB are Ready.
 async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &TemporaryChange) -> StepResult {
-    let Resolution { budget: key, targets, .. } = planned_resolution(ctx)?;
+    let Resolution { budget: key, targets, pending, .. } = planned_resolution(ctx)?;
     let ensure_intact = || ensure_surge_intact(ctx, temporary);
-    for target in targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
+    // The update itself evicts the pods of the nodes that it has not reached.
+    let is_due =
+        |pod: &CoveredPod| pending.is_empty() || facts.node_of(&pod.row).is_some_and(|node| node.cordoned);
+    for target in targets.iter().filter(|target| facts.pod(&target.pod).is_some_and(is_due)) {
         wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, wait::check_disruption_allowed, ensure_intact)
             .await?;
         let message = eviction::evict(ctx, target).await?;
         ctx.note(message).await;
         eviction::wait_for_deletion(ctx, target).await?;
     }
+    let outcome = if pending.is_empty() {
+        Outcome::Done(format!("{} evicted; replacements are Ready", pluralize(targets.len(), "pod")))
+    } else {
+        Box::pin(ahead::keep_surge(ctx, temporary)).await?
+    };
     let evaluate = |row: &BudgetRow| {
         if row.is_current() && row.healthy >= row.expected && row.disrupted.is_empty() {
             return BudgetCheck::Satisfied;
@@ -75,7 +83,7 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
         ))
     };
     wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, ensure_intact).await?;
-    Ok(Outcome::Done(format!("{} evicted; replacements are Ready", pluralize(targets.len(), "pod"))))
+    Ok(outcome)
 }
 
 /// Temporarily adds `delta` replicas to the workload.
@@ -143,7 +151,7 @@ fn concurrent_change_failure(key: &ObjectKey, value: &str) -> Failure {
 }
 
 /// Fails if another client has overwritten the surge. The remedy stops instead of reapplying it.
-async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
+pub(super) async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
     let cluster = ctx.cluster();
     let (key, current, surged) = match change {
         TemporaryChange::OwnerScaled { owner, ours, .. } => (

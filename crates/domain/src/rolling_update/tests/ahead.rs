@@ -1,0 +1,69 @@
+//! Tests for the forecast of the blocks ahead of an update.
+
+use super::*;
+
+/// Returns an update of five workers, of which two are done.
+fn under_way() -> Simulation {
+    let mut sim = Simulation::new(0, 5);
+    for name in ["worker-1", "worker-2"] {
+        sim.reboot(name, "kops");
+        sim.update_node(name, |row| row.version = NEW_VERSION.into());
+        sim.advance(20);
+    }
+    sim
+}
+
+fn blocked_nodes(sim: &Simulation) -> Vec<&str> {
+    sim.rolling_update.expected_blocks().iter().flat_map(|block| &block.nodes).map(NodeName::as_str).collect()
+}
+
+#[test]
+fn pdb_that_requires_all_pods_is_forecast_and_qualifies_the_estimate() {
+    let mut sim = under_way();
+    assert!(sim.rolling_update.estimate(sim.now).unwrap().unless_blocked_by.is_empty());
+    sim.set_budget(3, 3, 0);
+    sim.advance(1);
+    assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
+    let (block, estimate) =
+        (&sim.rolling_update.expected_blocks()[0], sim.rolling_update.estimate(sim.now).unwrap());
+    assert!(block.at.is_some_and(|at| sim.now <= at && at < estimate.ends), "{block:?}");
+    assert_eq!(estimate.unless_blocked_by, std::slice::from_ref(&block.budget));
+    sim.set_budget(3, 2, 1);
+    sim.advance(1);
+    assert!(blocked_nodes(&sim).is_empty());
+    assert_eq!(sim.rolling_update.timeline.iter().next_back().unwrap().event, TimelineEvent::WillNotBlock);
+}
+
+#[test]
+fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
+    let mut sim = under_way();
+    sim.set_budget(2, 2, 0);
+    sim.advance(30);
+    assert!(blocked_nodes(&sim).is_empty());
+    let crashing =
+        PodRow { ready: false, waiting: Some("CrashLoopBackOff".to_owned()), ..web_pod("worker-1", 0) };
+    sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(crashing.into())]));
+    sim.advance(1);
+    assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
+}
+
+#[test]
+fn brief_block_during_a_drain_is_not_forecast() {
+    let mut sim = under_way();
+    sim.cordon("worker-3", "kops");
+    sim.set_budget(3, 3, 0);
+    sim.advance(5);
+    assert!(blocked_nodes(&sim).is_empty());
+    sim.advance(10);
+    assert_eq!(blocked_nodes(&sim), ["worker-4", "worker-5"]);
+}
+
+#[test]
+fn overlapping_pdbs_are_forecast_although_each_allows_a_disruption() {
+    let mut sim = under_way();
+    let mut second = budget(3, 2, 1);
+    second.key.name = "web-too".into();
+    sim.cluster.observe(Observation::Budgets(Delta::Upsert(second)));
+    sim.advance(1);
+    assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
+}
