@@ -7,6 +7,7 @@ mod animations;
 mod api_server;
 mod apps;
 mod captured;
+mod causes;
 mod compared;
 mod console;
 mod contract;

@@ -8,6 +8,7 @@ pub mod alarm;
 pub mod background;
 pub mod blocks;
 pub mod browse;
+pub mod cause;
 pub mod cell;
 pub mod dialog;
 pub mod evicted;

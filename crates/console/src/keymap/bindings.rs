@@ -99,6 +99,13 @@ const COMMON: &[Binding] = &[
         "set the wait before the final check, or between nodes in a roll",
     ),
     bind(&[Key::char('B')], C::Block, Everywhere, "resolve", "show blocked evictions and their remedies"),
+    bind(
+        &[Key::char('v')],
+        C::Cause,
+        Everywhere,
+        "cause",
+        "show the log of the unhealthy pod behind a blocker",
+    ),
     bind(&[Key::char('C')], C::Run(Kind::Cordon), NODES, "cordon", "cordon the selected or marked nodes"),
     bind(
         &[Key::char('U')],

@@ -29,7 +29,7 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
         .filter(|binding| !binding.label.is_empty() && binding.scope.applies_to(model.focus))
         .filter(|binding| {
             let is_optional = binding.scope == KeyScope::OpenRun
-                || matches!(binding.command, Command::Block | Command::RollNeeded);
+                || matches!(binding.command, Command::Block | Command::Cause | Command::RollNeeded);
             !is_optional || rejection_reason(model, binding.command).is_none()
         })
         .filter_map(|binding| Some((binding, usable_keys(model, binding).next()?)))
@@ -131,6 +131,9 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         }),
         C::Block if pdb_to_open(model).is_none() && dead_node::to_resolve(model).is_none() => {
             Some("no blocked evictions; press 3 to list PDBs".to_owned())
+        }
+        C::Cause if crate::cause::current(model).is_none() => {
+            Some("no unhealthy pod is blocking anything".to_owned())
         }
         C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
         C::Focus(Pane::Run) if model.shows_unfinished() => None,

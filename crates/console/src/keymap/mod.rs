@@ -171,6 +171,8 @@ pub enum Command {
     Run(Kind),
     /// Shows why pods are blocked, and the remedies.
     Block,
+    /// Opens the log of the pod that explains a blocker.
+    Cause,
     #[serde(rename = "story")]
     Timeline,
     #[serde(rename = "orphans")]

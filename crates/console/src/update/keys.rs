@@ -184,6 +184,9 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Problem => return open_problem(model),
         C::Events => show_events(model),
         C::Block => return remedies::open_current(model),
+        C::Cause => {
+            return crate::cause::current(model).map(|pod| pods::open_cause(model, pod)).unwrap_or_default();
+        }
         C::Extend => return hosts::extend_timeout(model),
         C::Shell => return hosts::open_shell(model, target),
         C::Power => return hosts::query_power(model, target),

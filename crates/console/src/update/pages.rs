@@ -159,11 +159,20 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) {
     }
 }
 
-/// Handles the keys that take precedence over a dialog's own: searching a page, and `d` and `y` in the remedy menu.
+/// Handles the keys that take precedence over a dialog's own: searching a page, and looking at objects in the remedy menu.
 /// Returns `None` for any other key.
 pub(super) fn intercept_key(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
     if let Some(Dialog::Remedies(menu)) = model.dialog() {
+        let pod = crate::cause::unhealthy_pod(model, &menu.budget).map(|pod| pod.key.clone());
         let object = ObjectRef::Budget(menu.budget.clone());
+        match (key.code, pod) {
+            _ if key.ctrl => {}
+            (Code::Char('l'), Some(pod)) => return Some(pods::open_log(model, pod)),
+            (Code::Char('v'), Some(pod)) => return Some(pods::open_cause(model, pod)),
+            (Code::Char('d'), Some(pod)) => return Some(pods::open_page(model, pod)),
+            (Code::Char('l' | 'v'), None) => flash(model, Level::Info, "all pods of this PDB are Ready"),
+            _ => {}
+        }
         return object_command(key).map(|command| open_object(model, command, Some(object)));
     }
     let Some(Dialog::Page(_)) = model.dialog() else { return None };

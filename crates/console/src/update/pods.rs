@@ -8,7 +8,7 @@ use crate::model::Inspected;
 use crate::tail::{LogUpdate, LogViewer};
 use crate::{Code, Command, Dialog, Effect, Key, Model, Subject};
 use pitstop_domain::detail::{ObjectRef, PodDetail};
-use pitstop_domain::{BudgetKey, Failure, Level, PodKey};
+use pitstop_domain::{BudgetKey, Failure, Level, PodKey, PodPhase};
 use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -92,7 +92,7 @@ pub(super) fn open_page(model: &mut Model, pod: PodKey) -> Vec<Effect> {
 }
 
 /// Opens the log of the container that kubectl would choose by default.
-fn open_log(model: &mut Model, pod: PodKey) -> Vec<Effect> {
+pub(super) fn open_log(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     model.tail.restart();
     let cached = model.inspected.as_ref().filter(|cached| cached.pod == pod);
     let detail = cached.and_then(|cached| cached.found.as_ref()?.as_ref().ok());
@@ -100,6 +100,14 @@ fn open_log(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     let is_known = container.is_some();
     model.dialogs.push(Dialog::Tail(Box::new(LogViewer::new(pod.clone(), container))));
     if is_known { start_stream(model) } else { vec![inspect(model, &pod)] }
+}
+
+/// Opens the log of a pod that explains a blocker. If it has never run, opens its description and Events instead.
+pub(super) fn open_cause(model: &mut Model, pod: PodKey) -> Vec<Effect> {
+    let row = model.known.cluster.pods().rows().get(&pod);
+    let has_run =
+        row.is_some_and(|row| row.deleting.is_none() && (row.restarts > 0 || row.phase == PodPhase::Running));
+    if has_run { open_log(model, pod) } else { open_page(model, pod) }
 }
 
 fn start_stream(model: &mut Model) -> Vec<Effect> {
@@ -280,6 +288,18 @@ pub(super) fn handle_log_key(model: &mut Model, key: Key) -> Vec<Effect> {
             return start_stream(model);
         }
         Code::Char('r') if !key.repeat => return start_stream(model),
+        Code::Char('d') if !key.repeat => {
+            let pod = viewer.pod.clone();
+            model.dialogs.pop();
+            model.tail.restart();
+            let mut effects = vec![Effect::CloseLog];
+            // The log may have been opened from that page.
+            if !matches!(model.dialog(), Some(Dialog::Page(Page { subject: Subject::Pod(open), .. })) if *open == pod)
+            {
+                effects.extend(open_page(model, pod));
+            }
+            return effects;
+        }
         Code::Char('c') if !key.repeat => return next_container(model),
         Code::Char('y') => {
             let lines: Vec<&str> =

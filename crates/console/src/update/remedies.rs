@@ -161,7 +161,7 @@ pub(super) fn handle_diagnosis(
 
 /// Handles a key on the remedy page.
 pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let next = next_blocking_budget(model);
+    let next = next_blocking_budget(model, key.code == Code::BackTab);
     let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() else { return Vec::new() };
     let budget = page.budget.clone();
     let count = match model.analyses.get(&budget) {
@@ -178,7 +178,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         Code::End | Code::Char('G') => page.at = count.saturating_sub(1),
         Code::PageDown => page.scroll = page.scroll.saturating_add(5),
         Code::PageUp => page.scroll = page.scroll.saturating_sub(5),
-        Code::Tab => {
+        Code::Tab | Code::BackTab => {
             if let Some(other) = next {
                 model.dialogs.pop();
                 return open(model, other);
@@ -216,11 +216,12 @@ pub(super) fn handle_click(model: &mut Model, index: usize, is_double: bool) -> 
     if is_double { choose_at(model, &budget, index) } else { Vec::new() }
 }
 
-fn next_blocking_budget(model: &Model) -> Option<BudgetKey> {
+fn next_blocking_budget(model: &Model, is_backward: bool) -> Option<BudgetKey> {
     let Some(Dialog::Remedies(page)) = model.dialog() else { return None };
     let all = blocks::pdbs_to_resolve(model);
     let index = all.iter().position(|budget| *budget == page.budget);
-    let next = all.get(index.map_or(0, |index| (index + 1) % all.len().max(1)))?;
+    let offset = if is_backward { all.len().saturating_sub(1) } else { 1 };
+    let next = all.get(index.map_or(0, |index| (index + offset) % all.len()))?;
     (*next != page.budget).then(|| next.clone())
 }
 

@@ -276,7 +276,9 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         _ if model.focus == Pane::Run => (Command::Details, "details"),
         _ => (Command::Focus(Pane::Run), "details"),
     };
-    Banner::new(Tone::Warn, text, key_hints(model, &[remedy])).urgent()
+    let cause = crate::cause::current(model).map(|_| (Command::Cause, "cause"));
+    Banner::new(Tone::Warn, text, key_hints(model, &std::iter::once(remedy).chain(cause).collect::<Vec<_>>()))
+        .urgent()
 }
 
 /// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong. Good

@@ -53,9 +53,13 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
     } else {
         "0-9 select   a resolve all   Esc close"
     };
-    let bottom = vec![style.line(Tone::Muted, keys)];
+    let cause = crate::cause::unhealthy_pod(model, &page.budget).map(|pod| {
+        let text = format!("l logs   d describe and Events   of {}", pod.key.name);
+        style.line(Tone::Accent, truncate(&text, max_width, style.glyphs.ellipsis).into_owned())
+    });
+    let bottom: Vec<Line<'_>> = cause.into_iter().chain([style.line(Tone::Muted, keys)]).collect();
     // Keep the selected remedy visible.
-    let height = usize::from(area.height).saturating_sub(6).max(1);
+    let height = usize::from(area.height).saturating_sub(5 + bottom.len()).max(1);
     let scroll = page.scroll.max((selected_line + 2).saturating_sub(height));
     let title = title(model, page);
     let sheet =

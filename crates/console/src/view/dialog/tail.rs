@@ -97,7 +97,7 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, area: Rect, viewer: &LogVie
         spans.push(style.span(Tone::Accent, format!("/{}  ", viewer.filter)));
     }
     let previous = if viewer.previous { "p current" } else { "p previous" };
-    let keys = format!("j k scroll  f follow  c container  {previous}  / filter  y copy  Esc close");
+    let keys = format!("{previous}  d describe  c container  f follow  / filter  y copy  Esc close");
     spans.push(style.span(Tone::Muted, keys));
     style.draw_line(buf, area, Line::from(spans));
 }
