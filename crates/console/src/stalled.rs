@@ -5,6 +5,7 @@ use super::panes;
 use crate::Model;
 use pitstop_domain::drain::classify;
 use pitstop_domain::remedy::PodToMove;
+use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     BudgetKey, NodeName, OpId, PodClass, PodRow, Remedy, RunState, RunView, Stamp, StepKind, StepState,
     Waiting,
@@ -21,6 +22,9 @@ const STUCK_TERMINATING_AFTER: Duration = Duration::from_secs(10);
 pub struct StalledDrain {
     /// The number of pods that remain.
     pub pods: usize,
+    /// How many of them are stuck terminating, which no PDB causes.
+    #[serde(default)]
+    pub terminating: usize,
     /// The PDBs that block the pods. Empty if the pods are stuck terminating instead.
     pub budgets: Vec<BudgetKey>,
     pub since: Stamp,
@@ -32,13 +36,15 @@ pub struct StalledDrain {
 impl StalledDrain {
     /// Describes the stall, as in `8 pods blocked by PDBs`.
     pub fn describe(&self) -> String {
-        let pods = pitstop_domain::text::pluralize(self.pods, "pod");
-        if self.budgets.is_empty() {
-            return format!("{pods} stuck in Terminating");
-        }
-        match self.budgets.as_slice() {
-            [budget] => format!("{pods} blocked by PDB {budget}"),
-            _ => format!("{pods} blocked by PDBs"),
+        let blocked = pluralize(self.pods - self.terminating, "pod");
+        let blocked = match self.budgets.as_slice() {
+            [] => return format!("{} stuck in Terminating", pluralize(self.pods, "pod")),
+            [budget] => format!("{blocked} blocked by PDB {budget}"),
+            _ => format!("{blocked} blocked by PDBs"),
+        };
+        match self.terminating {
+            0 => blocked,
+            count => format!("{blocked}, {count} stuck in Terminating"),
         }
     }
 }
@@ -47,20 +53,20 @@ impl StalledDrain {
 pub fn find_stalled_runs(model: &Model) -> BTreeMap<OpId, StalledDrain> {
     let mut stalled = BTreeMap::new();
     for run in model.live_runs() {
-        let Some((pods, budgets)) = detect_stall(model, run) else { continue };
-        let previous = model.held.get(&run.op);
-        let since = previous.map_or(model.now, |previous| previous.since);
-        let is_reported = previous.is_some_and(|previous| previous.is_reported);
-        stalled.insert(run.op, StalledDrain { pods, budgets, since, is_reported });
+        let Some(mut stall) = detect_stall(model, run) else { continue };
+        if let Some(previous) = model.held.get(&run.op) {
+            (stall.since, stall.is_reported) = (previous.since, previous.is_reported);
+        }
+        stalled.insert(run.op, stall);
     }
     stalled
 }
 
-/// Returns the number of pods that stall a run and their PDBs, or `None` if the drain can still progress.
-fn detect_stall(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)> {
+/// Returns what stalls a run, or `None` if the drain can still progress.
+fn detect_stall(model: &Model, run: &RunView) -> Option<StalledDrain> {
     // For each PDB that currently blocks eviction, whether waiting helps.
     let mut budgets: BTreeMap<&BudgetKey, Option<Waiting>> = BTreeMap::new();
-    let (mut pods, mut needs_intervention) = (0, false);
+    let (mut pods, mut terminating, mut needs_intervention) = (0, 0, false);
     for pod in draining_nodes(run).into_iter().flat_map(|node| remaining_pods(model, run, node)) {
         pods += 1;
         if let Some(end) = pod.deleting {
@@ -68,6 +74,7 @@ fn detect_stall(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)>
             if model.now.since(end) < STUCK_TERMINATING_AFTER || !model.known.cluster.is_live() {
                 return None;
             }
+            terminating += 1;
             needs_intervention = true;
             continue;
         }
@@ -92,7 +99,14 @@ fn detect_stall(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)>
         };
         budgets.iter().filter(move |(_, waiting)| is_match(waiting)).map(|(key, _)| (*key).clone())
     };
-    needs_intervention.then(|| (pods, blocking_pdbs(false).chain(blocking_pdbs(true)).collect()))
+    let budgets = blocking_pdbs(false).chain(blocking_pdbs(true)).collect();
+    needs_intervention.then_some(StalledDrain {
+        pods,
+        terminating,
+        budgets,
+        since: model.now,
+        is_reported: false,
+    })
 }
 
 /// Returns the nodes that a run is currently draining, including those in a roll's child runs.

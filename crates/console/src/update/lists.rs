@@ -224,10 +224,12 @@ pub(super) fn copy_selection(model: &mut Model) -> Vec<Effect> {
 /// Copies the open run's report to the clipboard.
 pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     let Some(run) = model.open_run().map(|run| run.id.clone()) else { return Vec::new() };
+    // The journals of a demo are not where the command looks for them.
+    let command = model.setup.demo.is_none().then(|| crate::cmd!("pitstop runs report {}", run));
     flash(
         model,
         Level::Info,
-        format!("report copied; see also {}", crate::cmd!("pitstop runs report {}", run)),
+        format!("report copied{}", pitstop_domain::text::prefixed("; see also ", command)),
     );
     vec![Effect::CopyReport(run)]
 }

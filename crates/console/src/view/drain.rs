@@ -10,6 +10,7 @@ use pitstop_domain::run::{EvictionStatus, PodProgress};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
+use std::collections::BTreeMap;
 
 const COLUMNS: [ColumnHeader; 4] = [
     ("POD", ColumnWidth::name(18, 64)),
@@ -56,10 +57,13 @@ pub fn draw(
     if hidden.is_empty() {
         return rest;
     }
-    let groups = hidden.chunk_by(|a, b| status_of(a) == status_of(b));
-    let counts = groups.map(|group| {
-        let StatusBadge { glyph, label, tone } = badge(style, status_of(&group[0]));
-        style.span(tone, format!("{glyph} {} more {}   ", group.len(), label.to_lowercase()))
+    let mut groups: BTreeMap<EvictionStatus, usize> = BTreeMap::new();
+    for pod in hidden {
+        *groups.entry(status_of(pod)).or_default() += 1;
+    }
+    let counts = groups.into_iter().map(|(status, count)| {
+        let StatusBadge { glyph, label, tone } = badge(style, status);
+        style.span(tone, format!("{glyph} {count} more {}   ", label.to_lowercase()))
     });
     let (last, rest) = split_top(rest, 1);
     style.draw_line(buf, inset(last, 2), counts.collect::<Line<'_>>());

@@ -116,9 +116,14 @@ fn group_progress<'a>(style: &FrameStyle, run: &RunView, roll: &RollView, max_wi
         };
         roll.node_runs.iter().filter(has_outcome).count()
     };
-    let failed = count_ended(|outcome| matches!(outcome, Outcome::Failed(_) | Outcome::Aborted));
+    let failed = count_ended(|outcome| matches!(outcome, Outcome::Failed(_)));
+    // The next process continues the node that a handover has stopped.
+    let is_continued = run.is_handing_over() || run.is_handed_over();
+    let stopped = if is_continued { 0 } else { count_ended(|outcome| *outcome == Outcome::Aborted) };
     let skipped = count_ended(|outcome| matches!(outcome, Outcome::Skipped(_)));
-    for (count, label, tone) in [(failed, "failed", Tone::Bad), (skipped, "skipped", Tone::Warn)] {
+    for (count, label, tone) in
+        [(failed, "failed", Tone::Bad), (stopped, "stopped", Tone::Warn), (skipped, "skipped", Tone::Warn)]
+    {
         if count > 0 {
             spans.push(style.span(tone, format!("   {count} {label}")));
         }

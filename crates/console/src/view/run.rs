@@ -120,6 +120,7 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     if run.automatic && run.state == RunState::Running && !model.held.contains_key(&run.op) && !is_stale {
         badge.label = match &run.window {
             _ if run.paused_by.is_some() => "pausing".to_owned(),
+            _ if run.brake().is_some() => "held".to_owned(),
             WindowState::Open(closes) => {
                 format!("automatic, window closes in {}", format_duration(closes.at.since(model.now)))
             }

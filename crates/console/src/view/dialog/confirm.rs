@@ -102,7 +102,14 @@ pub fn draw_confirm(
         if !is_compact {
             bottom.push(Line::default());
         }
-        bottom.push(button_line(style, armed, cancel_focused, "Enter", action));
+        // Once the name is complete, Enter starts the run, so Cancel must not look as if it had the focus.
+        bottom.push(button_line(
+            style,
+            armed,
+            cancel_focused && confirm.prompt.typed != name,
+            "Enter",
+            action,
+        ));
     } else {
         let is_ambiguous = confirm.confirmation_name().is_some_and(|name| name.starts_with('y'));
         bottom.push(button_line(
