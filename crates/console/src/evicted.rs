@@ -1,6 +1,7 @@
 //! Tracks the pods that this console's drains evict, and whether they have been replaced.
 
 use crate::Model;
+use pitstop_domain::apps::Application;
 use pitstop_domain::drain::classify;
 use pitstop_domain::{ClusterState, NodeName, PodClass, PodKey, PodRow, RunView, Text};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,23 @@ pub struct OwnerPods {
     pub pods: Vec<PodKey>,
     /// The number of the owner's other pods that were serving before the drain.
     pub elsewhere: usize,
+    /// The owner's workload, whose new pods have another owner after a rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<Application>,
+}
+
+impl OwnerPods {
+    /// Returns the current pods of the owner `uid` or of its workload.
+    fn siblings<'a>(&'a self, uid: &'a Text, cluster: &'a ClusterState) -> impl Iterator<Item = &'a PodRow> {
+        let pods = self.pods.first().into_iter().flat_map(|pod| cluster.pods().in_namespace(&pod.namespace));
+        pods.map(|pod| &**pod).filter(move |pod| {
+            let is_same_app = |app: &Application| {
+                pod.workload() == Some(app.name.as_str()) && Application::from_pod(pod).as_ref() == Some(app)
+            };
+            pod.owner.as_ref().is_some_and(|owner| owner.uid == *uid)
+                || self.app.as_ref().is_some_and(is_same_app)
+        })
+    }
 }
 
 fn is_serving(pod: &PodRow) -> bool {
@@ -44,7 +62,13 @@ impl EvictedPods {
             let is_evicted =
                 !matches!(classify(pod, &run.drain, true, model.now), PodClass::Skip(_) | PodClass::Finished);
             if let Some(owner) = pod.owner.as_ref().filter(|_| is_evicted) {
-                evicted.owners.entry(owner.uid.clone()).or_default().pods.push(pod.key.clone());
+                let app = Application::from_pod(pod);
+                // The revisions of one workload share an entry.
+                let same_app = evicted.owners.iter().find(|(_, owned)| app.is_some() && owned.app == app);
+                let uid = same_app.map_or(&owner.uid, |(uid, _)| uid).clone();
+                let owned = evicted.owners.entry(uid).or_default();
+                owned.pods.push(pod.key.clone());
+                owned.app = app;
             }
         }
         let elsewhere = evicted.count_other_serving(&model.known.cluster);
@@ -56,12 +80,9 @@ impl EvictedPods {
 
     fn count_other_serving(&self, cluster: &ClusterState) -> BTreeMap<Text, usize> {
         let mut counts = BTreeMap::new();
-        for pod in cluster.pods().rows().values().filter(|pod| is_serving(pod)) {
-            let Some(owner) = &pod.owner else { continue };
-            let owned = self.owners.get(&owner.uid);
-            if owned.is_some_and(|owned| !owned.pods.contains(&pod.key)) {
-                *counts.entry(owner.uid.clone()).or_default() += 1;
-            }
+        for (uid, owned) in &self.owners {
+            let is_other = |pod: &&PodRow| is_serving(pod) && !owned.pods.contains(&pod.key);
+            counts.insert(uid.clone(), owned.siblings(uid, cluster).filter(is_other).count());
         }
         counts
     }
@@ -79,23 +100,19 @@ impl EvictedPods {
             let replaced = others.get(uid).copied().unwrap_or_default().saturating_sub(owned.elsewhere);
             gone.saturating_sub(replaced)
         };
-        let mut missing: BTreeMap<&Text, usize> =
-            self.owners.keys().map(|uid| (uid, count_missing(uid))).collect();
-        let lacking = missing.values().sum();
-        let rows = cluster.pods().rows().values();
-        let mut candidates: Vec<_> = rows.filter(|pod| !is_serving(pod)).collect();
-        candidates.sort_by_key(|pod| (pod.node.is_some(), &pod.key));
-        // List only as many pods per owner as are missing.
-        let mut waiting = Vec::new();
-        for pod in candidates {
-            let Some(remaining) = pod.owner.as_ref().and_then(|owner| missing.get_mut(&owner.uid)) else {
-                continue;
-            };
-            if *remaining > 0 && waiting.len() < MAX_LISTED_PODS {
-                *remaining -= 1;
-                waiting.push(pod.key.clone());
-            }
+        let (mut lacking, mut pending) = (0, Vec::new());
+        let order = |pod: &&PodRow| (pod.node.is_some(), pod.key.clone());
+        for (uid, owned) in &self.owners {
+            let missing = count_missing(uid);
+            lacking += missing;
+            // List only as many pods per owner as are missing.
+            let mut candidates: Vec<&PodRow> =
+                owned.siblings(uid, cluster).filter(|pod| !is_serving(pod)).collect();
+            candidates.sort_by_key(order);
+            pending.extend(candidates.into_iter().take(missing));
         }
+        pending.sort_by_key(order);
+        let waiting = pending.into_iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect();
         (self.lacking, self.waiting) = (lacking, waiting);
     }
 }

@@ -206,7 +206,8 @@ impl NodeDrain {
         self.newly_moved.push(key.uid.clone().into());
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
         let is_permanent = entry.class == PodClass::Finished || entry.row.runs_once();
-        self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, is_permanent });
+        let app = pitstop_domain::apps::Application::from_pod(&entry.row);
+        self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, app, is_permanent });
     }
 
     /// Returns the pods that the user has just chosen to skip, except those whose eviction is already in progress.

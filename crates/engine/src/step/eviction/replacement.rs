@@ -1,5 +1,6 @@
-//! Matches evicted pods to their replacements by owner and describes the state of each replacement.
+//! Matches evicted pods to their replacements by workload and describes the state of each replacement.
 
+use pitstop_domain::apps::Application;
 use pitstop_domain::pod::Owner;
 use pitstop_domain::run::{EvictionStatus, PodProgress};
 use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Shared, Table, Text};
@@ -10,6 +11,8 @@ use std::collections::BTreeSet;
 pub(super) struct RemovedPod {
     pub(super) key: PodKey,
     pub(super) owner: Option<Shared<Owner>>,
+    /// Its workload, whose new pods have another owner after a rollout.
+    pub(super) app: Option<Application>,
     /// Whether nothing will recreate the pod, because it had finished or runs only once.
     pub(super) is_permanent: bool,
 }
@@ -70,7 +73,7 @@ impl Replacements {
 
     /// Returns one line per removed pod, in the given order.
     ///
-    /// Pods with the same owner are paired in order of removal and creation. StatefulSet pods are paired by name.
+    /// Pods of the same workload are paired in order of removal and creation. StatefulSet pods are paired by name.
     pub(super) fn lines(&self, cluster: &ClusterState, removed: &[&RemovedPod]) -> Vec<ReplacementLine> {
         let namespaces: BTreeSet<&Text> = removed.iter().map(|removed| &removed.key.namespace).collect();
         let is_new =
@@ -100,7 +103,8 @@ impl Replacements {
         }
         let match_by_name = owner.kind == "StatefulSet";
         let position = new_pods.iter().position(|row| {
-            row.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid)
+            let has_same_owner = row.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid);
+            (has_same_owner || removed.app.is_some() && Application::from_pod(row) == removed.app)
                 && (!match_by_name || row.key.name == removed.key.name)
         });
         let Some(row) = position.map(|index| new_pods.remove(index)) else {
@@ -134,7 +138,12 @@ mod tests {
     }
 
     fn removed_pod(row: &PodRow) -> RemovedPod {
-        RemovedPod { key: row.key.clone(), owner: row.owner.clone(), is_permanent: false }
+        RemovedPod {
+            key: row.key.clone(),
+            owner: row.owner.clone(),
+            app: Application::from_pod(row),
+            is_permanent: false,
+        }
     }
 
     #[test]
@@ -169,6 +178,22 @@ mod tests {
             ]
         );
         assert!(!replacements.lines(&cluster, &removed)[1].is_settled);
+    }
+
+    #[test]
+    fn pod_of_a_new_revision_is_a_replacement() {
+        let of_revision = |node: &str, hash: &str| {
+            let mut pod = pod_on(node, &format!("web-{hash}-x"));
+            let owner = Owner::clone(pod.owner.as_ref().unwrap());
+            pod.owner = Some(Owner { name: format!("web-{hash}").into(), uid: hash.into(), ..owner }.into());
+            pod.labels = [("pod-template-hash", hash)].into_iter().collect::<pitstop_domain::Labels>().into();
+            pod
+        };
+        let (mut replacements, mut cluster) = (Replacements::new(vec!["w1".into()]), ClusterState::default());
+        let old = of_revision("w1", "aaa");
+        replacements.apply(&mut cluster, Delta::Reset(vec![old.clone()]));
+        replacements.apply(&mut cluster, Delta::Upsert(of_revision("w2", "bbb")));
+        assert!(replacements.lines(&cluster, &[&removed_pod(&old)])[0].is_settled);
     }
 
     #[test]
