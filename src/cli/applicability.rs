@@ -27,7 +27,7 @@ const EVICTION: Group = &[
     "skip-wait-for-delete-timeout",
     "chunk-size",
 ];
-const DRAIN: Group = &["disable-eviction", "wait-for-pods", "wait-for-pods-timeout"];
+const DRAIN: Group = &["disable-eviction", "wait-for-pods", "wait-for-pods-timeout", "reason"];
 const PATCH: Group = &["patch-command", "patch-timeout"];
 const DETACH: Group = &["detach", "cronjob", "detach-timeout"];
 const OUTAGE: Group = &["accept-outage"];
@@ -39,9 +39,12 @@ const LOAD_BALANCERS: &str = "exclude-from-load-balancers";
 pub(super) const SYNONYMS: [&str; 2] = ["parallel", "max-unavailable"];
 
 const DECLARATIONS: &[(Action, &[Group])] = &[
-    (Action::Run(Kind::Cordon), &[SELECTOR]),
+    (Action::Run(Kind::Cordon), &[SELECTOR, &["reason"]]),
     (Action::Run(Kind::Uncordon), &[SELECTOR]),
-    (Action::Run(Kind::Drain), &[SELECTOR, LOCK, ACCEPT, EVICTION, DRAIN, &["parallel", LOAD_BALANCERS]]),
+    (
+        Action::Run(Kind::Drain),
+        &[SELECTOR, LOCK, ACCEPT, EVICTION, DRAIN, &["parallel", "wait", LOAD_BALANCERS]],
+    ),
     (
         Action::Run(Kind::Reboot),
         &[SELECTOR, LOCK, ACCEPT, OUTAGE, INTERVALS, EVICTION, DRAIN, PATCH, DETACH, &["no-drain"]],
@@ -91,6 +94,7 @@ const HARMLESS: Group = &[
     "no-canary",
     "patch-command",
     "patch-timeout",
+    "reason",
     "skip-wait-for-delete-timeout",
     "unlocked",
 ];

@@ -54,6 +54,12 @@ pub struct DrainFlags {
     /// Remove a node that stays drained from external load balancers first; only pitstop uncordon returns it to them
     #[arg(long)]
     pub exclude_from_load_balancers: bool,
+    /// Also wait until the replacement pods are Ready; a drain of several nodes always does
+    #[arg(long)]
+    pub wait: bool,
+    /// Why the node is cordoned; recorded on the node
+    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
+    pub reason: Option<String>,
 }
 
 /// The value of `--dry-run`.
@@ -68,6 +74,17 @@ pub enum DryRun {
     Client,
     /// Same as client; the plan is always based on live server state
     Server,
+}
+
+const MAX_REASON_LENGTH: usize = 200;
+
+/// Parses the text of `--reason`, which anyone who can read the node will see.
+fn parse_reason(text: &str) -> Result<String, String> {
+    let reason = crate::domain::text::sanitize(text).trim().to_owned();
+    if reason.is_empty() || reason.chars().count() > MAX_REASON_LENGTH {
+        return Err(format!("must have 1 to {MAX_REASON_LENGTH} characters"));
+    }
+    Ok(crate::domain::secret::redact(&reason))
 }
 
 fn usage_error(message: String) -> Failure {
@@ -92,6 +109,8 @@ impl Default for DrainFlags {
             no_drain: false,
             parallel: 1,
             exclude_from_load_balancers: false,
+            wait: false,
+            reason: None,
         }
     }
 }
@@ -137,6 +156,8 @@ impl DrainFlags {
             skip: self.no_drain,
             parallel,
             exclude_from_load_balancers: self.exclude_from_load_balancers,
+            wait_for_replacements: self.wait,
+            reason: self.reason.clone(),
             wait: (!wait.selectors.is_empty()).then_some(wait),
         })
     }

@@ -69,6 +69,12 @@ pub struct DrainOptions {
     /// Exclude a node that stays drained from external load balancers (`--exclude-from-load-balancers`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exclude_from_load_balancers: bool,
+    /// End the drain of a single node only when the replacements are Ready (`--wait`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wait_for_replacements: bool,
+    /// Why the node is taken out of service, which its cordon records (`--reason`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 fn one() -> usize {
@@ -79,7 +85,10 @@ impl DrainOptions {
     /// Formats the options as command-line flags, each preceded by a space. Omits `--parallel`.
     pub fn flags(&self) -> String {
         let exclude = if self.exclude_from_load_balancers { " --exclude-from-load-balancers" } else { "" };
-        self.kubectl_flags() + exclude + &self.wait.as_ref().map(PodWait::flags).unwrap_or_default()
+        let wait = if self.wait_for_replacements { " --wait" } else { "" };
+        let reason = crate::text::prefixed(" --reason=", self.reason.as_deref().map(quote));
+        let pod_wait = self.wait.as_ref().map(PodWait::flags).unwrap_or_default();
+        format!("{}{exclude}{wait}{reason}{pod_wait}", self.kubectl_flags())
     }
 
     /// Like `flags`, but without those that kubectl does not have.
@@ -115,6 +124,8 @@ impl Default for DrainOptions {
             parallel: 1,
             wait: None,
             exclude_from_load_balancers: false,
+            wait_for_replacements: false,
+            reason: None,
         }
     }
 }

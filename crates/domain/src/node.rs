@@ -65,6 +65,18 @@ pub struct CordonNote {
     pub prior_cordoned: Option<bool>,
 }
 
+impl CordonNote {
+    /// Returns the stored form of a cordon's reason: `KIND`, or `KIND: TEXT` if the user gave one.
+    pub fn format_reason(kind: Kind, text: Option<&str>) -> String {
+        format!("{kind}{}", crate::text::prefixed(": ", text))
+    }
+
+    /// Returns whether a run of this kind made the cordon.
+    pub fn is_for(&self, kind: Kind) -> bool {
+        self.reason.as_deref().and_then(|reason| reason.split(':').next()) == Some(kind.rules().name)
+    }
+}
+
 /// The fields of a Node that pitstop uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
@@ -201,7 +213,7 @@ impl NodeRow {
     /// Returns `true` if a run of pitstop that drains or services the node has cordoned it.
     pub fn is_cordoned_for_maintenance(&self) -> bool {
         let note = self.cordon.as_ref().filter(|note| note.run.is_some());
-        note.is_some_and(|note| note.reason.as_deref() != Some(Kind::Cordon.rules().name))
+        note.is_some_and(|note| !note.is_for(Kind::Cordon))
     }
 
     /// Creates a row for a node of which only the name is known.

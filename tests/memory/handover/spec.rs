@@ -145,7 +145,11 @@ pub(super) async fn approved(backends: &Backends, id: &str, aborts: bool) -> Rec
 /// twice on another, and so on.
 async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expected_effects: &[&str]) {
     let uninterrupted = configured(scenario);
-    let view = follow(&uninterrupted, start_run(&uninterrupted.backends, request).await, |_| false).await;
+    let view =
+        Box::pin(follow(&uninterrupted, Box::pin(start_run(&uninterrupted.backends, request)).await, |_| {
+            false
+        }))
+        .await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
     let expected = effects(&uninterrupted);
     for effect in expected_effects {
@@ -153,7 +157,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
     }
     let stage = configured(scenario);
     let machines = [unconfigured(stage.backends.clone()), unconfigured(bobs_backends(&stage))];
-    let (mut run, mut seen) = (start_run(&stage.backends, request).await, BTreeSet::new());
+    let (mut run, mut seen) = (Box::pin(start_run(&stage.backends, request)).await, BTreeSet::new());
     for round in 0.. {
         let mut stopped = false;
         let stop_once = |step: &Step| {
@@ -161,7 +165,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
             stopped |= stops;
             stops
         };
-        let view = follow(&stage, run, stop_once).await;
+        let view = Box::pin(follow(&stage, run, stop_once)).await;
         if view.state == RunState::Done {
             break;
         }
@@ -175,7 +179,9 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
         let mut record = approved(backends, id, false).await;
         // The machine that started the run needs no approval.
         record.approval.take_if(|_| backends.settings.holder == stage.backends.settings.holder);
-        run = take_over(backends, &record, false).await.unwrap_or_else(|report| panic!("{round}: {report}"));
+        run = Box::pin(take_over(backends, &record, false))
+            .await
+            .unwrap_or_else(|report| panic!("{round}: {report}"));
     }
     assert_eq!(effects(&stage), expected);
     let applicable = view.steps.iter().filter(|step| step.step.not_applicable.is_none());

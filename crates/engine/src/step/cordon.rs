@@ -162,7 +162,10 @@ async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow
         run: Some(ctx.shared.run.clone()),
         holder: ctx.settings().holder.clone(),
         since: Some(now()),
-        reason: Some(ctx.shared.plan.kind.to_string()),
+        reason: Some(CordonNote::format_reason(
+            ctx.shared.plan.kind,
+            ctx.shared.plan.drain.reason.as_deref(),
+        )),
         prior_cordoned: Some(false),
     };
     ctx.apply_change(

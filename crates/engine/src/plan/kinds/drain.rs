@@ -29,7 +29,7 @@ pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
             step::workload_recovery::plan_for_nodes(&workers),
         ]);
     }
-    if nodes.len() == 1 {
+    if nodes.len() == 1 && !drain.wait_for_replacements {
         // As with kubectl, a single drain ends once the node is empty and only reports what became of its pods.
         steps.pop();
     }

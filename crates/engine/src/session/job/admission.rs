@@ -78,7 +78,7 @@ fn describe_change(row: &NodeRow, records: &[Record]) -> Option<String> {
         ));
     }
     // A cordon or a drain leaves its node cordoned on purpose.
-    let is_unintended = note.reason.as_deref() == Some(Kind::Reboot.to_string().as_str());
+    let is_unintended = note.is_for(Kind::Reboot);
     is_unintended.then(|| format!("{node} is cordoned by run {run}; once it is healthy, run {uncordon}"))
 }
 
