@@ -62,11 +62,22 @@ fn case_with_pdb(recovery_ms: u32) -> Case {
     Case { name, scenario: scenario_toml(10, "1s", &workload), ideal_secs: 9.0 * seconds + 1.0 }
 }
 
+/// Returns a case with one application whose pods can run only on the drained node.
+fn pinned_case() -> Case {
+    let workload = format!(
+        "[[workload]]\nkind = \"Deployment\"\nnamespace = \"ml\"\nname = \"inference\"\nreplicas = 80\n\
+         node_selector = {{ \"kubernetes.io/hostname\" = \"{NODE}\" }}\n"
+    );
+    let name = "80 pods pinned to the node, stop in 3s".to_owned();
+    Case { name, scenario: scenario_toml(80, "3s", &workload), ideal_secs: 3.0 }
+}
+
 fn selected_cases() -> Vec<Case> {
     let filters: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
     let all = [10, 30, 100, 250]
         .into_iter()
         .map(case_without_pdb)
+        .chain([pinned_case()])
         .chain([1200, 3000, 5200].into_iter().map(case_with_pdb));
     all.filter(|case| filters.is_empty() || filters.iter().any(|arg| case.name.contains(arg.as_str())))
         .collect()

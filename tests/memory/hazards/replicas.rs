@@ -69,6 +69,15 @@ async fn finishes_if_no_replacement_can_be_scheduled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn does_not_wait_for_replicas_that_are_pinned_to_the_node() {
+    let pinned = "node_selector = { 'kubernetes.io/hostname' = 'worker-1' }\nstop = '1s'";
+    let env = cluster_as(None, &checkout("Deployment", pinned)).await;
+    let started = Instant::now();
+    assert_eq!(run(&env, &drain()).await, Ok(()));
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn keeps_remaining_replicas_if_the_replacement_never_becomes_ready() {
     let env = cluster_as(None, &checkout("Deployment", "start = '3h'")).await;
     let message = run(&env, &drain()).await.unwrap_err();

@@ -11,7 +11,7 @@ use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
     Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -96,7 +96,27 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     super::workload_recovery::record_app_baseline(ctx, node, prediction.cluster.pods().rows().values())
         .await?;
     record_unstartable(ctx, &prediction)?;
+    record_pinned(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
+}
+
+/// Saves the owners all of whose pods on the node are pinned to it, so that the drain does not wait for their replacements.
+fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
+    let mut owners: BTreeMap<&Text, bool> = BTreeMap::new();
+    for pod in prediction.nodes.iter().flat_map(|node| &node.pods) {
+        let row = prediction.cluster.pods().rows().get(&pod.pod);
+        let Some(owner) = row.and_then(|row| row.owner.as_ref()) else { continue };
+        let is_pinned = matches!(pod.replacement, Replacement::Nowhere { tied_to: Some(_), .. });
+        *owners.entry(&owner.uid).or_insert(true) &= is_pinned;
+    }
+    // The run's other nodes have their own forecasts.
+    let mut pinned = ctx.checkpoint().pinned;
+    pinned.retain(|owner| !owners.contains_key(owner));
+    pinned.extend(owners.into_iter().filter(|(_, is_pinned)| *is_pinned).map(|(owner, _)| owner.clone()));
+    if pinned == ctx.checkpoint().pinned {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.pinned = pinned)
 }
 
 /// Saves the owners of the pods that are reported as unable to start again. If the operator confirms the next step

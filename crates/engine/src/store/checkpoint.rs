@@ -120,6 +120,9 @@ pub struct Checkpoint {
     /// UIDs of the owners whose pods the forecast reported as unable to start again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unstartable: BTreeSet<pitstop_domain::Text>,
+    /// UIDs of the owners whose pods the forecast found pinned to the node that is drained.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned: BTreeSet<pitstop_domain::Text>,
     /// Nodes with pods that the user may not evict, which the run's last drain step retries.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub undrained: BTreeSet<pitstop_domain::NodeName>,

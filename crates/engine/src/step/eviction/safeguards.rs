@@ -55,6 +55,8 @@ pub(super) struct Safeguards<'a> {
     inspection_error: Option<String>,
     /// The owners whose pods cannot start again and are evicted anyway, as the operator has decided.
     unstartable: BTreeSet<Text>,
+    /// The owners whose replacements the forecast has ruled out, so that there is nothing to wait for.
+    pinned: BTreeSet<Text>,
     baseline: Vec<AppBefore>,
     /// Whether the run had evicted nothing before this step, so that `baseline` is still accurate.
     is_baseline_current: bool,
@@ -77,6 +79,7 @@ impl<'a> Safeguards<'a> {
             inspection_due: Some(Instant::now()),
             inspection_error: None,
             unstartable: checkpoint.unstartable,
+            pinned: checkpoint.pinned,
             baseline: checkpoint.apps,
             is_baseline_current: checkpoint.moved.is_empty(),
             paces: BTreeMap::new(),
@@ -150,6 +153,7 @@ impl<'a> Safeguards<'a> {
                 && row.ready
                 && !self.has_hazard(row)
                 && !self.is_unstartable(row)
+                && !row.owner.as_ref().is_some_and(|owner| self.pinned.contains(&owner.uid))
                 && !is_protected(&ledger.cluster, row)
             {
                 apps.entry(app).or_default().push(entry);
