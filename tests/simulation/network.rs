@@ -114,7 +114,11 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
         process.reach(Trigger::Write(network.writes.fetch_add(1, Ordering::Relaxed) + 1));
     }
     let sent = process.world.history.elapsed();
-    let effect = network.take_effect(&path, write.is_some());
+    // This watch only brings a renewal forward, and must not use up the faults that are meant for other requests.
+    let is_lock_watch = parts.method == Method::GET
+        && path.ends_with("/kube-system/leases")
+        && parts.uri.query().is_some_and(|query| query.contains("pitstop"));
+    let effect = if is_lock_watch { None } else { network.take_effect(&path, write.is_some()) };
     sleep(Duration::from_millis(if effect == Some(Effect::Slow) { 8000 } else { 1 })).await;
     network.pass().await?;
     let (world, number) = (process.world.clone(), process.number);

@@ -153,3 +153,31 @@ impl Wire for LockWire {
         Some(Lock(self.0.lock()))
     }
 }
+
+/// Whether someone has requested a handover through the maintenance Lease, as the only row of its table.
+#[derive(Debug, Clone)]
+pub struct HandoverRequest(pub bool);
+
+impl Row for HandoverRequest {
+    type Key = ();
+    fn key(&self) -> &() {
+        &()
+    }
+}
+
+/// The `pitstop` Lease, read for its handover request.
+#[derive(Debug, Deserialize)]
+#[serde(transparent)]
+pub struct HandoverWire(LeaseWire);
+
+impl Wire for HandoverWire {
+    type Row = HandoverRequest;
+
+    fn resource_version(&self) -> &str {
+        &self.0.metadata.resource_version
+    }
+
+    fn into_row(self) -> Option<HandoverRequest> {
+        Some(HandoverRequest(self.0.handover_requester().is_some()))
+    }
+}

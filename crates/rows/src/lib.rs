@@ -26,7 +26,7 @@ pub use csi_node::CsiNodeWire;
 pub use daemonset::DaemonSetWire;
 pub use event::{EventRow, EventWire};
 pub use job::JobWire;
-pub use lease::{Heartbeat, HeartbeatWire, LeaseWire, Lock, LockWire, step as lease_step};
+pub use lease::{HandoverWire, Heartbeat, HeartbeatWire, LeaseWire, Lock, LockWire, step as lease_step};
 pub use node::{FIELD_MANAGER, NodeWire};
 pub use page::{PageMeta, ParsedPage};
 pub use pod::{PodWire, SharedPodWire};

@@ -72,3 +72,20 @@ async fn roll_handover_starts_no_new_node_and_resumes_elsewhere() {
         assert_final_state(&env, node, 1, node).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn handover_through_the_lock_ends_a_wait_within_two_seconds() {
+    let env = TestEnv::new("default");
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let mut first = start_run(&env.backends, &request).await;
+    first.wait_for_step(StepKind::Verify).await;
+    // Let the renewal that announces the step pass.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let confirmation = Confirmation::Flag { context: None };
+    let permit = grant(&Policy::default(), &request, GuardInput::default(), confirmation).expect("a permit");
+    bobs_backends(&env).cluster.request_handover(&first.run.id, "bob@laptop", &permit).await.expect("sent");
+    let requested = Instant::now();
+    while first.next_event().await.is_some() {}
+    assert!(first.view().is_handed_over());
+    assert!(requested.elapsed() <= Duration::from_secs(2), "{:?}", requested.elapsed());
+}

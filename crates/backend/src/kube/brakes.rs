@@ -1,12 +1,16 @@
 //! Reads the annotations that pause a roll or approve its next node.
 
 use super::Cluster;
+use super::lease::lock_scope;
 use super::lease::{LEASE_NAME, lease_path};
 use super::request::{ApiRequest, path};
-use super::rows::{Annotations, LeaseWire, sanitize_owned};
+use super::rows::{Annotations, HandoverWire, LeaseWire, sanitize_owned};
 use super::shapes::KubeObject;
 use super::transport::retry_on_conflict;
+use super::watch;
 use crate::{Error, Result};
+use futures::StreamExt as _;
+use pitstop_domain::Delta;
 use pitstop_domain::roll::brakes::{
     APPROVE_ANNOTATION, PAUSE_ANNOTATION, Pause, RUN_PAUSE_ANNOTATION, is_engaged,
 };
@@ -27,6 +31,21 @@ fn run_pause(namespace: &str, wire: &LeaseWire) -> Option<Pause> {
 }
 
 impl Cluster {
+    /// Completes when the maintenance Lease has a handover request. Never completes for a user who may not watch it.
+    pub async fn await_handover_request(&self, namespace: &str) {
+        let mut changes = watch::spawn_watcher::<HandoverWire>(&self.inner, lock_scope(namespace), None);
+        while let Some(change) = changes.next().await {
+            match change {
+                Ok(Delta::Reset(rows)) if rows.iter().any(|row| row.0) => return,
+                Ok(Delta::Upsert(row)) if row.0 => return,
+                Err(error) if error.kind == FailureKind::Forbidden => break,
+                _ => {}
+            }
+        }
+        drop(changes);
+        std::future::pending::<()>().await;
+    }
+
     /// Fetches the pause that applies only to the roll that holds the maintenance Lease.
     pub async fn fetch_run_pause(&self) -> Result<Option<Pause>> {
         let namespace = self.maintenance_namespace();

@@ -8,6 +8,7 @@
 use super::request::{ApiRequest, READ_HEDGE_DELAY, path};
 use super::rows::{FIELD_MANAGER, LeaseWire, lease_step};
 use super::transport::retry_on_conflict;
+use super::watch::ListScope;
 use super::{Cluster, HeldLease, LeaseClaim, LeaseError};
 use crate::clock;
 use crate::{Error, Result};
@@ -34,6 +35,12 @@ pub(super) fn leases_path(namespace: &str) -> String {
 
 pub(super) fn lease_path(namespace: &str) -> String {
     format!("{}/{LEASE_NAME}", leases_path(namespace))
+}
+
+/// Returns the scope for watching the maintenance Lease.
+pub(super) fn lock_scope(namespace: &str) -> ListScope {
+    ListScope::new("read the maintenance lock", "watch the maintenance lock", leases_path(namespace))
+        .fields(format!("metadata.name={LEASE_NAME}"))
 }
 
 impl From<Failure> for LeaseError {

@@ -68,10 +68,8 @@ async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
     let mut slots = watch::spawn_watcher::<CsiNodeWire>(inner, super::csi_nodes_scope(), None);
     let mut jobs = watch::spawn_watcher::<JobWire>(inner, super::jobs_scope(), None);
     let mut heartbeats = watch::spawn_watcher::<HeartbeatWire>(inner, super::node_leases_scope(), None);
-    let leases = lease::leases_path(cluster.maintenance_namespace());
-    let lock = ListScope::new("read the maintenance lock", "watch the maintenance lock", leases)
-        .fields(format!("metadata.name={}", lease::LEASE_NAME));
-    let mut lock = watch::spawn_watcher::<LockWire>(inner, lock, None);
+    let mut lock =
+        watch::spawn_watcher::<LockWire>(inner, lease::lock_scope(cluster.maintenance_namespace()), None);
     let mut node_events = watch::spawn_watcher::<EventWire>(inner, events_scope("Node"), None);
     let mut pod_events = watch::spawn_watcher::<EventWire>(inner, events_scope("Pod"), None);
     let mut probes = probe::spawn(inner);

@@ -5,6 +5,7 @@
 
 use crate::setup::cancel::unless_cancelled;
 use crate::store::copier::Copier;
+use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{HeldLease, LeaseError};
 use pitstop_backend::{Cluster, Error};
@@ -254,11 +255,15 @@ impl Renewal {
         stop: CancellationToken,
     ) {
         let mut delay = period;
+        let namespace = self.held.lock().await.claim.namespace.clone();
+        // Only a renewal shows that the request is for this holder, so the watch merely brings one forward.
+        let mut handover = Box::pin(self.cluster.await_handover_request(&namespace).fuse());
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 changed = step.changed() => if changed.is_err() { return },
+                () = &mut handover => {}
                 () = tokio::time::sleep(delay) => {}
             }
             delay = period;
