@@ -6,6 +6,7 @@
 //! cargo bench --bench large -- console                       # only the console, with its targets
 //! cargo bench --bench large -- link loopback                 # only over 50 Mbit/s, and without a limit
 //! cargo bench --bench large -- runner                        # only a roll in a Job
+//! cargo bench --bench large -- update                        # only the console during another tool's update
 //! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
 //!
@@ -43,7 +44,7 @@ use terminal::Terminal;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
-const SECTIONS: [&str; 4] = ["console", "link", "loopback", "runner"];
+const SECTIONS: [&str; 5] = ["console", "link", "loopback", "runner", "update"];
 /// The node whose drain is planned.
 const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
@@ -307,11 +308,44 @@ fn bench_console(home: &Path) {
     terminal.send_keys("qq");
 }
 
+/// Measures the console while someone upgrades the workers of a cluster of 5,000 nodes.
+fn bench_update() {
+    let home = tempfile::tempdir().expect("a directory");
+    let workers: Vec<String> = (1..=100).map(|number| format!("worker-{number}")).collect();
+    let scenario = format!(
+        "[size]\ncontrol_planes = 3\nworkers = 5000\npods = 150000\nzones = 3\n\
+         [[actor]]\nkind = 'hand'\nat = '1s'\npause = '1s'\nversion = 'v1.35.1'\nnodes = {workers:?}\n"
+    );
+    let path = home.path().join("update.toml");
+    std::fs::write(&path, scenario).expect("a file");
+    let served = serve(home.path(), &path.display().to_string());
+    lower_priority(served.0.id());
+    let others = child_pids();
+    let mut terminal = start_console(home.path(), &home.path().join("sim/kubeconfig"));
+    terminal.wait_for_text("/110");
+    let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
+    terminal.send_keys("6");
+    while !screen_text(&terminal).contains("per cell") {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    std::thread::sleep(IDLE_PERIOD);
+    report_keys(&mut terminal, pid, "update: open the chart", &"16".repeat(20));
+    report_keys(&mut terminal, pid, "update: move in table", &"jjkGkg".repeat(7));
+    report_memory(pid, "update: resident");
+    terminal.send_keys("q");
+}
+
 fn main() {
     let arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with('-'));
     let (sections, scenarios): (Vec<String>, Vec<String>) =
         arguments.partition(|argument| SECTIONS.contains(&argument.as_str()));
     let is_selected = |name: &str| sections.is_empty() || sections.iter().any(|section| section == name);
+    if is_selected("update") {
+        bench_update();
+    }
+    if sections == ["update"] {
+        return;
+    }
     let scenario = scenarios.into_iter().next().or_else(|| std::env::var("PITSTOP_BENCH_SCENARIO").ok());
     let scenario = scenario.unwrap_or_else(|| DEFAULT_SCENARIO.to_owned());
     let home = tempfile::tempdir().expect("a directory");

@@ -31,6 +31,8 @@ pub struct Glyphs {
     /// The empty part of a gauge.
     pub empty: &'static str,
     pub spark: [&'static str; 8],
+    /// The bars of a chart: other work, a drain, downtime and verification.
+    pub bars: [&'static str; 4],
     pub up: &'static str,
     pub down: &'static str,
     pub dot: &'static str,
@@ -63,6 +65,7 @@ pub const UNICODE: Glyphs = Glyphs {
     full: "━",
     empty: "─",
     spark: ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"],
+    bars: ["─", "▒", "█", "░"],
     up: "↑",
     down: "↓",
     dot: "·",
@@ -94,6 +97,7 @@ pub const ASCII: Glyphs = Glyphs {
     full: "=",
     empty: ".",
     spark: ["_", ".", ":", "-", "=", "+", "*", "#"],
+    bars: ["-", "=", "#", "+"],
     up: "^",
     down: "v",
     dot: "-",

@@ -5,7 +5,7 @@
 //!
 //! From 120x30 every pane has a frame. From 80x24 only the run and the focused pane do, and the other tables lose their
 //! column headers while a run is open. Below that, one pane is shown with tabs, and below 60x15 only a message. The
-//! rolling update pane fills the screen while it has the focus.
+//! rolling update pane is shown while it has the focus, in place of the run from 120x40, and alone below that.
 //!
 //! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is drawn, and
 //! paging moves by the visible rows.
@@ -60,6 +60,8 @@ pub struct LayoutInput {
     pub has_open_run: bool,
     /// Whether the run pane lists all steps instead of showing the current action.
     pub lists_steps: bool,
+    /// Whether the open run is a roll, which has a chart.
+    pub has_chart: bool,
     /// The number of banner lines.
     pub banners: u16,
     pub has_status: bool,
@@ -76,6 +78,7 @@ impl LayoutInput {
             budgets: model.known.cluster.budgets().len(),
             has_open_run: model.open.is_some(),
             lists_steps: model.lists_steps(),
+            has_chart: model.open_run().is_some_and(|run| run.roll.is_some()),
             banners: 0,
             has_status: false,
             focus: model.focus,
@@ -88,6 +91,7 @@ impl LayoutInput {
         let is_single = match breakpoint_for(area) {
             Breakpoint::TooSmall | Breakpoint::One => true,
             Breakpoint::Two if self.lists_steps => true,
+            Breakpoint::Four if area.height >= TALL_HEIGHT => self.is_zoomed,
             Breakpoint::Two | Breakpoint::Four => self.is_zoomed || self.focus == Pane::RollingUpdate,
         };
         is_single.then_some(if self.focus == Pane::Run && !self.has_open_run {
@@ -237,8 +241,12 @@ impl Grid<'_> {
         let pdbs = self.heights(Pane::Budgets, 1 + usize::from(is_pdb_focused), budgets.max(2));
         let log = self.heights(Pane::Log, 1 + usize::from(focus == Pane::Log), usize::MAX);
         let beside = |a: Heights, b: Heights| (a.0.max(b.0), a.1.max(b.1));
+        let top = if focus == Pane::RollingUpdate { focus } else { Pane::Run };
+        let has_open_run = has_open_run || top == Pane::RollingUpdate;
         let run = match (has_open_run, self.input.lists_steps) {
+            _ if top == Pane::RollingUpdate => (22, 28),
             (false, _) => (0, 0),
+            (true, false) if self.input.has_chart && self.is_large && self.is_tall => (22, 28),
             (true, false) => (7, 16),
             (true, true) => (7, 28),
         };
@@ -271,7 +279,7 @@ impl Grid<'_> {
             let (etcd, pdbs) = split_left(pair, if is_etcd_narrow { narrow } else { body.width * 9 / 20 });
             [Rect::ZERO, nodes, etcd, pdbs, log]
         };
-        let panes = [Pane::Run, Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log].into_iter().zip(rects);
+        let panes = [top, Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log].into_iter().zip(rects);
         let areas = panes.map(|(pane, rect)| PaneArea { pane, rect, border: self.border(pane) });
         areas.filter(|area| !area.rect.is_empty()).collect()
     }
@@ -343,6 +351,7 @@ mod tests {
 
     fn layout_input(has_open_run: bool, focus: Pane) -> LayoutInput {
         LayoutInput {
+            has_chart: false,
             nodes: 6,
             members: 5,
             budgets: 8,
@@ -386,7 +395,7 @@ mod tests {
             nodes in 0usize..600, members in 0usize..9, budgets in 0usize..90,
         ) {
             let area = Rect::new(0, 0, width, height);
-            let wants = LayoutInput { nodes, members, budgets, has_status, lists_steps, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
+            let wants = LayoutInput { nodes, members, budgets, has_status, lists_steps, has_chart: lists_steps, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
             let regions = compute_regions(area, &wants);
             let mut all: Vec<Rect> = regions.panes.iter().map(|area| area.rect).collect();
             all.extend(regions.tabs);

@@ -452,6 +452,12 @@ impl Model {
         self.focus == Pane::Run && self.lists.run.selected.is_some() && self.open_run().is_some()
     }
 
+    /// Returns whether the rolling update pane shows its table instead of its chart.
+    pub fn lists_tracks(&self) -> bool {
+        let list = &self.lists.rolling_update;
+        list.selected.is_some() || !list.query.filter.is_empty() || !list.query.is_default()
+    }
+
     /// Returns the run with the given ID.
     pub fn run(&self, op: OpId) -> Option<&RunView> {
         self.runs.iter().find(|run| run.op == op)

@@ -13,6 +13,7 @@ pub mod baseline;
 pub mod boot;
 pub mod budget;
 pub mod change;
+pub mod chart;
 pub mod checklist;
 pub mod cluster;
 pub mod command;

@@ -288,7 +288,7 @@ fn cycle_focus(model: &mut Model, offset: isize) {
     focus(model, next);
 }
 
-/// Handles Esc by clearing the first of these that applies: the filter, the marks, the list of steps, everything that a
+/// Handles Esc by clearing the first of these that applies: the filter, the marks, the list of steps or nodes, everything that a
 /// banner offers to hide or close, the zoom, the log selection and the focus.
 fn go_back(model: &mut Model) {
     let pane = model.focus;
@@ -301,6 +301,8 @@ fn go_back(model: &mut Model) {
         model.lists.nodes.marked.clear();
     } else if model.lists_steps() {
         model.lists.run.selected = None;
+    } else if pane == Pane::RollingUpdate && model.lists_tracks() {
+        model.lists.rolling_update = crate::list::ListState::default();
     } else if model.is_calling || model.watch.is_called || is_run_over {
         (model.is_calling, model.watch.is_called) = (false, false);
         model.open.take_if(|_| is_run_over);

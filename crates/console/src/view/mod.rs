@@ -4,6 +4,8 @@
 
 mod action;
 mod banner;
+mod chart;
+mod chart_cells;
 mod checks;
 mod dialog;
 mod drain;

@@ -1,12 +1,12 @@
-//! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the node table and the
-//! timeline.
+//! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the chart or the node
+//! table, and the latest events.
 
 use super::pane::{self, Title};
 use super::source;
 use super::style::FrameStyle;
 use super::text::{saturating_u16, wrap};
 use super::theme::Tone;
-use super::{labels, listing};
+use super::{chart, labels, listing};
 use crate::layout::{PaneArea, first_row, inset, rows, split_bottom, split_top};
 use crate::panes::{TRACKS, visible_tracks};
 use crate::phase::{SourceState, source_state};
@@ -22,6 +22,7 @@ use ratatui::text::Line;
 const LABEL_WIDTH: usize = 7;
 const GAUGE_WIDTH: usize = 20;
 const MAX_UPCOMING_NODES: usize = 4;
+const MIN_CHART_PANE_HEIGHT: u16 = 12;
 
 /// Draws the rolling update pane.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
@@ -40,9 +41,34 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         pane::draw_empty(style, buf, below, Tone::Muted, text);
         return;
     }
-    let facts = summary(style, model, body.height >= 14, inset(body, 1).width.into());
+    let has_chart = rolling_update.is_roll() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
+    let facts = summary(style, model, has_chart, body.height >= 14, inset(body, 1).width.into());
     let (top, below) = split_top(body, saturating_u16(facts.len()) + u16::from(body.height >= 24));
     style.draw_lines(buf, inset(top, 1), facts);
+    if has_chart {
+        draw_chart(style, model, buf, below);
+        pane::draw_hint(style, buf, area, "j table   t events");
+    } else {
+        draw_table(style, model, buf, below);
+        if rolling_update.is_roll() && model.lists.rolling_update.selected.is_some() {
+            pane::draw_hint(style, buf, area, "Enter details   Esc chart");
+        }
+    }
+    if source::stale_label(model, Source::Api).is_some() {
+        pane::dim(style, buf, body);
+    }
+}
+
+/// Draws the chart, and the latest events in any rows that it does not need.
+fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let update = &model.watch.rolling_update;
+    let nodes = update.chart(model.now);
+    let (top, timeline) = split_top(area, saturating_u16(nodes.len() + chart::OVERHEAD));
+    chart::draw(style, buf, inset(top, 1), &nodes, update.is_rolling().then_some(model.now));
+    draw_timeline(style, model, buf, timeline);
+}
+
+fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, below: Rect) {
     let tracks = visible_tracks(model);
     // The timeline gets a third of the height, and any rows that the nodes do not need.
     let spare = below.height.saturating_sub(saturating_u16(tracks.len() + 2));
@@ -55,9 +81,6 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
             .draw_rows(style, model, buf, nodes, true);
     }
     draw_timeline(style, model, buf, timeline);
-    if source::stale_label(model, Source::Api).is_some() {
-        pane::dim(style, buf, body);
-    }
 }
 
 fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
@@ -96,8 +119,14 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
     Title { name: None, after, right }
 }
 
-/// Renders the summary lines, including the pod counts if `with_pods` is set.
-fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool, max_width: usize) -> Vec<Line<'a>> {
+/// Renders the summary lines, including the pod counts if `with_pods` is set. A chart shows the current and next nodes itself.
+fn summary<'a>(
+    style: &FrameStyle,
+    model: &Model,
+    has_chart: bool,
+    with_pods: bool,
+    max_width: usize,
+) -> Vec<Line<'a>> {
     let rolling_update = &model.watch.rolling_update;
     let now = model.now;
     let label = |name: &str| style.span(Tone::Muted, format!("{name:<LABEL_WIDTH$}"));
@@ -126,7 +155,7 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool, max_width: us
             (!rest.is_empty()).then(|| Line::from(vec![label(""), style.span(tone, rest.join(" "))])),
         );
     };
-    if rolling_update.is_rolling() {
+    if rolling_update.is_rolling() && !has_chart {
         push_line("now", Tone::Text, current_activity(model));
     }
     match rolling_update.pace(now) {
@@ -144,7 +173,7 @@ fn summary<'a>(style: &FrameStyle, model: &Model, with_pods: bool, max_width: us
         let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
         push_line("ahead", Tone::Warn, format!("{}{more}", block.describe(now)));
     }
-    if rolling_update.is_rolling() && !rolling_update.is_tentative() {
+    if rolling_update.is_rolling() && !rolling_update.is_tentative() && !has_chart {
         push_line("next", Tone::Text, upcoming_nodes(model));
     }
     push_line(

@@ -5,7 +5,7 @@ use super::pane::{self, Title};
 use super::style::FrameStyle;
 use super::text::{capitalize, line_width, saturating_u16, width, wrap};
 use super::theme::Tone;
-use super::{labels, probes, roll, steps};
+use super::{chart, labels, probes, roll, steps};
 use crate::Model;
 use crate::layout::{PaneArea, first_row, inset, split_bottom, split_top};
 use pitstop_domain::run::{Contact, PhaseState, PhaseView, RunPhase};
@@ -18,6 +18,8 @@ use ratatui::text::{Line, Span};
 const MAX_BAR_WIDTH: usize = 60;
 /// From this height, blank lines separate the parts of the pane.
 const SPACIOUS_HEIGHT: u16 = 12;
+/// The rows that the current action keeps beside a chart.
+const ACTION_HEIGHT: u16 = 9;
 
 /// Draws the open run, or a placeholder if there is none.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
@@ -59,12 +61,25 @@ fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea
         summary.extend(roll::summary(style, model, run, max_width));
         let (top, body) = split_top(body, saturating_u16(summary.len()) + u16::from(is_spacious));
         style.draw_lines(buf, top, summary);
+        let body = draw_chart(style, model, buf, body, run);
         (draw_current(style, model, buf, body, run), "j all steps")
     };
     let more = (hidden > 0).then(|| format!("{}{hidden} more: Enter   ", style.glyphs.down));
     if model.focus == area.pane {
         pane::draw_hint(style, buf, area, &format!("{}{hint}", more.unwrap_or_default()));
     }
+}
+
+/// Draws the chart of a roll at the bottom of `area` if the current action leaves room for it, and returns the rest.
+fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, run: &RunView) -> Rect {
+    let available = area.height.saturating_sub(ACTION_HEIGHT);
+    if run.roll.is_none() || available < chart::MIN_HEIGHT {
+        return area;
+    }
+    let nodes = run.chart(model.now, &model.watch.rolling_update);
+    let (rest, bottom) = split_bottom(area, available.min(saturating_u16(nodes.len() + chart::OVERHEAD)));
+    chart::draw(style, buf, bottom, &nodes, run.ended.is_none().then_some(model.now));
+    rest
 }
 
 /// Draws the current action or the result, and returns the number of lines that did not fit.

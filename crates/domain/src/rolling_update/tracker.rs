@@ -159,7 +159,7 @@ impl NodeTracker {
     }
 
     /// Returns whether the node has been updated or is being updated.
-    pub(super) fn is_touched(&self) -> bool {
+    pub(crate) fn is_touched(&self) -> bool {
         self.updates > 0 || self.phase.is_unfinished()
     }
 

@@ -67,3 +67,22 @@ fn overlapping_pdbs_are_forecast_although_each_allows_a_disruption() {
     sim.advance(1);
     assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
 }
+
+#[test]
+fn chart_has_a_bar_per_phase_and_the_expected_rest() {
+    use crate::chart::{BarKind, RowState};
+    let mut sim = under_way();
+    sim.cordon("worker-3", "kops");
+    sim.advance(5);
+    let rows = sim.rolling_update.chart(sim.now);
+    let states: Vec<RowState> = rows.iter().map(|row| row.state).collect();
+    assert_eq!(
+        states,
+        [RowState::Done, RowState::Done, RowState::Active, RowState::Pending, RowState::Pending]
+    );
+    let kinds = |index: usize| rows[index].bars.iter().map(|bar| bar.kind).collect::<Vec<_>>();
+    assert_eq!(kinds(0), [BarKind::Drain, BarKind::Down, BarKind::Verify]);
+    assert_eq!(kinds(2), [BarKind::Drain, BarKind::Expected]);
+    assert_eq!(rows[0].duration(), Some(Duration::from_secs(50)));
+    assert_eq!(rows[4].bars[0].to, sim.rolling_update.estimate(sim.now).unwrap().ends);
+}
