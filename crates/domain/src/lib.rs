@@ -10,6 +10,7 @@ pub mod access;
 pub mod actor;
 pub mod apps;
 pub mod baseline;
+pub mod block_log;
 pub mod boot;
 pub mod budget;
 pub mod change;

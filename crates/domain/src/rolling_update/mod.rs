@@ -53,11 +53,15 @@ pub use tool_pod::FailingToolPod;
 pub use tracker::NodeTracker;
 
 use super::text::natural_cmp;
+use crate::block_log::BlockLog;
 use crate::selector::Selector;
-use crate::{ClusterState, NodeName, NodeRow, Stamp, Table};
+use crate::{ClusterState, NodeName, NodeRow, RunId, Stamp, Table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The start of the ID of every watched update. No kind of run has this name.
+pub const UPDATE_ID_PREFIX: &str = "update";
 
 /// How a rolling update ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +123,8 @@ pub struct RollingUpdate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unwell: Vec<String>,
     pub timeline: Timeline,
+    #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
+    pub blocks: BlockLog,
     tracks: BTreeMap<NodeName, NodeTracker>,
     samples: Vec<UpdateSample>,
     /// The idle times between node updates, each with the role of the preceding node.
@@ -217,6 +223,12 @@ impl RollingUpdate {
             RollStage::Idle => None,
             RollStage::Rolling { began } | RollStage::Ended { began, .. } => Some(began),
         }
+    }
+
+    /// Returns the ID under which the update's report is found, such as `update-20261120-031244`.
+    pub fn id(&self) -> Option<RunId> {
+        let began = jiff::Timestamp::from_millisecond(self.began()?.0).ok()?;
+        Some(RunId(format!("{UPDATE_ID_PREFIX}{}", began.strftime("-%Y%m%d-%H%M%S"))))
     }
 
     /// Returns the completed and total node counts for each role that has nodes.

@@ -187,6 +187,7 @@ impl RollingUpdate {
         self.stage = RollStage::Rolling { began };
         self.before.clone_from(&self.pods);
         self.timeline = super::Timeline::default();
+        self.blocks = crate::block_log::BlockLog::default();
         self.aim = UpdateTarget::Unknown;
         (self.samples, self.intervals, self.together) = (Vec::new(), Vec::new(), Vec::new());
         (self.reported_stall, self.has_surge_evidence) = (None, false);

@@ -5,6 +5,7 @@ use super::estimate::MIN_SAMPLES;
 use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::{NodeTracker, RollingUpdate};
+use crate::block_log::PdbBlock;
 use crate::text::{pluralize, prefixed};
 use crate::time::format_duration;
 use crate::{BudgetKey, NodeName, Stamp};
@@ -217,6 +218,10 @@ impl RollingUpdate {
         }
         for track in self.tracks.values_mut() {
             let Some(block) = track.load.blocking() else { continue };
+            if track.may_be_draining() {
+                let (budget, node) = (block.budget.clone(), track.name.clone());
+                self.blocks.record(PdbBlock { budget, node, since: block.since, until: now });
+            }
             let should_report = block.never.is_some() || now.since(block.since) >= BLOCK_REPORT_AFTER;
             if !track.phase.is_active() || track.is_block_reported || !should_report {
                 continue;

@@ -1,6 +1,7 @@
 //! State that a run carries from one step to the next. Every update is written to the journal.
 
 use pitstop_domain::apps::AppBefore;
+use pitstop_domain::block_log::BlockLog;
 use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::node::baseline::NodeBaseline;
 use pitstop_domain::state_diff::StateSnapshot;
@@ -123,6 +124,9 @@ pub struct Checkpoint {
     /// UIDs of the owners whose pods the forecast found pinned to the node that is drained.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<pitstop_domain::Text>,
+    /// For how long PDBs have blocked the run's drains.
+    #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
+    pub blocks: BlockLog,
     /// Nodes with pods that the user may not evict, which the run's last drain step retries.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub undrained: BTreeSet<pitstop_domain::NodeName>,

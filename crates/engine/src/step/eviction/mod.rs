@@ -10,6 +10,7 @@
 //! tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace evicted ones.
 //! `safeguards` holds back harmful evictions, and `pacing` those of last replicas. `estimate` and `progress` report progress.
 
+mod block_times;
 mod estimate;
 mod feeds;
 mod freshness;

@@ -3,6 +3,7 @@
 mod obstacles;
 mod watch;
 
+use super::block_times::BlockTimes;
 use super::feeds::Feeds;
 use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
@@ -62,6 +63,7 @@ pub(super) struct Drain<'a> {
     cordoned_uids: Vec<Option<String>>,
     ledger: Ledger,
     replacements: Replacements,
+    block_times: BlockTimes,
     daemonsets: Daemonsets,
     /// The latest error of each source that is unavailable.
     source_errors: BTreeMap<&'static str, String>,
@@ -94,6 +96,7 @@ impl<'a> Drain<'a> {
             cordoned_uids: vec![None; nodes.len()],
             options,
             replacements: Replacements::new(nodes.clone()),
+            block_times: BlockTimes::default(),
             nodes,
             ledger: Ledger::new(ctx.backends().reserved.clone()),
             daemonsets: BTreeMap::new(),
@@ -180,6 +183,7 @@ impl<'a> Drain<'a> {
         }
         self.last_progress = None;
         self.report_progress();
+        self.block_times.update(self.ctx, &[]);
         let sent = self.drains.iter().flat_map(|drain| drain.in_flight_pods().map(move |key| (drain, key)));
         let sent: Vec<String> =
             sent.map(|(drain, key)| self.eviction_change(drain, key).describe()).collect();
@@ -404,6 +408,7 @@ impl<'a> Drain<'a> {
         let mut progress = build_progress(&self.drains, &self.ledger, &self.replacements, &summary, now);
         let moved = self.ctx.checkpoint().moved.get(&self.ctx.index).map_or(0, BTreeSet::len);
         progress.moved = u64::try_from(moved).ok();
+        self.block_times.update(self.ctx, if is_finished { &[] } else { &progress.waits });
         if self.last_progress.as_ref().is_none_or(|(_, previous)| *previous != progress) {
             self.ctx.progress(progress.clone());
         }
