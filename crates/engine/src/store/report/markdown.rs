@@ -1,5 +1,6 @@
 //! Renders a run report as Markdown, for use in tickets or chat.
 
+use super::page::Markdown;
 use super::steps::describe_verdict;
 use super::{DecisionReport, DrivingProcess, ProbeReport, RunReport, escape};
 use crate::setup::text::join;
@@ -8,7 +9,6 @@ use pitstop_domain::run::text::{describe_outcome, describe_probe};
 use pitstop_domain::state_diff::StateDiff;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{NodeName, Outcome, RunCommand, Stamp};
-use std::fmt::Write;
 use std::time::Duration;
 
 fn format_timestamp(at: Stamp) -> String {
@@ -191,45 +191,4 @@ fn write_overrides(page: &mut Markdown, report: &RunReport) {
         Some(format!("{}: check {gate} at {name}, by {by} ({reason})", format_timestamp(*at)))
     });
     page.list("Overridden checks", list);
-}
-
-#[derive(Default)]
-struct Markdown {
-    text: String,
-}
-
-impl Markdown {
-    fn item(&mut self, text: &str) {
-        self.line(&format!("- {}", escape::text(text)));
-    }
-
-    /// Writes Markdown as it is. Text from the run must be escaped first.
-    fn line(&mut self, text: &str) {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(self.text, "{text}");
-    }
-
-    fn list(&mut self, title: &str, lines: impl IntoIterator<Item = String>) {
-        let mut lines = lines.into_iter().peekable();
-        if lines.peek().is_none() {
-            return;
-        }
-        self.line(&format!("\n## {title}\n"));
-        for line in lines {
-            self.item(&line);
-        }
-    }
-
-    fn table(&mut self, title: &str, columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) {
-        let mut rows = rows.into_iter().peekable();
-        if rows.peek().is_none() {
-            return;
-        }
-        self.line(&format!("\n## {title}\n"));
-        self.line(&format!("| {} |", columns.join(" | ")));
-        self.line(&format!("|{}", " --- |".repeat(columns.len())));
-        for row in rows {
-            self.line(&format!("| {} |", join(row.iter().map(|text| escape::text(text)), " | ")));
-        }
-    }
 }

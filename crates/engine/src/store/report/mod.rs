@@ -6,6 +6,7 @@
 
 mod escape;
 mod markdown;
+mod page;
 mod steps;
 #[cfg(test)]
 mod tests;
