@@ -365,7 +365,7 @@ impl CliCommand {
             | Self::Info { output, .. }
             | Self::Runs {
                 command:
-                    Runs::List { output }
+                    Runs::List { output, .. }
                     | Runs::Show { output, .. }
                     | Runs::Report { output, .. }
                     | Runs::Unlock { output, .. }

@@ -10,6 +10,9 @@ use clap::{Args, Subcommand};
 pub enum Runs {
     /// List runs, newest first
     List {
+        /// Instead, rank the PDBs that have blocked this machine's runs and watched updates
+        #[arg(long)]
+        pdbs: bool,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
@@ -32,11 +35,14 @@ pub enum Runs {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show a run's timeline, confirmations, checks and changes
+    /// Show the summary, timeline, checks and changes of a run or a watched update
     Report {
-        /// Run ID or a prefix of it [default: the newest run]
+        /// Run ID or a prefix of it; "update" is the newest watched update [default: the newest run]
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
         id: Option<String>,
+        /// Show only the summary and the chart
+        #[arg(long)]
+        summary: bool,
         /// Output format; text is Markdown
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,

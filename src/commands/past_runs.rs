@@ -3,11 +3,12 @@
 use super::{detach, detached_runs, run_options};
 use crate::cli::{DecisionArgs, DetachFlags, EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
 use crate::commands::headless::{
-    Exit, approval, control, handover, pause, print_notice, run, runs, takeover,
+    Exit, approval, control, handover, pause, print_notice, report, run, runs, takeover,
 };
 use crate::config;
 use crate::domain::{Failure, FailureKind, LeftoverChange, RunCommand, RunState};
 use crate::engine::journal;
+use crate::engine::report::{Detail, is_update_id, run_behind_newest_remedy};
 use crate::engine::{Backends, Record};
 use crate::engine::{attach, change_status, remote_runs, spec};
 use crate::setup::{Environment, build_backends};
@@ -63,7 +64,8 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
             let options = run_options(global, &environment, yes, false, output)?;
             Box::pin(run::unlock(backends, &policy, &options)).await
         }
-        Runs::List { output } => {
+        Runs::List { pdbs: true, output } => report::rank_pdbs(&state_dir, output.into()),
+        Runs::List { pdbs: false, output } => {
             let remote =
                 query_cluster(global, async |backends| Ok(remote_runs::list_runs(backends).await?)).await;
             let remote = remote.unwrap_or_else(|failure| {
@@ -79,8 +81,18 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
         Runs::Show { id, output } => {
             runs::show(&Box::pin(find_watched(global, id.as_deref())).await?, &verify, output.into()).await
         }
-        Runs::Report { id, output } => {
-            runs::report(&Box::pin(find_watched(global, id.as_deref())).await?, output.into())
+        Runs::Report { id, summary, output } => {
+            let detail = if summary { Detail::Summary } else { Detail::Full };
+            if let Some(id) = id.as_deref().filter(|id| is_update_id(id)) {
+                return report::of_update(&state_dir, id, detail, output.into());
+            }
+            let id = id.or_else(|| Some(run_behind_newest_remedy(&state_dir)?.0));
+            report::of_run(
+                &state_dir,
+                &Box::pin(find_watched(global, id.as_deref())).await?,
+                detail,
+                output.into(),
+            )
         }
     }
 }

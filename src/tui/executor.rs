@@ -15,10 +15,10 @@ use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
     Permit, Request, RunChange, RunCommand, RunId, Source,
 };
-use crate::engine::report::{RunReport, render_markdown};
+use crate::engine;
+use crate::engine::report::{render_markdown, run_report};
 use crate::engine::session::{self, Launch};
 use crate::engine::setup::hosts::HostAccess;
-use crate::engine::{self, journal};
 use crate::engine::{Backends, PlanInput, Run};
 use futures::FutureExt as _;
 use std::collections::BTreeMap;
@@ -393,8 +393,10 @@ impl Executor {
             let work = move || {
                 let _target = target.enter();
                 let state_dir = backends.ok_or_else(not_connected)?.settings.state_dir;
-                let record = copy?.map_or_else(|| journal::find(&state_dir, Some(id.as_str())), Ok)?;
-                Ok(render_markdown(&RunReport::new(&record)))
+                match copy? {
+                    Some(record) => Ok(render_markdown(&run_report(&state_dir, &record))),
+                    None => super::history::render_report(&state_dir, &id),
+                }
             };
             TaskResult::ReportRendered(run, run_blocking(work).await)
         });

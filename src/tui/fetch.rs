@@ -8,8 +8,7 @@ use crate::console::phase::{SourceState, source_state};
 use crate::console::{Model, Msg};
 use crate::domain::usage::{POLL_INTERVAL, UsageReading};
 use crate::domain::{ClusterState, Failure, FailureKind, Generation, Source};
-use crate::engine::report::{RunReport, render_markdown};
-use crate::engine::{Backends, journal};
+use crate::engine::Backends;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -38,8 +37,7 @@ pub(super) async fn load(
         }),
         FetchRequest::Report(run) => tokio::task::spawn_blocking(move || {
             let _target = target.enter();
-            let record = journal::find(&settings.state_dir, Some(run.as_str()))?;
-            Ok(Content::Text(render_markdown(&RunReport::new(&record))))
+            super::history::render_report(&settings.state_dir, &run).map(Content::Text)
         }),
     };
     task.await.map_err(|error| {

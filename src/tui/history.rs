@@ -6,12 +6,15 @@ use crate::console::{Msg, UnfinishedRun};
 use crate::domain::resume::resume_blocker;
 use crate::domain::review::{TakeoverReview, TakeoverReviews};
 use crate::domain::run::TypicalDurations;
+use crate::domain::text::prefixed;
 use crate::domain::undo::{plan_undo, summarize_changes};
-use crate::domain::{Failure, FailureKind, Generation, RunId, RunView};
+use crate::domain::{
+    Failure, FailureKind, Generation, RollEnd, RollStage, RollingUpdate, RunId, RunState, RunView,
+};
 use crate::engine::journal;
-use crate::engine::remote_runs;
 use crate::engine::simulations::past_upgrades;
 use crate::engine::{Backends, Record};
+use crate::engine::{remote_runs, report, rolling_updates};
 use std::path::Path;
 use tokio::sync::mpsc;
 
@@ -30,14 +33,55 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
         let Some(view) = &record.view else { continue };
         history.runs.push(PastRun {
             run: record.header.run.clone(),
-            title: run_title(view),
+            title: match (
+                &view.resolve,
+                report::unblocked_run(record, &records).and_then(|run| run.view.as_ref()),
+            ) {
+                (Some(it), Some(run)) => format!("{} {} for {}", it.remedy, it.budget, run_title(run)),
+                (Some(it), None) => format!("{} {}", it.remedy, it.budget),
+                (None, _) => run_title(view),
+            },
             context: record.header.context.clone(),
             state: record.state(),
             at: record.header.at,
             took: view.ended.map(|ended| ended.since(view.started)),
         });
     }
+    let updates = rolling_updates::list(state_dir);
+    history.runs.extend(updates.iter().filter_map(|(context, update)| past_update(context, update)));
+    history.runs.sort_by_key(|run| std::cmp::Reverse(run.at));
+    let own_updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
+    history.blockers =
+        report::rank_blocks(records.iter().filter(|record| record.header.context == context), own_updates);
     history
+}
+
+/// Returns the history entry of an update that another tool drove. A roll of pitstop has its own.
+fn past_update(context: &str, update: &RollingUpdate) -> Option<PastRun> {
+    let began = update.began().filter(|_| !update.counted_nodes().any(|track| track.was_listed))?;
+    let (state, ended) = match update.stage {
+        RollStage::Ended { how: RollEnd::Complete, at, .. } => (RunState::Done, Some(at)),
+        RollStage::Ended { how: RollEnd::Failed, at, .. } => (RunState::Failed, Some(at)),
+        RollStage::Ended { how: RollEnd::Stopped, at, .. } => (RunState::Interrupted, Some(at)),
+        RollStage::Idle | RollStage::Rolling { .. } => (RunState::Running, None),
+    };
+    Some(PastRun {
+        run: update.id()?,
+        title: format!("watched update{}", prefixed(" by ", update.driver.as_ref())),
+        context: context.to_owned(),
+        state,
+        at: began,
+        took: ended.map(|ended| ended.since(began)),
+    })
+}
+
+/// Renders the report of a run or a watched update on this machine as Markdown.
+pub(super) fn render_report(state_dir: &Path, id: &RunId) -> Result<String, Failure> {
+    if report::is_update_id(id.as_str()) {
+        return Ok(report::update_report(state_dir, id.as_str())?.to_markdown(report::Detail::Full));
+    }
+    let record = journal::find(state_dir, Some(id.as_str()))?;
+    Ok(report::render_markdown(&report::run_report(state_dir, &record)))
 }
 
 /// Summarizes a run that failed or never finished.

@@ -109,7 +109,13 @@ impl PodBrowser {
                 // Other pods of the same owners predate the run and are not affected.
                 let is_owned = |pod: &&PodRow| {
                     let owned = pod.owner.as_ref().and_then(|owner| moved.owners.get(&owner.uid));
-                    owned.is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= started)
+                    let of_app = || {
+                        let app = pitstop_domain::apps::Application::from_pod(pod)?;
+                        moved.owners.values().find(|owned| owned.app.as_ref() == Some(&app))
+                    };
+                    owned
+                        .or_else(of_app)
+                        .is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= started)
                 };
                 (candidates.map(|pod| &**pod).filter(is_owned).collect(), deleted)
             }

@@ -1,6 +1,7 @@
 //! Run history read from the journals, and the typical step durations derived from it.
 
 use crate::Model;
+use pitstop_domain::block_log::BlockTotal;
 use pitstop_domain::run::{Estimate, TypicalDurations};
 use pitstop_domain::upgrade::PastUpgrade;
 use pitstop_domain::{RunId, RunState, RunView, Stamp, StepKind, StepState, StepView};
@@ -24,6 +25,9 @@ pub struct RunHistory {
     pub runs: Vec<PastRun>,
     #[serde(default)]
     pub upgrades: Vec<PastUpgrade>,
+    /// The PDBs that have blocked in the current context, longest total first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blockers: Vec<BlockTotal>,
 }
 
 /// An entry in the run history.

@@ -22,6 +22,7 @@ pub mod plan;
 mod preview;
 mod probe_output;
 mod prompt;
+pub mod report;
 pub mod resolve;
 pub mod restore;
 mod roll;

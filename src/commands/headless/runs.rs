@@ -13,7 +13,6 @@ use crate::domain::{
 };
 use crate::engine::Record;
 use crate::engine::journal;
-use crate::engine::report::{RunReport, render_markdown};
 use futures::future::BoxFuture;
 use serde::Serialize;
 
@@ -265,16 +264,6 @@ pub async fn show(
         for text in recovery_commands(record) {
             print_line(&text)?;
         }
-    }
-    Ok(Exit::Done)
-}
-
-/// Prints the full report of a run as Markdown or as one JSON object.
-pub fn report(record: &Record, format: Format) -> Result<Exit, Failure> {
-    let run_report = RunReport::new(record);
-    match format {
-        Format::Json => print_json(&run_report)?,
-        Format::Text => print_line(render_markdown(&run_report).trim_end())?,
     }
     Ok(Exit::Done)
 }

@@ -272,6 +272,11 @@ impl Watcher {
                 if let Some(report) = self.rolling_update.final_report() {
                     self.emit_report(at, &report, &incomplete)?;
                 }
+                if let Some(id) =
+                    self.rolling_update.id().filter(|_| self.writer.is_some() && self.format == Format::Text)
+                {
+                    print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))?;
+                }
                 let is_complete = self.rolling_update.has_succeeded() && incomplete.is_empty();
                 Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
             }

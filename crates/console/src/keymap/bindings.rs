@@ -51,7 +51,7 @@ const LISTS: KeyScope =
 const NODES: KeyScope = KeyScope::In(&[Pane::Nodes]);
 const ROLLING_UPDATE: KeyScope = KeyScope::In(&[Pane::RollingUpdate]);
 const LOG_AND_RUN: KeyScope = KeyScope::In(&[Pane::Log, Pane::Run]);
-const RUN: KeyScope = KeyScope::In(&[Pane::Run]);
+const RUNS: KeyScope = KeyScope::In(&[Pane::Run, Pane::RollingUpdate]);
 use Command as C;
 use KeyScope::{Everywhere, OpenRun};
 
@@ -172,7 +172,13 @@ const COMMON: &[Binding] = &[
     bind(&[Key::char(' ')], C::Mark, NODES, "mark", "mark the selected row"),
     bind(&[Key::char('c'), Key::ctrl('y')], C::Copy, Everywhere, "copy", "copy the selected name or line"),
     bind(&[Key::char('y')], C::Copy, LOG_AND_RUN, "", "copy the selected log line or step command"),
-    bind(&[Key::char('e')], C::Report, RUN, "report", "copy the open run's report as Markdown"),
+    bind(
+        &[Key::char('e')],
+        C::Report,
+        RUNS,
+        "report",
+        "copy the report of the open run or the update as Markdown",
+    ),
     bind(&[Key::char('j'), Key::new(Code::Down)], C::Down, Everywhere, "", "next row"),
     bind(&[Key::char('k'), Key::new(Code::Up)], C::Up, Everywhere, "", "previous row"),
     bind(&[Key::char('g'), Key::new(Code::Home)], C::Top, Everywhere, "", "first row"),

@@ -135,6 +135,9 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Cause if crate::cause::current(model).is_none() => {
             Some("no unhealthy pod is blocking anything".to_owned())
         }
+        C::Report if model.focus == Pane::RollingUpdate => {
+            (!model.watch.rolling_update.is_roll()).then(|| "no rolling update".to_owned())
+        }
         C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
         C::Focus(Pane::Run) if model.shows_unfinished() => None,
         C::NextRun | C::Focus(Pane::Run) if model.runs.is_empty() => Some("no runs yet".to_owned()),

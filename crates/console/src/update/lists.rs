@@ -223,7 +223,11 @@ pub(super) fn copy_selection(model: &mut Model) -> Vec<Effect> {
 
 /// Copies the open run's report to the clipboard.
 pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
-    let Some(run) = model.open_run().map(|run| run.id.clone()) else { return Vec::new() };
+    let run = match model.focus {
+        Pane::RollingUpdate => model.watch.rolling_update.id(),
+        _ => model.open_run().map(|run| run.id.clone()),
+    };
+    let Some(run) = run else { return Vec::new() };
     // The journals of a demo are not where the command looks for them.
     let command = model.setup.demo.is_none().then(|| crate::cmd!("pitstop runs report {}", run));
     flash(

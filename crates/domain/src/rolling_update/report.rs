@@ -107,7 +107,8 @@ pub struct RollingReport {
 }
 
 impl RollingUpdate {
-    fn node_report(&self, track: &super::NodeTracker, now: Stamp) -> NodeReport {
+    /// Returns the status and timings of one node.
+    pub fn node_report(&self, track: &super::NodeTracker, now: Stamp) -> NodeReport {
         let is_draining = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
         let mut phases: BTreeMap<NodePhase, Secs> =
             track.spent.iter().map(|(phase, span)| (*phase, Secs(*span))).collect();

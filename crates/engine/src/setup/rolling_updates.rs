@@ -144,13 +144,28 @@ fn prune(dir: &Path) {
 /// cannot be read.
 pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate> {
     let path = list_files(&context_dir(state_dir, context)).into_iter().next()?;
-    let contents = fs::read(&path).ok()?;
-    let stored: StoredUpdate<RollingUpdate> = serde_json::from_slice(&contents)
+    let stored = read(&path)?;
+    let is_recent = stored.rolling_update.last_observed().is_some_and(|seen| now.since(seen) < MAX_AGE);
+    (stored.context == context && is_recent).then_some(stored.rolling_update)
+}
+
+fn read(path: &Path) -> Option<StoredUpdate<RollingUpdate>> {
+    let stored: StoredUpdate<RollingUpdate> = serde_json::from_slice(&fs::read(path).ok()?)
         .inspect_err(|error| tracing::warn!("could not read {}: {error}", path.display()))
         .ok()?;
-    let is_recent = stored.rolling_update.last_observed().is_some_and(|seen| now.since(seen) < MAX_AGE);
-    (stored.format == FORMAT_VERSION && stored.context == context && is_recent)
-        .then_some(stored.rolling_update)
+    (stored.format == FORMAT_VERSION).then_some(stored)
+}
+
+/// Lists the saved rolling updates of all contexts, each with its context, newest first.
+pub fn list(state_dir: &Path) -> Vec<(String, RollingUpdate)> {
+    let contexts = fs::read_dir(state_dir.join("rollouts")).into_iter().flatten().flatten();
+    let stored = contexts.flat_map(|entry| list_files(&entry.path())).filter_map(|path| read(&path));
+    let mut updates: Vec<_> = stored
+        .map(|stored| (stored.context, stored.rolling_update))
+        .filter(|(_, update)| update.is_roll())
+        .collect();
+    updates.sort_by_key(|(_, update)| std::cmp::Reverse(update.began()));
+    updates
 }
 
 /// Observes the cluster once, continuing the update that `watch` or the console has saved, if any.

@@ -25,7 +25,7 @@ pub(crate) use import::{Allowance, MAX_COPY_MEMORY};
 pub use node_runs::{read_node_run, read_node_runs};
 pub use origin::Origin;
 pub use packer::JournalPacker;
-pub use record::{AnnouncedChange, Record, find, list, list_all, list_without_rolls, read};
+pub use record::{AnnouncedChange, Record, find, list, list_all, list_remedies, list_without_rolls, read};
 
 use crate::store::checkpoint::Checkpoint;
 use crate::store::spec::RunSpec;

@@ -86,6 +86,10 @@ fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) ->
         style.draw_line(buf, area, style.line(Tone::Muted, NO_MATCH));
         return (0..0, 0);
     }
+    let blockers = &model.known.past.blockers;
+    let (area, bottom) = layout::split_bottom(area, (!blockers.is_empty()).into());
+    let ranking = pitstop_domain::text::join(blockers.iter().map(|total| total.describe()), ", ");
+    style.draw_line(buf, bottom, style.line(Tone::Warn, format!("Most blocking PDBs: {ranking}")));
     let visible = visible_range(Some(selected), runs.len(), area.height.saturating_sub(1).into());
     let to_row = |index: usize| TableRow {
         cells: runs::COLUMNS

@@ -427,6 +427,14 @@ pub fn list_without_rolls(state_dir: &Path) -> Vec<Result<Record, Failure>> {
     read_all(&paths)
 }
 
+/// Lists the readable journals of remedies, newest first.
+pub fn list_remedies(state_dir: &Path) -> Vec<Record> {
+    let mut paths = journal_paths(state_dir);
+    paths
+        .retain(|path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"resolve-")));
+    read_all(&paths).into_iter().flatten().collect()
+}
+
 fn read_all(paths: &[PathBuf]) -> Vec<Result<Record, Failure>> {
     let mut records: Vec<Result<Record, Failure>> = paths.iter().map(|path| read(path)).collect();
     let inherited: BTreeSet<String> = records

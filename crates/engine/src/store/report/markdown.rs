@@ -2,16 +2,18 @@
 
 use super::page::Markdown;
 use super::steps::describe_verdict;
-use super::{DecisionReport, DrivingProcess, ProbeReport, RunReport, escape};
-use crate::setup::text::join;
+use super::{DecisionReport, DrivingProcess, ProbeReport, RemedyReport, RunReport, escape, gantt};
 use pitstop_domain::checklist::Count;
 use pitstop_domain::run::text::{describe_outcome, describe_probe};
 use pitstop_domain::state_diff::StateDiff;
+use pitstop_domain::text::abbreviate;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{NodeName, Outcome, RunCommand, Stamp};
 use std::time::Duration;
 
-fn format_timestamp(at: Stamp) -> String {
+const MAX_TITLE_NODES: usize = 6;
+
+pub(super) fn format_timestamp(at: Stamp) -> String {
     jiff::Timestamp::from_millisecond(at.0)
         .map_or_else(|_| "-".to_owned(), |at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string())
 }
@@ -20,10 +22,21 @@ fn format_millis(ms: u64) -> String {
     format_duration(Duration::from_millis(ms))
 }
 
-/// Renders the report as a Markdown document. Empty sections are omitted.
-pub fn render_markdown(report: &RunReport) -> String {
+/// Renders the summary and the chart with which the report opens.
+pub fn render_summary(report: &RunReport) -> String {
     let mut page = Markdown::default();
     write_header(&mut page, report);
+    for line in report.summary.lines() {
+        page.item(&line);
+    }
+    gantt::write(&mut page, &report.chart());
+    page.text
+}
+
+/// Renders the report as a Markdown document. Empty sections are omitted.
+pub fn render_markdown(report: &RunReport) -> String {
+    let mut page = Markdown { text: render_summary(report) };
+    write_remedies(&mut page, &report.remedies);
     write_overrides(&mut page, report);
     write_steps(&mut page, report);
     write_simulation(&mut page, report);
@@ -44,6 +57,14 @@ pub fn render_markdown(report: &RunReport) -> String {
     let timeline = report.timeline.iter().map(|line| format!("{} {}", format_timestamp(line.at), line.text));
     page.list("Timeline", timeline);
     page.text
+}
+
+pub(super) fn write_remedies(page: &mut Markdown, remedies: &[RemedyReport]) {
+    let rows = remedies.iter().map(|it| {
+        let (started, state) = (format_timestamp(it.started), it.state.label().to_owned());
+        vec![started, it.by.clone(), it.budget.to_string(), it.remedy.to_string(), state, it.run.to_string()]
+    });
+    page.table("Remedies", &["time", "user", "PDB", "remedy", "result", "run"], rows);
 }
 
 fn write_steps(page: &mut Markdown, report: &RunReport) {
@@ -152,7 +173,7 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
 }
 
 fn write_header(page: &mut Markdown, report: &RunReport) {
-    let subject = format!("{} {}", report.what, join(&report.nodes, ", "));
+    let subject = format!("{} {}", report.what, abbreviate(&report.nodes, MAX_TITLE_NODES));
     let title = format!("{}: {}", subject.trim_end(), report.state.label());
     page.line(&format!("# {}", escape::text(&title)));
     page.line("");

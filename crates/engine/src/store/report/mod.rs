@@ -1,22 +1,32 @@
 //! Builds the report of a run from its journal.
 //!
-//! The journal is the only input, so the report is complete even if several processes drove the run, and is identical
+//! Journals are the only input, so the report is complete even if several processes drove the run, and is identical
 //! in the console, on the command line and years later. Field names are stable. Times are milliseconds since the Unix
 //! epoch.
 
 mod escape;
+mod gantt;
+mod history;
 mod markdown;
 mod page;
+mod remedies;
 mod steps;
+mod summary;
 #[cfg(test)]
 mod tests;
+mod update;
 
-pub use markdown::render_markdown;
+pub use history::{is_update_id, rank_blocks, run_behind_newest_remedy, run_report, update_report};
+pub use markdown::{render_markdown, render_summary};
+pub use remedies::{RemedyReport, unblocked_run};
 pub use steps::{AttemptReport, GateReport, StepReport};
+pub use summary::Summary;
+pub use update::UpdateReport;
 
 use crate::setup::text::millis;
 use crate::store::journal::Record;
 use crate::store::journal::{AnnouncedChange, JournalHeader, read_node_runs};
+use pitstop_domain::block_log::BlockLog;
 use pitstop_domain::run::text::{self, LogEntry};
 use pitstop_domain::state_diff::StateDiff;
 use pitstop_domain::{
@@ -24,6 +34,14 @@ use pitstop_domain::{
     RunId, RunResult, RunState, RunView, Stamp,
 };
 use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// How much of a report to render.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    Summary,
+    Full,
+}
 
 /// A process that drove the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -135,14 +153,30 @@ pub struct RunReport {
     /// The flags that recorded commands need in order to reach the run's cluster now, if they lack them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_flags: Option<String>,
+    pub summary: Summary,
+    /// The remedies that unblocked the run, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<RemedyReport>,
+    #[serde(skip_serializing_if = "BlockLog::is_empty")]
+    pub blocks: BlockLog,
+    /// The checks that were accepted when the run was started, each with its reason.
+    #[serde(skip)]
+    accepted: BTreeMap<String, String>,
+    /// The number of pods that have left the run's nodes.
+    #[serde(skip)]
+    moved: usize,
 }
 
 impl RunReport {
     /// Builds the report from a parsed journal.
     pub fn new(record: &Record) -> Self {
+        Self::with_remedies(record, Vec::new())
+    }
+
+    fn with_remedies(record: &Record, remedies: Vec<RemedyReport>) -> Self {
         let view = record.view.as_ref();
         let header = &record.header;
-        Self {
+        let mut report = Self {
             id: header.run.clone(),
             kind: header.kind,
             what: view.map_or_else(|| header.kind.to_string(), RunView::operation_name),
@@ -159,7 +193,7 @@ impl RunReport {
             steps: steps::step_reports(record),
             node_runs: read_node_runs(record).iter().map(Self::new).collect(),
             changes: record.changes.iter().map(change_report).collect(),
-            predictions: prediction_reports(record),
+            predictions: prediction_reports(record, &remedies),
             probes: record.events.iter().flat_map(probe_reports).collect(),
             components: view.map(|view| view.watched.components.clone()).unwrap_or_default(),
             compared: view.map(|view| view.compared.clone()).unwrap_or_default(),
@@ -167,7 +201,14 @@ impl RunReport {
             timeline: build_timeline(record),
             is_torn: record.is_torn,
             missing_flags: record.missing_flags(),
-        }
+            summary: Summary::default(),
+            remedies,
+            blocks: record.checkpoint.blocks.clone(),
+            accepted: record.plan().map(|plan| plan.accept.clone()).unwrap_or_default(),
+            moved: record.checkpoint.moved.values().map(std::collections::BTreeSet::len).sum(),
+        };
+        report.summary = Summary::of_run(&report);
+        report
     }
 
     /// Returns the run's duration in milliseconds. An unfinished run is measured up to its last timeline entry.
@@ -217,14 +258,25 @@ fn change_report(change: &AnnouncedChange) -> ChangeReport {
     }
 }
 
-fn prediction_reports(record: &Record) -> Vec<PredictionReport> {
+fn prediction_reports(record: &Record, remedies: &[RemedyReport]) -> Vec<PredictionReport> {
     let mut reports: Vec<PredictionReport> = Vec::new();
     let forecast = record.events.iter().filter_map(|event| match &event.change {
         RunChange::Forecast { pods, .. } => Some(pods),
         _ => None,
     });
     for forecast in forecast.flatten() {
-        let report = prediction_report(record, &forecast.pod, forecast.description.clone());
+        let mut report = prediction_report(record, &forecast.pod, forecast.description.clone());
+        let has_left = record.checkpoint.moved.values().any(|uids| uids.contains(forecast.pod.uid.as_str()));
+        let is_unanswered = record
+            .changes
+            .iter()
+            .any(|change| change.change.pod() == Some(&forecast.pod) && change.result.is_none());
+        if has_left && report.accepted.is_none() && !is_unanswered {
+            report.happened = match remedies.iter().rfind(|remedy| remedy.pods.contains(&forecast.pod)) {
+                Some(remedy) => format!("removed by the remedy {} for PDB {}", remedy.remedy, remedy.budget),
+                None => "left the node without a confirmed request of this run".to_owned(),
+            };
+        }
         match reports.iter_mut().find(|existing| existing.pod == forecast.pod) {
             Some(existing) => *existing = report,
             None => reports.push(report),

@@ -38,6 +38,8 @@ pub struct StepReport {
     pub name: &'static str,
     #[serde(skip)]
     pub label: &'static str,
+    #[serde(skip)]
+    pub kind: pitstop_domain::StepKind,
     pub node: Option<NodeName>,
     pub what: String,
     pub is_undo: bool,
@@ -76,6 +78,7 @@ fn empty_reports(view: &RunView) -> Vec<StepReport> {
         number: index + 1,
         name: view.step.kind.name(),
         label: view.step.kind.label(),
+        kind: view.step.kind,
         node: view.step.node.clone(),
         what: view.step.what.clone(),
         is_undo: view.is_undo,

@@ -1,0 +1,180 @@
+//! Condenses the report of a run into the few lines and the chart with which it opens.
+
+use super::{RemedyReport, RunReport, StepReport};
+use pitstop_domain::block_log::BlockLog;
+use pitstop_domain::chart::{BarKind, ChartRow, RowState};
+use pitstop_domain::rolling_update::format_hour_minute;
+use pitstop_domain::run::text::describe_probe;
+use pitstop_domain::text::{join, pluralize};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{NodeName, ReportTrigger, RunCommand, RunState, StepKind};
+use serde::Serialize;
+use std::time::Duration;
+
+/// The most entries in one line of the summary. The details have all of them.
+const MAX_ENTRIES: usize = 4;
+const MAX_WAITS: usize = 3;
+const MIN_WAIT: Duration = Duration::from_secs(10);
+
+/// The lines of a summary. An empty one is omitted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Summary {
+    pub impact: Vec<String>,
+    pub decisions: Vec<String>,
+    pub still_changed: Vec<String>,
+    pub longest_waits: Vec<String>,
+}
+
+impl Summary {
+    pub(super) fn of_run(report: &RunReport) -> Self {
+        Self {
+            impact: impact(report),
+            decisions: decisions(report),
+            still_changed: still_changed(report),
+            longest_waits: longest_waits(report),
+        }
+    }
+
+    /// Formats one line per topic. What is still changed is never shortened.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let topics = [
+            ("Impact", &self.impact, MAX_ENTRIES),
+            ("Decisions", &self.decisions, MAX_ENTRIES),
+            ("Still changed", &self.still_changed, usize::MAX),
+            ("Longest waits", &self.longest_waits, MAX_ENTRIES),
+        ];
+        let format = |(title, entries, limit): (&str, &Vec<String>, usize)| {
+            let more = (entries.len() > limit).then(|| format!("and {} more", entries.len() - limit));
+            format!("{title}: {}", join(entries.iter().take(limit).chain(&more), "; "))
+        };
+        topics.into_iter().filter(|(_, entries, _)| !entries.is_empty()).map(format).collect()
+    }
+}
+
+impl RunReport {
+    /// Returns the run itself and its node runs.
+    fn with_node_runs(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.node_runs)
+    }
+
+    /// Returns a row for each node that the run has worked on.
+    pub(super) fn chart(&self) -> Vec<ChartRow> {
+        if !self.node_runs.is_empty() {
+            return self.node_runs.iter().flat_map(Self::chart).collect();
+        }
+        let state = if self.state == RunState::Done { RowState::Done } else { RowState::Failed };
+        let row = |node: &NodeName| {
+            let mut row = ChartRow::new(node, "", state);
+            for step in self.steps.iter().filter(|step| step.node.as_ref().is_none_or(|other| other == node))
+            {
+                self.push_step(&mut row, step);
+            }
+            row
+        };
+        self.nodes.iter().map(row).collect()
+    }
+
+    fn push_step(&self, row: &mut ChartRow, step: &StepReport) {
+        let kind = BarKind::of_step(step.kind);
+        for attempt in &step.attempts {
+            let last_entry = self.timeline.last().map(|entry| entry.at);
+            let (mut at, Some(ended)) = (attempt.began, attempt.ended.or(last_entry)) else { continue };
+            let mut blocks: Vec<_> =
+                self.blocks.blocks().iter().filter(|block| block.node == row.node).collect();
+            blocks.sort_by_key(|block| block.since);
+            for block in blocks.into_iter().filter(|block| (attempt.began..ended).contains(&block.since)) {
+                row.push(kind, at, block.since);
+                row.push(BarKind::Blocked, block.since.max(at), block.until);
+                at = at.max(block.until);
+            }
+            row.push(kind, at, ended);
+        }
+    }
+}
+
+fn impact(report: &RunReport) -> Vec<String> {
+    let moved: usize = report.with_node_runs().map(|run| run.moved).sum();
+    let mut entries = Vec::from_iter((moved > 0).then(|| format!("{} evicted", pluralize(moved, "pod"))));
+    let downtime = |run: &RunReport| {
+        let is_down = |step: &&StepReport| BarKind::of_step(step.kind) == BarKind::Down;
+        Duration::from_millis(run.steps.iter().filter(is_down).map(|step| step.took_ms).sum())
+    };
+    let longest = report.with_node_runs().filter_map(|run| Some((downtime(run), run.nodes.first()?))).max();
+    if let Some((span, node)) = longest.filter(|(span, _)| span.as_secs() > 0) {
+        let rank = if report.node_runs.len() > 1 { ", the longest of any node" } else { "" };
+        entries.push(format!("{node} took {} to come back{rank}", format_duration(span)));
+    }
+    for probe in report.probes.iter().filter(|probe| probe.moment == ReportTrigger::End) {
+        entries.push(format!(
+            "probe {}: {}",
+            probe.reading.target,
+            describe_probe(probe.moment, &probe.reading)
+        ));
+    }
+    entries
+}
+
+fn decisions(report: &RunReport) -> Vec<String> {
+    let mut entries: Vec<String> = report.remedies.iter().map(RemedyReport::describe).collect();
+    entries.extend(report.accepted.iter().map(|(check, reason)| format!("accepted {check} ({reason})")));
+    for decision in &report.decisions {
+        let is_routine = matches!(
+            decision.command,
+            RunCommand::Confirm(_)
+                | RunCommand::Named { .. }
+                | RunCommand::Automatic
+                | RunCommand::Extend { .. }
+        );
+        if !is_routine {
+            entries.push(format!(
+                "{} at {} ({})",
+                decision.description,
+                format_hour_minute(decision.at),
+                decision.name
+            ));
+        }
+    }
+    entries
+}
+
+fn still_changed(report: &RunReport) -> Vec<String> {
+    let of_remedies = report.remedies.iter().flat_map(|remedy| &remedy.left);
+    let left: Vec<String> = report.left.iter().chain(of_remedies).cloned().collect();
+    if !left.is_empty() {
+        return left;
+    }
+    vec![match (report.ended, report.state) {
+        (None, _) => "unknown, because the run has recorded no result".to_owned(),
+        // A cordon or a drain is a change that is meant to stay.
+        (Some(_), RunState::Done) => "nothing other than the result".to_owned(),
+        (Some(_), _) => "nothing to undo; completed steps stay in effect".to_owned(),
+    }]
+}
+
+fn longest_waits(report: &RunReport) -> Vec<String> {
+    let mut blocks = BlockLog::default();
+    let mut waits: Vec<(Duration, String)> = Vec::new();
+    for run in report.with_node_runs() {
+        blocks.merge(&run.blocks);
+        // The time of a roll's node is that of its steps, and the time of a blocked drain is that of its PDB.
+        let is_own_wait = |step: &&StepReport| {
+            step.kind != StepKind::NodeRun && (step.kind != StepKind::Drain || run.blocks.is_empty())
+        };
+        for step in run.steps.iter().filter(is_own_wait) {
+            let (span, node) =
+                (Duration::from_millis(step.took_ms), step.node.as_ref().filter(|_| report.nodes.len() > 1));
+            waits.push((
+                span,
+                format!(
+                    "{}{} {}",
+                    step.label,
+                    pitstop_domain::text::prefixed(" of ", node),
+                    format_duration(span)
+                ),
+            ));
+        }
+    }
+    waits.extend(blocks.totals().iter().map(|total| (total.total, format!("PDB {}", total.describe()))));
+    waits.sort_by_key(|(span, _)| std::cmp::Reverse(*span));
+    waits.into_iter().filter(|(span, _)| *span >= MIN_WAIT).take(MAX_WAITS).map(|(_, text)| text).collect()
+}

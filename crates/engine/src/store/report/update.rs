@@ -1,0 +1,139 @@
+//! Builds the report of a rolling update that was watched, whichever tool drove it.
+
+use super::markdown::format_timestamp;
+use super::page::Markdown;
+use super::remedies::{Occasion, RemedyReport};
+use super::summary::Summary;
+use super::{Detail, escape, gantt};
+use crate::store::journal::Record;
+use pitstop_domain::block_log::BlockLog;
+use pitstop_domain::chart::ChartRow;
+use pitstop_domain::rolling_update::{NodePhase, NodeReport, TimelineEntry, TimelineEvent};
+use pitstop_domain::text::{pluralize, prefixed};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{NodeName, RollEnd, RollStage, RollingUpdate, RunId, Stamp};
+use serde::Serialize;
+
+/// The report of a watched update, as of its last observation.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct UpdateReport {
+    pub id: RunId,
+    pub context: String,
+    pub driver: Option<String>,
+    pub target: String,
+    /// How the update ended, or `None` if it was still in progress.
+    pub how: Option<RollEnd>,
+    pub result: String,
+    pub started: Stamp,
+    pub last_observed: Stamp,
+    pub summary: Summary,
+    pub remedies: Vec<RemedyReport>,
+    pub blocks: BlockLog,
+    pub nodes: Vec<NodeReport>,
+    pub timeline: Vec<TimelineEntry>,
+    #[serde(skip)]
+    chart: Vec<ChartRow>,
+}
+
+impl UpdateReport {
+    /// Builds the report, with the remedies among `records`. Returns `None` if the update has not begun.
+    pub fn new(update: &RollingUpdate, context: &str, records: &[Record]) -> Option<Self> {
+        let (started, seen) = (update.began()?, update.last_observed()?);
+        let (done, total) = update.progress();
+        let (how, ended, result) = match update.stage {
+            RollStage::Ended { how, at, .. } => (Some(how), at, update.describe_outcome()),
+            _ => (
+                None,
+                seen,
+                format!("in progress when last observed: {done} of {}", pluralize(total, "node")),
+            ),
+        };
+        let members = update.members();
+        let names = members.iter().flat_map(|track| std::iter::once(&track.name).chain(&track.replaces));
+        let nodes: Vec<NodeName> = names.cloned().collect();
+        let remedies = Occasion { context, from: started, to: ended, nodes: &nodes }.remedies(records);
+        Some(Self {
+            id: update.id()?,
+            context: context.to_owned(),
+            driver: update.driver.clone(),
+            target: update.aim.describe(),
+            how,
+            result,
+            started,
+            last_observed: ended,
+            summary: summarize(update, &remedies),
+            remedies,
+            blocks: update.blocks.clone(),
+            nodes: members.iter().map(|track| update.node_report(track, ended)).collect(),
+            timeline: update.visible_timeline().cloned().collect(),
+            chart: update.chart(ended),
+        })
+    }
+
+    /// Renders the report as a Markdown document.
+    pub fn to_markdown(&self, detail: Detail) -> String {
+        let mut page = Markdown::default();
+        let title = format!("rolling update{}: {}", prefixed(" by ", self.driver.as_ref()), self.target);
+        page.line(&format!("# {}\n", escape::text(&title)));
+        page.item(&self.result);
+        page.line(&format!(
+            "- update: {} in context {}",
+            escape::code(self.id.as_str()),
+            escape::code(&self.context)
+        ));
+        let (from, to) = (format_timestamp(self.started), format_timestamp(self.last_observed));
+        page.line(&format!(
+            "- from {from} to {to}, {}",
+            format_duration(self.last_observed.since(self.started))
+        ));
+        for line in self.summary.lines() {
+            page.item(&line);
+        }
+        gantt::write(&mut page, &self.chart);
+        if detail == Detail::Summary {
+            return page.text;
+        }
+        let rows = self.nodes.iter().map(|node| {
+            let took = node.took.map_or_else(|| "-".to_owned(), |took| format_duration(took.0));
+            vec![
+                node.node.to_string(),
+                node.phase.to_string(),
+                took,
+                format_duration(node.blocked),
+                node.waits_for.clone(),
+            ]
+        });
+        page.table("Nodes", &["node", "state", "duration", "blocked", "details"], rows);
+        super::markdown::write_remedies(&mut page, &self.remedies);
+        page.list(
+            "Timeline",
+            self.timeline.iter().map(|entry| format!("{} {}", format_timestamp(entry.at), entry.text)),
+        );
+        page.text
+    }
+}
+
+fn summarize(update: &RollingUpdate, remedies: &[RemedyReport]) -> Summary {
+    let pods = update.before.as_ref().zip(update.pods.as_ref());
+    let mut impact =
+        Vec::from_iter(pods.map(|(before, after)| format!("pods: {}", before.describe_changes(after))));
+    let is_notable =
+        |entry: &&TimelineEntry| matches!(entry.event, TimelineEvent::WillBlock | TimelineEvent::Unwatched);
+    for entry in update.timeline.iter().filter(is_notable) {
+        let label = if entry.event == TimelineEvent::WillBlock { "predicted" } else { "gap" };
+        impact.push(format!("{label} at {}: {}", entry.at.time_of_day(), entry.text));
+    }
+    let unfinished = update.active_nodes().into_iter().chain(update.in_phase(NodePhase::Failed));
+    let unfinished = unfinished.map(|track| format!("{} is {}", track.name, track.phase));
+    Summary {
+        impact,
+        decisions: remedies.iter().map(RemedyReport::describe).collect(),
+        still_changed: unfinished.chain(remedies.iter().flat_map(|remedy| remedy.left.clone())).collect(),
+        longest_waits: update
+            .blocks
+            .totals()
+            .iter()
+            .map(|total| format!("PDB {}", total.describe()))
+            .collect(),
+    }
+}
