@@ -6,6 +6,7 @@ mod flags;
 mod leftovers;
 mod previews;
 mod read_only;
+mod tickets;
 
 use crate::served::ServedCluster;
 use pitstop::backend::{Cluster, KubeOptions};
