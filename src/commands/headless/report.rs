@@ -71,7 +71,7 @@ pub fn rank_pdbs(state_dir: &Path, format: Format) -> Result<Exit, Failure> {
         );
     }
     if format == Format::Json {
-        print_json(&rows)?;
+        rows.iter().try_for_each(print_json)?;
     } else if rows.is_empty() {
         print_notice("No PDB has blocked a run or a watched update on this machine");
     } else {
