@@ -15,7 +15,7 @@ use pitstop_domain::secret::redact;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::undo::patch_blocks_uncordon;
-use pitstop_domain::{Failure, NodeName, Outcome, Step, StepKind, cmd, shell};
+use pitstop_domain::{Failure, NodeName, NodeRow, Outcome, Step, StepKind, cmd, shell};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -81,17 +81,27 @@ pub(crate) async fn run_patch(ctx: &StepContext) -> StepResult {
         let (elapsed, line_count) = (format_duration(started.elapsed()), pluralize(end.lines, "line"));
         format!("succeeded after {when} for {elapsed}, {line_count} of output")
     };
-    let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await?;
-    // A reboot that happened before the command finished must not count as this run's reboot. But pitstop requests one only
-    // afterward, so if the Node records a request, an earlier process made it and this journal is outdated.
-    let is_own_reboot = match ctx.checkpoint().boot_at_start {
-        Some(start) if start != boot => super::reboot_record::was_requested_in(ctx, &row, &start).await?,
-        _ => false,
-    };
-    if !is_own_reboot {
-        ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
-    }
+    let is_continued = history.is_in_flight() || history.state() == Some(PatchState::Succeeded);
+    record_boot(ctx, &row, is_continued).await?;
     Ok(Outcome::Done(summary))
+}
+
+/// Makes the current boot the one that the run's reboot ends, because a reboot before the command finished does not count.
+///
+/// If an earlier process started the command (`is_continued`), the journal may be outdated, and the new boot can instead be the run's own reboot.
+async fn record_boot(ctx: &StepContext, row: &NodeRow, is_continued: bool) -> Result<(), Failure> {
+    let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, row)).await?;
+    if let Some(start) = ctx.checkpoint().boot_at_start.filter(|start| *start != boot) {
+        // pitstop requests a reboot only after the command has finished, so an earlier process made this request.
+        if super::reboot_record::was_requested_in(ctx, row, &start).await? {
+            return Ok(());
+        }
+        // An uncordon removes the record of the request, so its absence is evidence only under this run's cordon.
+        if is_continued && !super::cordon::owns_cordon(ctx, &fetch_node(ctx).await?) {
+            return Err(super::reboot_check::serviced_elsewhere_failure(&row.name));
+        }
+    }
+    ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))
 }
 
 /// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort continues.

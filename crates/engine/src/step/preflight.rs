@@ -73,9 +73,7 @@ fn ensure_not_patched_elsewhere(ctx: &StepContext, input: &GateInput) -> Result<
     {
         return Ok(());
     }
-    let (node, reboot) = (&row.name, cmd!("pitstop reboot {}", row.name));
-    Err(failure!(Denied, "{node} has rebooted since this run started, and is not rebooted again")
-        .with_hint(format!("abort the run; if {node} still needs the patch command, run {reboot}")))
+    Err(super::reboot_check::serviced_elsewhere_failure(&row.name))
 }
 
 /// Logs the problems that exist before the run, which later checks ignore.

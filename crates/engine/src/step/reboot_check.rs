@@ -8,7 +8,7 @@ use crate::setup::service::RebootMethod;
 use pitstop_backend::clock::now;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, NodeRow, Outcome, Stamp};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, cmd};
 
 /// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or `None` if
 /// it has not.
@@ -38,6 +38,13 @@ pub(super) async fn detect_completed_reboot(
         ctx.warn(message.clone()).await;
     }
     Ok(Some(Outcome::Done(message)))
+}
+
+/// Returns the failure of a run whose node another process may have patched, rebooted and uncordoned.
+pub(super) fn serviced_elsewhere_failure(node: &NodeName) -> Failure {
+    let reboot = cmd!("pitstop reboot {}", node);
+    failure!(Denied, "{node} has rebooted since this run started, and is not rebooted again")
+        .with_hint(format!("abort the run; if {node} still needs the patch command, run {reboot}"))
 }
 
 fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
