@@ -188,6 +188,17 @@ fn fixed_findings_stay_fixed() {
     }
 }
 
+/// The invariants check only the last abort's report against what appears later.
+#[test]
+fn failed_abort_reports_a_delayed_cordon_despite_a_failed_read() {
+    let played = play(&read_case(Path::new("tests/simulation/cases/abort-cannot-read.toml")));
+    let report = played.history.iter().find_map(|entry| match &entry.fact {
+        Fact::Reported { process: 1, report } => Some(report),
+        _ => None,
+    });
+    assert!(report.is_some_and(|report| report.cordons.contains("worker-2")), "{}", played.transcript());
+}
+
 #[test]
 fn open_findings_still_fail() {
     for (path, case) in saved_cases("open") {

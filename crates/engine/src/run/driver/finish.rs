@@ -119,7 +119,7 @@ impl Driver {
         }
         let audit = Leftovers { shared, is_resumed: self.is_resumed() };
         // Read first, so that the reads below find a request that takes effect meanwhile.
-        let unanswered = audit.find_unanswered(end).boxed().await;
+        let mut unanswered = audit.find_unanswered(end).boxed().await;
         audit.untaint_if_parked(end).boxed().await;
         let mut leftovers = audit.finalize_leftovers(end).await;
         let uncleared = self.status.finish(shared, end).await;
@@ -135,9 +135,10 @@ impl Driver {
         // Read last, so that the result is as recent as possible.
         let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
         leftovers.extend(late);
-        // The later abort of a stopped run waits for these requests. An aborted run with other leftovers omits them.
-        if leftovers.is_empty() {
-            leftovers = unanswered;
+        // A stopped run with leftovers needs an abort anyway, which waits for these requests.
+        if leftovers.is_empty() || end == RunState::Aborted {
+            unanswered.retain(|request| leftovers.iter().all(|leftover| leftover.change != request.change));
+            leftovers.extend(unanswered);
         }
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();

@@ -5,8 +5,8 @@ use crate::setup::cancel::unless_cancelled;
 use pitstop_domain::{Change, Leftover, LeftoverState, RunState, RunView, cmd};
 
 impl Leftovers<'_> {
-    /// Returns the changes that can still take effect, each with its state in the cluster.
-    async fn read_unanswered(&self) -> Vec<(Change, LeftoverState)> {
+    /// Returns the changes that can still take effect, including those that cannot be read.
+    async fn read_unanswered(&self) -> Vec<Change> {
         let (doubts, plan) = (&self.shared.doubts, &self.shared.plan);
         let is_own = |change: &Change| match change {
             // A roll shares its doubts with its node runs.
@@ -22,7 +22,7 @@ impl Leftovers<'_> {
                 LeftoverState::Still => doubts.confirm(&change),
                 // Another user has changed the object, so the request fails its precondition.
                 LeftoverState::Changed(_) => {}
-                state => found.push((change, state)),
+                LeftoverState::PutBack | LeftoverState::Unknown(_) => found.push(change),
             }
         }
         found
@@ -30,14 +30,12 @@ impl Leftovers<'_> {
 
     /// Waits until each request without a response has taken effect or expired, so that an undo finds its change.
     ///
-    /// Returns `false` if the run was interrupted. An unreadable cluster ends the wait, and [`Self::find_unanswered`] reports it.
+    /// Returns `false` if the run was interrupted. A failed read proves nothing, so the wait continues.
     pub(super) async fn await_unanswered(&self) -> bool {
         let shared = self.shared;
         let wait = async {
             let mut is_announced = false;
-            while let Some((change, _)) =
-                self.read_unanswered().await.into_iter().find(|(_, state)| *state == LeftoverState::PutBack)
-            {
+            while let Some(change) = self.read_unanswered().await.into_iter().next() {
                 if !std::mem::replace(&mut is_announced, true) {
                     let step = shared.events.with_view(RunView::current).flatten().unwrap_or(0);
                     let text = format!(
@@ -65,7 +63,7 @@ impl Leftovers<'_> {
             RunState::Aborted => format!("in a minute, run {}", cmd!("pitstop check")),
             _ => format!("run {}", cmd!("pitstop runs abort {}", shared.run)),
         };
-        let leftover = |(change, _): (Change, LeftoverState)| Leftover {
+        let leftover = |change: Change| Leftover {
             description: format!("a request without a response may still {}; {next}", change.describe()),
             change: Some(change),
         };
