@@ -58,7 +58,7 @@ struct CopierState {
     other_bytes: usize,
     written: Vec<u8>,
     has_warned: bool,
-    /// Set after a permanent error. No further writes are attempted in this run.
+    /// Set after a permanent error. Only the writes that a Job depends on are then attempted.
     is_disabled: bool,
     /// Set once the copy has been deleted on purpose.
     is_discarded: bool,
@@ -235,8 +235,9 @@ impl Copier {
         let error = self.write(&mut state, renewer).await.err();
         let error = error.filter(|error| error.kind != FailureKind::Cancelled)?;
         tracing::warn!("could not copy the journal to the cluster: {error}");
-        // Other users would act on a copy that is no longer updated, so a denial ends the writes only if there is no copy.
-        let may_recover = error.kind == FailureKind::Forbidden && !state.written.is_empty();
+        // Other users would act on a copy that is no longer updated, so an error from the API server ends the writes
+        // only if there is no copy. A journal that cannot be packed will not shrink.
+        let may_recover = error.kind != FailureKind::Local && !state.written.is_empty();
         state.is_disabled = !error.kind.is_transient() && !may_recover;
         let should_warn = is_required || !error.kind.is_transient();
         let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
@@ -299,6 +300,7 @@ impl Copier {
                     cached.version = version;
                     self.deleted.lock().extend(std::mem::take(&mut state.expired).unreadable);
                     state.written = bytes;
+                    state.is_disabled = false;
                     return Ok(());
                 }
                 // Another process wrote to the ConfigMap, for its own run or for this one.

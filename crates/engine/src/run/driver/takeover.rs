@@ -18,8 +18,8 @@ use futures::FutureExt;
 use pitstop_backend::Error;
 use pitstop_domain::resume::{repeat_hooks, resume_blocker};
 use pitstop_domain::{
-    Change, Failure, FailureKind, Mode, NodeName, OpId, Permit, RunChange, RunCommand, RunState, RunView,
-    Step, StepKind, cmd,
+    Change, Failure, FailureKind, Mode, NodeName, NodeRow, OpId, Permit, RunChange, RunCommand, RunState,
+    RunView, Step, StepKind, cmd,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -200,15 +200,19 @@ impl Driver {
         {
             return self.fail_takeover(failure).await;
         }
-        if self.shared.doubts.may_be_undone.load(Ordering::Relaxed) {
-            self.shared.events.with_view(|view| repeat_hooks(view, &mut self.resume_actions));
-        }
         self.start_probes(&super::run_probes::baselines_from_events(&record.events)).await;
         drop(record);
-        match self.verify_node_uids().await {
-            Ok(()) => self.run_steps().await,
-            Err(failure) => self.fail_takeover(failure).await,
+        let nodes = match self.fetch_same_nodes().await {
+            Ok(nodes) => nodes,
+            Err(failure) => return self.fail_takeover(failure).await,
+        };
+        // The `after` hooks follow the uncordon, and a process whose record is lost may have reached them.
+        let has_node_hook = self.shared.events.any_step(StepKind::BeforeNode, |step| step.state.is_done());
+        let is_back_in_service = has_node_hook && nodes.iter().any(|row| !row.cordoned);
+        if is_back_in_service || self.shared.doubts.may_be_undone.load(Ordering::Relaxed) {
+            self.shared.events.with_view(|view| repeat_hooks(view, &mut self.resume_actions));
         }
+        self.run_steps().await
     }
 
     async fn fail_takeover(&self, failure: Failure) -> RunState {
@@ -251,34 +255,36 @@ impl Driver {
         }
     }
 
-    async fn verify_node_uids(&self) -> Result<(), Failure> {
+    /// Reads the nodes of the run, and fails if one has been replaced.
+    async fn fetch_same_nodes(&self) -> Result<Vec<NodeRow>, Failure> {
         // In a roll, each node run verifies its own node.
         if self.shared.plan.kind.rules().may_replace_nodes || self.shared.plan.is_query() {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        let checkpoint = self.shared.checkpoint();
+        let (checkpoint, mut rows) = (self.shared.checkpoint(), Vec::new());
         for node in &self.shared.plan.nodes {
             let initial = checkpoint.found.as_ref().and_then(|found| found.nodes.get(node));
             let uid = initial.map(|initial| initial.uid.clone()).or_else(|| checkpoint.node_uid.clone());
-            let found = self.fetch_node_uid(node).await.map_err(|error| node_lookup_failure(node, error))?;
-            if uid.is_some_and(|uid| uid != found) {
+            let found = self.fetch_node(node).await.map_err(|error| node_lookup_failure(node, error))?;
+            if uid.is_some_and(|uid| uid != found.uid) {
                 return Err(failure!(
                     Identity,
                     "{node} was replaced by a new node with the same name; this run applies to the old node"
                 )
                 .with_hint("abort the run; the new node is not affected"));
             }
+            rows.push(found);
         }
-        Ok(())
+        Ok(rows)
     }
 
-    /// Fetches a node's UID, retrying transient errors because the control plane may be restarting.
-    async fn fetch_node_uid(&self, node: &NodeName) -> Result<String, Error> {
+    /// Fetches a node, retrying transient errors because the control plane may be restarting.
+    async fn fetch_node(&self, node: &NodeName) -> Result<NodeRow, Error> {
         let deadline = Instant::now() + API_TIMEOUT;
         let mut tries = 0;
         loop {
             let error = match self.shared.backends.cluster.fetch_node_object(node).await {
-                Ok(row) => return Ok(row.uid),
+                Ok(row) => return Ok(row),
                 Err(error) => error,
             };
             if !error.kind.is_transient() || Instant::now() >= deadline {
