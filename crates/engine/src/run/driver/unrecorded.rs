@@ -105,7 +105,7 @@ impl Leftovers<'_> {
         let rows = match tokio::time::timeout(READ_TIMEOUT, Box::pin(self.read_nodes(&view.nodes))).await {
             Ok(Ok(rows)) => rows,
             _ if !uncleared.is_empty() => return uncleared.iter().map(leftover_marks).collect(),
-            _ if !is_roll && known.is_empty() && !unfinished.is_empty() => {
+            _ if !is_roll && !unfinished.is_empty() => {
                 return unfinished.iter().map(leftover_conditions).collect();
             }
             _ if known.is_empty() && self.is_resumed && end != RunState::Done => {
