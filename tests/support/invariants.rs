@@ -365,6 +365,10 @@ impl Checker {
             let is_cordoned = marks.contains(&Mark::Cordon) && !self.foreign_cordons.contains(name);
             let is_reported = report.cordons.contains(name);
             let is_drained = report.is_complete && run.goal == Goal::Drain;
+            // Every response takes time, so no process has seen an uncordon at the instant of its report.
+            if is_drained && self.schedulable_since.get(name) == Some(&self.now) {
+                continue;
+            }
             let checked = run.checked_marks.get(name);
             for mark in marks.iter().filter(|mark| checked.is_none_or(|checked| !checked.contains(mark))) {
                 let kind = match mark {
