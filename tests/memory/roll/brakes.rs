@@ -2,7 +2,7 @@
 
 use super::*;
 use pitstop::domain::upgrade::Upgrade;
-use pitstop::domain::{Brake, Failure};
+use pitstop::domain::{Brake, Failure, Outcome, StepState};
 use pitstop::engine::{Caller, Prepared, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{LEASES, NAMESPACES, NODES};
@@ -145,6 +145,9 @@ async fn label_excludes_nodes_before_and_during_a_roll() {
         "{}",
         describe_roll(&view)
     );
+    let skipped = view.steps.iter().find(|it| it.step.node == Some("worker-2".into())).unwrap();
+    let by_label = Outcome::not_needed("it has the label pitstop.dev/exclude");
+    assert!(matches!(&skipped.state, StepState::Ended(outcome, _) if *outcome == by_label), "{skipped:?}");
     assert!(view.roll.unwrap().left_alone[0].is_labeled() && watch.unrestored_nodes().is_empty());
 
     let named = admit(&env, Kind::Roll, &["worker-2"], no_canary_options()).await;

@@ -142,7 +142,9 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
             Some(Outcome::Done(_) | Outcome::Warned(_)) => started.contains(&index),
             Some(Outcome::Skipped(SkipReason::LeftOut)) => step.may_skip,
             Some(Outcome::Skipped(SkipReason::NotNeeded(_))) => {
-                started.contains(&index) || step.not_applicable.is_some()
+                // The exclude label skips a node before its step starts.
+                let may_be_excluded = step.kind == StepKind::NodeRun && step.may_skip;
+                started.contains(&index) || step.not_applicable.is_some() || may_be_excluded
             }
             Some(Outcome::Failed(_) | Outcome::Aborted) => continue,
         };

@@ -95,7 +95,7 @@ impl Roll<'_> {
         events.warn(step, format!("skipping {node}: it has the label {EXCLUDE_LABEL}")).await;
         let by = format!("label {EXCLUDE_LABEL}");
         events.emit(RunChange::Decided { step, command: RunCommand::Skip, by }).await;
-        self.driver.skip_step(step, Outcome::skipped_by_user()).await;
+        self.driver.skip_step(step, Outcome::not_needed(format!("it has the label {EXCLUDE_LABEL}"))).await;
     }
 
     /// Approves the node whose approval the roll is showing, if that is what `command` does.
