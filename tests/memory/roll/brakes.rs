@@ -96,6 +96,19 @@ async fn pause_stops_after_the_current_node_and_its_removal_continues() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pause_between_two_nodes_is_noticed_within_two_seconds() {
+    let env = new_env();
+    let options = RollOptions { node_interval: Duration::from_mins(10), ..no_canary_options() };
+    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    roll.wait_until(is_node_started).await;
+    roll.assert_stays(400).await;
+    assert_eq!(reboots(&env, WORKERS), [1, 0, 0]);
+    pause(&env, Some("incident 42"));
+    let noticed = tokio::time::timeout(Duration::from_secs(2), roll.wait_for_brake(Brake::Paused)).await;
+    assert!(noticed.is_ok(), "{}", describe_roll(roll.view()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn unreadable_pause_is_not_taken_as_no_pause() {
     let env = new_env();
     let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;

@@ -3,8 +3,9 @@
 //! No brake applies to a node in progress, because that would leave it out of service.
 
 use super::Roll;
-use super::schedule::Scheduling;
+use super::schedule::{MIN_POLL_INTERVAL, Scheduling};
 use crate::plan::brakes::{AWAITING_APPROVAL, describe_unreadable, find_pause};
+use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
 use pitstop_domain::roll::Wait;
 use pitstop_domain::roll::brakes::{APPROVE_ANNOTATION, EXCLUDE_LABEL, approve_command};
@@ -31,6 +32,18 @@ impl BrakeState {
     /// Ends the request, so that neither it nor its answer applies to a later node or attempt.
     pub(super) fn end_request(&mut self) {
         (self.requested, self.approved) = (None, None);
+    }
+}
+
+/// Completes once rolls are paused, so that a roll shows a pause before its interval between two nodes has ended.
+///
+/// Errors are ignored here, because the annotation is read again before each node.
+pub(super) async fn await_pause(backends: &Backends) {
+    loop {
+        tokio::time::sleep(backends.settings.timing.poll.max(MIN_POLL_INTERVAL)).await;
+        if matches!(find_pause(backends).await, Ok(Some(_))) {
+            return;
+        }
     }
 }
 

@@ -67,6 +67,9 @@ impl<'a> Roll<'a> {
                 return ending;
             }
             self.publish_state().await;
+            let is_resting =
+                self.runs.wait_status.as_ref().is_some_and(|status| status.wait.until().is_some())
+                    && self.runs.active.is_empty();
             tokio::select! {
                 biased;
                 () = self.shared.stop.cancelled() => return self.interrupt_node_runs().await,
@@ -89,6 +92,7 @@ impl<'a> Roll<'a> {
                     self.driver.handle_alarm(index, reason).await;
                     self.runs.needs_scheduling = true;
                 }
+                () = Box::pin(brakes::await_pause(&self.shared.backends)), if is_resting => self.runs.needs_scheduling = true,
                 () = sleep_until_wake(wake) => self.runs.needs_scheduling = true,
             }
         }

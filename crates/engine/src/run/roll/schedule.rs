@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The shortest time between two readings of a cause that has to be polled.
-const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When the scheduler has to run again at the latest. With `None`, only an event or a command wakes it.
 pub(super) type Wake = Option<Stamp>;
