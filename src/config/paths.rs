@@ -30,15 +30,9 @@ pub fn holder_identity() -> String {
     let user = ["PITSTOP_USER", "USER", "LOGNAME"]
         .iter()
         .find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
-        .or_else(current_username)
-        .unwrap_or_else(|| "unknown".to_owned());
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .or_else(|_| std::fs::read_to_string("/etc/hostname"))
-        .ok()
-        .map(|name| name.trim().to_owned())
-        .filter(|name| !name.is_empty())
-        .or_else(|| std::env::var("HOSTNAME").ok())
-        .unwrap_or_else(|| "unknown".to_owned());
+        .unwrap_or_else(current_username);
+    let system = rustix::system::uname();
+    let host = system.nodename().to_str().ok().filter(|name| !name.is_empty()).unwrap_or("unknown");
     crate::domain::text::sanitize(&format!("{user}@{host}"))
 }
 

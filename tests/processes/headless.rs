@@ -41,11 +41,18 @@ fn serve_scenario(scenario: &str) -> ServedCluster {
 
 /// Starts a reboot whose drain takes about half a minute, and returns once the node is cordoned.
 fn start_slow_reboot(flags: &[&str]) -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) {
+    start_slow_reboot_with(ServedCluster::command, flags)
+}
+
+fn start_slow_reboot_with(
+    launch: fn(&ServedCluster) -> Command,
+    flags: &[&str],
+) -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) {
     let served = serve_scenario(
         "[size]\ncontrol_planes = 3\nworkers = 2\n\n[[workload]]\nkind = \"Deployment\"\nnamespace = \"lab\"\n\
          name = \"held\"\nreplicas = 4\ngrace = 1500\nstop = \"1500s\"\n",
     );
-    let mut command = served.command();
+    let mut command = launch(&served);
     command
         .args(["run", "reboot", "worker-1", "--yes"])
         .args(flags)
@@ -146,6 +153,20 @@ fn interrupted_run_reports_leftovers() {
     for signal in ["-INT", "-HUP"] {
         assert_graceful_shutdown(signal);
     }
+}
+
+#[test]
+fn run_under_nohup_survives_sighup() {
+    let under_nohup = |served: &ServedCluster| {
+        let (plain, mut command) = (served.command(), Command::new("/usr/bin/nohup"));
+        command.arg(plain.get_program()).args(plain.get_args()).stdin(Stdio::null()).env_clear();
+        command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        command
+    };
+    let (_served, mut child, lines) = start_slow_reboot_with(under_nohup, &["--grace-period", "100"]);
+    assert!(Command::new("kill").args(["-HUP", &child.id().to_string()]).status().expect("kill").success());
+    let rest: Vec<String> = lines.map(|line| line.expect("a line")).collect();
+    assert_eq!(child.wait().expect("an end").code(), Some(0), "{rest:#?}");
 }
 
 fn assert_graceful_shutdown(signal: &str) {

@@ -2,6 +2,7 @@
 
 use super::embedding::{Embedder, embedder};
 use crate::domain::{Failure, FailureKind};
+use std::process::Stdio;
 use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -62,8 +63,14 @@ impl Listeners {
 /// Returns `true` if SIGHUP is already ignored, as under `nohup`. Catching it would stop a run that is meant to
 /// continue.
 fn is_nohup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // Bit 0 is signal 1, SIGHUP (see proc(5)).
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+    // Reading a signal's disposition takes unsafe code or Linux's /proc. A child inherits an ignored signal on every Unix, so
+    // it survives its own SIGHUP only then.
+    let mut probe = std::process::Command::new("/bin/sh");
+    probe
+        .args(["-c", "kill -HUP $$"])
+        .env_clear()
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    probe.status().is_ok_and(|status| status.success())
 }

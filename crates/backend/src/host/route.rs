@@ -265,7 +265,7 @@ async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Resu
 /// Returns the name of the local user, which is the default SSH user.
 pub(super) fn local_user() -> String {
     let from_env = std::env::var("USER").ok().filter(|name| !name.is_empty());
-    from_env.or_else(current_username).unwrap_or_else(|| "root".to_owned())
+    from_env.unwrap_or_else(current_username)
 }
 
 fn known_hosts_files(options: &SshOptions, config: &HostConfig) -> Vec<PathBuf> {
