@@ -1,9 +1,11 @@
 # Downloads the binaries: Kubernetes and CoreDNS from conda-forge, etcd from Debian 14 (upgrading to 3.6 requires 3.5.26 or later).
 host_packages() {
   local p missing=()
-  for p in debootstrap iproute2 gcc libc6-dev gpg openssl openssh-client curl tmux; do
+  for p in debootstrap iproute2 gcc libc6-dev gpg openssl openssh-client curl jq tmux; do
     dpkg -s "$p" >/dev/null 2>&1 || missing+=("$p")
   done
+  # The mirror is read from the package lists too.
+  if [ ${#missing[@]} != 0 ] || [ -z "$(debian_mirror)" ]; then apt-get -qq update; fi
   [ ${#missing[@]} = 0 ] || apt-get install -y --no-install-recommends "${missing[@]}" >/dev/null
   command -v micromamba >/dev/null || die "micromamba is required (https://mamba.readthedocs.io)"
 }

@@ -37,18 +37,19 @@ async fn detect_privilege(sudoers: &str) -> Privilege {
     server.hosts().check_readiness(&test_node()).await.expect("readiness").privilege
 }
 
-/// Returns whether this process can create bind mounts in a new mount namespace.
+/// Returns whether this process can run a real sudo with files of its own, in a new mount namespace.
 pub fn can_mount() -> bool {
-    std::process::Command::new("unshare")
-        .args(["-m", "mount", "--bind", "/etc/hostname", "/etc/hosts"])
-        .output()
-        .is_ok_and(|output| output.status.success())
+    std::path::Path::new("/usr/bin/sudo").exists()
+        && std::process::Command::new("unshare")
+            .args(["-m", "mount", "--bind", "/etc/hostname", "/etc/hosts"])
+            .output()
+            .is_ok_and(|output| output.status.success())
 }
 
 #[tokio::test]
 async fn classifies_sudoers_rules() {
     if !can_mount() {
-        eprintln!("skipped: the cases of sudo need root and a mount namespace");
+        eprintln!("skipped: the cases of sudo need sudo, root and a mount namespace");
         return;
     }
     assert_eq!(detect_privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
