@@ -15,17 +15,17 @@ from pathlib import Path
 CODE_OR_LINK = re.compile(r"(?s:```.*?```)|`[^`\n]*`|\]\((?P<file>[^)#:\s]+)(?P<anchor>#[^)\s]*)?\)")
 
 
-def page_of(file):
+def page_of(file: str) -> str:
     """Returns the path in the book of a file in the repository."""
     if file.startswith("docs/"):
         return file.removeprefix("docs/").replace("README.md", "index.md")
     return f"files/{file.removesuffix('.md')}.md"
 
 
-def rewrite_links(text, source, linked):
+def rewrite_links(text: str, source: str, linked: list[str]) -> str:
     """Points the links in the file `source` at pages of the book, and appends the files outside docs/ to `linked`."""
 
-    def rewrite(match):
+    def rewrite(match: re.Match[str]) -> str:
         if not match["file"]:
             return match[0]
         file = posixpath.normpath(posixpath.join(posixpath.dirname(source), match["file"]))
@@ -42,13 +42,13 @@ def rewrite_links(text, source, linked):
     return CODE_OR_LINK.sub(rewrite, text)
 
 
-def rewrite_chapters(items, linked):
+def rewrite_chapters(items: list[dict], linked: list[str]) -> None:
     for chapter in (item["Chapter"] for item in items if "Chapter" in item):
         chapter["content"] = rewrite_links(chapter["content"], f"docs/{chapter['source_path']}", linked)
         rewrite_chapters(chapter["sub_items"], linked)
 
 
-def file_chapter(file, linked):
+def file_chapter(file: str, linked: list[str]) -> dict[str, object]:
     text = Path(file).read_text(encoding="utf-8")
     if file.endswith(".md"):
         content = rewrite_links(text, file, linked)
@@ -57,7 +57,7 @@ def file_chapter(file, linked):
     return {"name": file, "content": content, "path": page_of(file), "sub_items": [], "parent_names": []}
 
 
-def main():
+def main() -> None:
     if sys.argv[1:2] == ["supports"]:
         return
     _, book = json.load(sys.stdin.buffer)
