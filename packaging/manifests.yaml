@@ -20,7 +20,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -31,14 +31,14 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 data:
   config.toml: |
     [cluster]
       [cluster."*"]
         [cluster."*".hosts]
           access = "pod"
-          image = "pitstop:0.3.0"
+          image = "pitstop:0.4.0"
           namespace = "pitstop"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -49,7 +49,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
@@ -152,7 +152,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -172,7 +172,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   # the Job's template, the Job, and the reason if its pod does not start
   - apiGroups: ["batch"]
@@ -197,7 +197,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]
@@ -229,7 +229,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   # the copy of the configuration that all pods of one Job use
   - apiGroups: [""]
@@ -245,7 +245,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   # connections to etcd
   - apiGroups: [""]
@@ -261,7 +261,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   - apiGroups: [""]
     resources: ["pods"]
@@ -284,7 +284,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
   # marks the pod of a lost runner as failed
   - apiGroups: [""]
@@ -300,7 +300,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -319,7 +319,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -338,7 +338,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -357,7 +357,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -376,7 +376,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -396,7 +396,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   suspend: true
   schedule: "0 2 * * *"
@@ -411,7 +411,7 @@ spec:
         app.kubernetes.io/component: runner
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
     spec:
       backoffLimit: 4
       ttlSecondsAfterFinished: 259200
@@ -435,7 +435,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.3.0
+            app.kubernetes.io/version: 0.4.0
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
             karpenter.sh/do-not-disrupt: "true"
@@ -464,7 +464,7 @@ spec:
               operator: Exists
           containers:
             - name: runner
-              image: "pitstop:0.3.0"
+              image: "pitstop:0.4.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","roll","--all","--if-needed"]
               terminationMessagePolicy: FallbackToLogsOnError
@@ -519,7 +519,7 @@ metadata:
     app.kubernetes.io/component: watchdog
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop-watchdog
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   schedule: "*/5 * * * *"
   # Its own pod can be lost with a node, too.
@@ -533,7 +533,7 @@ spec:
         app.kubernetes.io/component: watchdog
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop-watchdog
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
     spec:
       backoffLimit: 0
       # One failure, such as during an API outage, must not raise an alert for failed Jobs.
@@ -544,7 +544,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.3.0
+            app.kubernetes.io/version: 0.4.0
             pitstop.dev/watchdog: "true"
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
@@ -574,7 +574,7 @@ spec:
               operator: Exists
           containers:
             - name: watchdog
-              image: "pitstop:0.3.0"
+              image: "pitstop:0.4.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","watchdog"]
               terminationMessagePolicy: FallbackToLogsOnError
