@@ -19,6 +19,7 @@ const USES: &[(&str, &str, &str)] = &[
     ("accept-outage", "", "--accept-outage"),
     ("action", "", "--action drain-only"),
     ("adopt-lock", "", "--adopt-lock"),
+    ("ahead", "", "--ahead"),
     ("all", "", "--all"),
     ("approve-control-plane", "", "--approve-control-plane"),
     ("canary", "--no-canary", "--canary"),
@@ -49,6 +50,7 @@ const USES: &[(&str, &str, &str)] = &[
     ("patch-timeout", "--patch-command true", "--patch-timeout 7m"),
     ("pod", "", "--pod shop/web-0"),
     ("pod-selector", "", "--pod-selector app=web"),
+    ("reason", "", "--reason disk"),
     ("reboot", "--to v1.35.1", "--reboot"),
     ("remedy", "", "--remedy surge"),
     ("require-quorum-lost", "", "--require-quorum-lost"),
@@ -57,6 +59,7 @@ const USES: &[(&str, &str, &str)] = &[
     ("timeout", "", "--timeout 7m"),
     ("to", "", "--to v1.35.2"),
     ("unlocked", "", "--unlocked"),
+    ("wait", "", "--wait"),
     ("wait-for-pods", "", "--wait-for-pods auto"),
     ("wait-for-pods-timeout", "--wait-for-pods auto", "--wait-for-pods-timeout 7m"),
 ];
@@ -160,11 +163,12 @@ fn describe_plan(request: &Request, facts: &PlanInput) -> String {
     let (plan, rules) = (plan(request, facts), request.kind.rules());
     // A plan stores these for every kind, and a roll plans the patch only when it reaches a node.
     let drain = rules.drains.then_some(&plan.drain);
+    let reason = (rules.drains || request.kind == Kind::Cordon).then_some(&plan.drain.reason);
     let lock = (rules.lock != pitstop::domain::LockUse::None).then_some(plan.lock);
     let accept = (!rules.only_schedulability).then_some(&plan.accept);
     let patch = plan.roll.as_ref().map(|_| &facts.settings.service.patch);
     let outage = rules.reboots && request.outage;
-    format!("{:?}", (&plan.nodes, &plan.steps, &plan.roll, drain, lock, accept, patch, outage))
+    format!("{:?}", (&plan.nodes, &plan.steps, &plan.roll, drain, reason, lock, accept, patch, outage))
 }
 
 /// Returns the command line of `action` in `form`, with operands that let `flag` matter.
