@@ -2,7 +2,7 @@
 
 use crate::rolling_update::NodePhase;
 use crate::text::prefixed;
-use crate::time::format_duration;
+use crate::time::{format_age, format_duration};
 use crate::{
     NodeName, NodeRunView, NodeTracker, Outcome, RollingUpdate, RunView, Stamp, StepKind, StepState,
 };
@@ -169,7 +169,7 @@ fn chart_note(track: &NodeTracker, now: Stamp) -> String {
         (NodePhase::Cordoned | NodePhase::Draining, Some(block)) => format!("PDB {}", block.budget),
         (NodePhase::Draining, None) => format!("draining {}/{}", track.load.evicted(), track.load.total),
         (NodePhase::Waiting, _) => "not Ready".to_owned(),
-        (phase, _) => format!("{phase} {}", format_duration(track.time_in_phase(now))),
+        (phase, _) => format!("{phase} {}", format_age(track.time_in_phase(now))),
     }
 }
 

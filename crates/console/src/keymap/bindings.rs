@@ -136,7 +136,7 @@ const COMMON: &[Binding] = &[
         "roll needed",
         "reboot the nodes that need it, as found by b",
     ),
-    bind(&[Key::char('t')], C::Timeline, ROLLING_UPDATE, "timeline", "show the rolling update's timeline"),
+    bind(&[Key::char('t')], C::Timeline, ROLLING_UPDATE, "events", "list the rolling update's events"),
     bind(
         &[Key::new(Code::Enter)],
         C::Details,

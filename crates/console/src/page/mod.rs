@@ -43,7 +43,7 @@ pub fn title(subject: &Subject) -> String {
         Subject::Yaml(object) => format!("{object}: YAML (read-only, secrets removed)"),
         Subject::Report(run) => format!("Report of run {run}"),
         Subject::Checks { .. } => "Cluster checks".to_owned(),
-        Subject::Timeline => "Rolling update timeline (newest first)".to_owned(),
+        Subject::Timeline => "Rolling update events (newest first)".to_owned(),
     }
 }
 

@@ -169,6 +169,10 @@ impl Action<'_> {
     /// If `is_brief`, it is shortened to share a line with the title.
     fn timing(self, view: &StepView, is_brief: bool) -> String {
         let (model, elapsed) = (self.model, view.elapsed(self.model.now));
+        // The pace is that of another tool, and the step's timeout moves with it.
+        if self.run.keeps_surge() && view.step.kind == StepKind::Remedy {
+            return format!("{} so far", format_timer(elapsed));
+        }
         let is_stalled = self.is_stalled();
         let deadline = view.progress.as_ref().and_then(|progress| progress.deadline);
         let remaining = deadline.map(|deadline| deadline.since(model.now));

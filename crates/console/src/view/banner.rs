@@ -167,7 +167,7 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
     if let Some(block) = roll.expected_blocks().first().filter(|_| is_open || message.is_some()) {
-        let text = format!("{} Roll {}", style.glyphs.warn, block.describe(model.now));
+        let text = format!("{} {}", style.glyphs.warn, block.headline(model.now));
         let others = hints.into_iter().filter(|_| !is_open);
         let hints: Vec<_> = std::iter::once((Command::Block, "resolve")).chain(others).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));

@@ -264,7 +264,7 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     };
     style.draw_line(buf, head, style.line(Tone::Faint, style.glyphs.rule.repeat(head.width.into())));
     let title =
-        [style.span(Tone::Strong, " Timeline "), style.span(Tone::Muted, format!("since {began}{dropped} "))];
+        [style.span(Tone::Strong, " Events "), style.span(Tone::Muted, format!("since {began}{dropped} "))];
     style.draw_line(buf, head, Line::from_iter(title));
     let latest: Vec<&TimelineEntry> =
         model.watch.rolling_update.visible_timeline().rev().take(usize::from(body.height)).collect();

@@ -158,6 +158,9 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
 
 /// Renders the progress bar of the whole run and the time it has left.
 fn progress_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
+    if run.keeps_surge() && run.state == RunState::Running {
+        return style.line(Tone::Text, "lasts until the update has passed these pods; 6 shows the update");
+    }
     let estimate = model.known.past.typical.of_run(run, model.now);
     let condition = match run.state {
         _ if model.held.contains_key(&run.op) => " once unblocked",

@@ -41,8 +41,18 @@ impl ExpectedBlock {
 
     /// Describes the block, such as `will block in about 6m at worker-4, worker-6: PDB shop/web`.
     pub fn describe(&self, now: Stamp) -> String {
+        format!("will block{} at {}", self.describe_wait(now), self.place())
+    }
+
+    /// Describes the block with its PDB first, for a line that may be cut off.
+    pub fn headline(&self, now: Stamp) -> String {
+        let nodes = abbreviate(&self.nodes, MAX_LISTED_NODES);
+        format!("PDB {} will block at {nodes}{}", self.budget, self.describe_wait(now))
+    }
+
+    fn describe_wait(&self, now: Stamp) -> String {
         let wait = self.at.map(|at| at.since(now)).filter(|wait| *wait >= CONFIRM_AFTER);
-        format!("will block{} at {}", prefixed(" in about ", wait.map(format_rounded)), self.place())
+        prefixed(" in about ", wait.map(format_rounded))
     }
 }
 
