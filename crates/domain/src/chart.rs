@@ -17,6 +17,8 @@ enum_table! {
         Other => "other",
         Drain => "drain",
         Blocked => "blocked",
+        /// Empty and still Ready. A quick reboot passes without the node ever being reported as down.
+        Drained => "drained",
         Down => "down",
         Verify => "verify",
         Expected => "expected",
@@ -109,9 +111,11 @@ impl ChartRow {
             *spent.entry(BarKind::of_phase(phase)).or_default() += span;
         }
         if let Some(drain) = spent.get_mut(&BarKind::Drain) {
+            let drained = track.emptied_after.map_or(Duration::ZERO, |after| drain.saturating_sub(after));
+            *drain -= drained;
             let blocked = track.blocked_duration(now).min(*drain);
             *drain -= blocked;
-            spent.insert(BarKind::Blocked, blocked);
+            spent.extend([(BarKind::Blocked, blocked), (BarKind::Drained, drained)]);
         }
         for (kind, span) in spent {
             self.push(kind, at, at.plus(span));

@@ -49,7 +49,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, nodes: &[ChartRow]
         lines.push(Line::from(spans));
     }
     let omitted = if has_cells { 0 } else { nodes.len() - shown.len() };
-    lines.push(legend(style, &shown, omitted, name_width));
+    lines.push(legend(style, &shown, omitted, name_width, max_width));
     let (body, bottom) = split_bottom(body, saturating_u16(cells.len()));
     style.draw_lines(buf, body, lines);
     for (rect, line) in rows(bottom).zip(cells) {
@@ -96,7 +96,7 @@ fn tones(row: &ChartRow) -> (Tone, Tone) {
 fn look(style: &FrameStyle, kind: BarKind) -> (&'static str, Tone) {
     let [other, drain, down, verify] = style.glyphs.bars;
     match kind {
-        BarKind::Other => (other, Tone::Muted),
+        BarKind::Other | BarKind::Drained => (other, Tone::Muted),
         BarKind::Drain => (drain, Tone::Busy),
         BarKind::Blocked => (style.glyphs.bad, Tone::Bad),
         BarKind::Down => (down, Tone::Accent),
@@ -124,15 +124,24 @@ fn bar_spans<'a>(style: &FrameStyle, row: &ChartRow, scale: &Scale, now: Option<
     cells.chunk_by(|a, b| a == b).map(|run| style.span(run[0].1, run[0].0.repeat(run.len()))).collect()
 }
 
-fn legend<'a>(style: &FrameStyle, shown: &[&ChartRow], omitted: usize, name_width: usize) -> Line<'a> {
+fn legend<'a>(
+    style: &FrameStyle,
+    shown: &[&ChartRow],
+    omitted: usize,
+    name_width: usize,
+    max_width: usize,
+) -> Line<'a> {
     let more = if omitted > 0 { format!("{omitted} more") } else { String::new() };
-    let mut spans = vec![style.span(Tone::Muted, format!("{more:<name_width$} "))];
     let is_used = |kind: &BarKind| shown.iter().flat_map(|row| &row.bars).any(|bar| bar.kind == *kind);
     let mut entries: Vec<_> =
         BarKind::ALL.into_iter().filter(is_used).map(|kind| (look(style, kind), kind.label())).collect();
     if shown.iter().any(|row| row.state == RowState::WillBlock) {
         entries.push(((style.glyphs.warn, Tone::Warn), "will block"));
     }
+    // The legend starts under the bars only if it fits there.
+    let needed: usize = entries.iter().map(|(_, label)| label.len() + 4).sum();
+    let indent = name_width.min(max_width.saturating_sub(needed));
+    let mut spans = vec![style.span(Tone::Muted, format!("{more:<indent$} "))];
     for ((glyph, tone), label) in entries {
         spans.extend([style.span(tone, glyph), style.span(Tone::Muted, format!(" {label}  "))]);
     }

@@ -43,6 +43,9 @@ pub struct NodeTracker {
     pub spent: BTreeMap<NodePhase, Duration>,
     /// The total duration of the PDB blocks that have ended.
     pub blocked: Duration,
+    /// How long after `entered` the node had no pod left to evict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub emptied_after: Option<Duration>,
     /// The number of completed updates.
     #[serde(rename = "turns")]
     pub updates: u32,
@@ -256,6 +259,10 @@ impl NodeTracker {
             }
         }
         self.load = progress;
+        if matches!(self.phase, NodePhase::Cordoned | NodePhase::Draining) {
+            let elapsed = self.emptied_after.or(self.entered.map(|entered| now.since(entered)));
+            self.emptied_after = elapsed.filter(|_| self.load.left == 0);
+        }
         let is_drained = self.load.left == 0 && self.load.total > 0;
         if self.phase == NodePhase::Draining && is_drained && !self.has_drained {
             self.has_drained = true;
@@ -361,6 +368,7 @@ impl NodeTracker {
     fn start_update(&mut self, at: Stamp) {
         self.entered = Some(at);
         self.spent.clear();
+        self.emptied_after = None;
         self.blocked = Duration::ZERO;
         self.had_cordon = false;
         self.has_drained = false;

@@ -71,7 +71,11 @@ fn overlapping_pdbs_are_forecast_although_each_allows_a_disruption() {
 #[test]
 fn chart_has_a_bar_per_phase_and_the_expected_rest() {
     use crate::chart::{BarKind, RowState};
-    let mut sim = under_way();
+    let mut sim = Simulation::new(0, 5);
+    for name in ["worker-1", "worker-2"] {
+        sim.reboot(name, "kops");
+        sim.advance(20);
+    }
     sim.cordon("worker-3", "kops");
     sim.advance(5);
     let rows = sim.rolling_update.chart(sim.now);
@@ -85,4 +89,33 @@ fn chart_has_a_bar_per_phase_and_the_expected_rest() {
     assert_eq!(kinds(2), [BarKind::Drain, BarKind::Expected]);
     assert_eq!(rows[0].duration(), Some(Duration::from_secs(50)));
     assert_eq!(rows[4].bars[0].to, sim.rolling_update.estimate(sim.now).unwrap().ends);
+}
+
+#[test]
+fn wait_after_a_drain_is_not_charted_as_draining() {
+    use crate::chart::BarKind;
+    let mut sim = under_way();
+    sim.cordon("worker-3", "kops");
+    sim.advance(2);
+    sim.drain("worker-3", 10);
+    sim.advance(40);
+    let rows = sim.rolling_update.chart(sim.now);
+    let bars = &rows.iter().find(|row| row.node.as_str() == "worker-3").unwrap().bars;
+    let drained = bars.iter().find(|bar| bar.kind == BarKind::Drained).unwrap();
+    assert_eq!(drained.to.since(drained.from), Duration::from_secs(40));
+}
+
+#[test]
+fn forecast_is_announced_once_and_lasts_between_the_first_nodes() {
+    let mut sim = Simulation::new(0, 5);
+    sim.set_budget(3, 3, 0);
+    sim.reboot("worker-1", "kubectl-cordon");
+    sim.reboot("worker-2", "kubectl-cordon");
+    sim.advance(5);
+    assert!(sim.rolling_update.is_tentative() && !blocked_nodes(&sim).is_empty());
+    sim.cordon("worker-3", "kubectl-cordon");
+    sim.advance(30);
+    let announced =
+        sim.rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::WillBlock);
+    assert_eq!(announced.count(), 1);
 }

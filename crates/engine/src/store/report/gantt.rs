@@ -31,7 +31,7 @@ pub(super) fn write(page: &mut Markdown, rows: &[ChartRow]) {
             let tag = match bar.kind {
                 BarKind::Blocked => "crit, ",
                 BarKind::Drain => "active, ",
-                BarKind::Other | BarKind::Verify => "done, ",
+                BarKind::Other | BarKind::Drained | BarKind::Verify => "done, ",
                 BarKind::Down | BarKind::Expected => "",
             };
             page.line(&format!(
