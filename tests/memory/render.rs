@@ -197,8 +197,8 @@ fn fifty_node_roll_summary_fits_80x24() {
         found.unwrap_or_default().to_owned()
     };
     assert!(line("done").contains("6/50") && line("done").contains("workers 3/47"), "{screen}");
-    assert!(line("now").contains("worker-4 draining 3/4"), "{screen}");
-    assert!(line("next").contains("(43 left)"), "{screen}");
+    assert!(line("worker-4").contains("PDB shop/web"), "{screen}");
+    assert!(line("ahead").contains("worker-3, worker-20: PDB shop/web"), "{screen}");
     let stuck = line("stuck");
     assert!(stuck.contains("worker-4 is draining, blocked by shop/web (requires 3, has 3)"), "{screen}");
     assert!(screen.contains("Roll stuck for 14m") && screen.contains("B resolve"), "{screen}");
