@@ -145,11 +145,7 @@ pub(super) async fn approved(backends: &Backends, id: &str, aborts: bool) -> Rec
 /// twice on another, and so on.
 async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expected_effects: &[&str]) {
     let uninterrupted = configured(scenario);
-    let view =
-        Box::pin(follow(&uninterrupted, Box::pin(start_run(&uninterrupted.backends, request)).await, |_| {
-            false
-        }))
-        .await;
+    let view = follow(&uninterrupted, start_run(&uninterrupted.backends, request).await, |_| false).await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
     let expected = effects(&uninterrupted);
     for effect in expected_effects {
@@ -157,7 +153,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
     }
     let stage = configured(scenario);
     let machines = [unconfigured(stage.backends.clone()), unconfigured(bobs_backends(&stage))];
-    let (mut run, mut seen) = (Box::pin(start_run(&stage.backends, request)).await, BTreeSet::new());
+    let (mut run, mut seen) = (start_run(&stage.backends, request).await, BTreeSet::new());
     for round in 0.. {
         let mut stopped = false;
         let stop_once = |step: &Step| {
@@ -165,7 +161,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
             stopped |= stops;
             stops
         };
-        let view = Box::pin(follow(&stage, run, stop_once)).await;
+        let view = follow(&stage, run, stop_once).await;
         if view.state == RunState::Done {
             break;
         }
@@ -179,9 +175,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
         let mut record = approved(backends, id, false).await;
         // The machine that started the run needs no approval.
         record.approval.take_if(|_| backends.settings.holder == stage.backends.settings.holder);
-        run = Box::pin(take_over(backends, &record, false))
-            .await
-            .unwrap_or_else(|report| panic!("{round}: {report}"));
+        run = take_over(backends, &record, false).await.unwrap_or_else(|report| panic!("{round}: {report}"));
     }
     assert_eq!(effects(&stage), expected);
     let applicable = view.steps.iter().filter(|step| step.step.not_applicable.is_none());
@@ -192,32 +186,33 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
 #[tokio::test(start_paused = true)]
 async fn reboot_resumes_from_every_step_without_configuration() {
     let effects = ["uname -r", "ran before", "ran after", "uploaded .age", "cp-2 booted 1"];
-    assert_resumes_from_every_step(SMALL, &request(Kind::Reboot, &["cp-2"]), &effects).await;
+    Box::pin(assert_resumes_from_every_step(SMALL, &request(Kind::Reboot, &["cp-2"]), &effects)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn roll_resumes_from_every_step_without_configuration() {
     let request = roll(RollAction::Reboot, &["worker-1", "worker-2"]);
-    assert_resumes_from_every_step(SMALL, &request, &["worker-2: uname -r"]).await;
+    Box::pin(assert_resumes_from_every_step(SMALL, &request, &["worker-2: uname -r"])).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn command_roll_resumes_from_every_step_without_configuration() {
     let request = roll(RollAction::Command("renew".to_owned()), &["worker-1", "worker-2"]);
     let effects = ["ran renew-worker-2-worker", "ran guard-worker-2", "ran check-worker-2"];
-    assert_resumes_from_every_step(SMALL, &request, &effects).await;
+    Box::pin(assert_resumes_from_every_step(SMALL, &request, &effects)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn upgrade_resumes_from_every_step_without_configuration() {
     let request = roll("upgrade:v1.34.3".parse().expect("an action"), &["cp-1", "cp-2", "cp-3"]);
-    assert_resumes_from_every_step(SMALL, &request, &["kubeadm upgrade node --patches="]).await;
+    Box::pin(assert_resumes_from_every_step(SMALL, &request, &["kubeadm upgrade node --patches="])).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn replacement_resumes_from_every_step_without_configuration() {
     let effects = ["ran provision-cp-2", "remove member cp-2"];
-    assert_resumes_from_every_step("lost-master", &request(Kind::Replace, &["cp-2"]), &effects).await;
+    Box::pin(assert_resumes_from_every_step("lost-master", &request(Kind::Replace, &["cp-2"]), &effects))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
