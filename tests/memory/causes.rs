@@ -10,7 +10,9 @@ fn blocked_drain_leads_to_the_log_of_the_crashing_pod() {
         console.wait_for("worker-2").await;
         console.type_line(":drain worker-2").await;
         console.wait_for_dialog("Drain worker-2?").await;
-        console.type_line(" worker-2").await;
+        console.type_text(" ").await;
+        console.wait_for_dialog("[x] --force").await;
+        console.type_line("worker-2").await;
         console.wait_for("v cause").await;
         console.type_text("v").await;
         console.wait_for("logs for ").await;
