@@ -2,11 +2,10 @@
 
 use crate::driver;
 use crossterm::event::{KeyCode, KeyModifiers};
-use pitstop::console::Dialog;
 
 #[test]
 fn blocked_drain_leads_to_the_log_of_the_crashing_pod() {
-    let model = driver::with_console("tight-budgets", async |console, _| {
+    driver::with_console("tight-budgets", async |console, _| {
         console.wait_for("worker-2").await;
         console.type_line(":drain worker-2").await;
         console.wait_for_dialog("Drain worker-2?").await;
@@ -15,16 +14,14 @@ fn blocked_drain_leads_to_the_log_of_the_crashing_pod() {
         console.type_line("worker-2").await;
         console.wait_for("v cause").await;
         console.type_text("v").await;
-        console.wait_for("logs for ").await;
+        console.wait_for("logs for search/ranker-").await;
         console.type_text("d").await;
         console.wait_for("CrashLoopBackOff").await;
         console.press(KeyCode::Esc, KeyModifiers::NONE).await;
         console.wait_for("v cause").await;
         console.type_text("v").await;
-        console.wait_for("logs for ").await;
+        console.wait_for("logs for search/ranker-").await;
+        console.wait_for("level=fatal").await;
         console.hang_up();
     });
-    let Some(Dialog::Tail(viewer)) = model.dialog() else { panic!("{:?}", model.dialog()) };
-    let pod = model.known.cluster.pods().rows().get(&viewer.pod).expect("a pod");
-    assert!(!pod.ready && pod.restarts > 0, "{pod:?}");
 }
