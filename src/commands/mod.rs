@@ -122,9 +122,8 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
         CliCommand::Sim { dir, rehearsal: demo_options, .. } => sim::serve(&dir, &demo_options).await,
         CliCommand::Replay { file, speed, step } => {
             let recording = replay::read(&file)?;
-            replay::play(recording, replay::ReplayOptions { speed, start_paused: step })
-                .await
-                .map(|()| Exit::Done)
+            let options = replay::ReplayOptions { speed, start_paused: step };
+            Box::pin(replay::play(recording, options)).await.map(|()| Exit::Done)
         }
         CliCommand::Check { hosts, output } => {
             let environment = Environment::new(global)?;

@@ -61,7 +61,11 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
     let first_blocking = pdbs_to_resolve(model).into_iter().next();
     match model.focus {
         Pane::RollingUpdate => {
-            let node = lists.rolling_update.current(&panes::track_keys(model)).cloned();
+            let is_visible = |node: &NodeName| {
+                lists.rolling_update.query.filter.is_empty()
+                    || panes::visible_tracks(model).iter().any(|track| track.name == *node)
+            };
+            let node = lists.rolling_update.selected.clone().filter(is_visible);
             let update = &model.watch.rolling_update;
             let of_node = node.and_then(|node| match &update.track(&node)?.load.block {
                 Some(block) => Some(block.budget.clone()),

@@ -147,8 +147,10 @@ impl RollingUpdate {
             late = late.max(time_remaining(track, p90));
         }
         let mut is_first = busy.is_empty();
+        let pending_roles: Vec<Role> =
+            self.counted_nodes().filter(|track| track.is_pending()).map(|track| track.role).collect();
         for role in Role::ALL {
-            let pending = self.counted_nodes().filter(|one| one.role == role && one.is_pending()).count();
+            let pending = pending_roles.iter().filter(|other| **other == role).count();
             if pending == 0 {
                 continue;
             }

@@ -35,6 +35,7 @@ mod target;
 mod timeline;
 mod tool_pod;
 mod tracker;
+mod trackers;
 
 pub use ahead::ExpectedBlock;
 pub use describe::format_hour_minute;
@@ -52,12 +53,10 @@ pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use tool_pod::FailingToolPod;
 pub use tracker::NodeTracker;
 
-use super::text::natural_cmp;
 use crate::block_log::BlockLog;
 use crate::selector::Selector;
 use crate::{ClusterState, NodeName, NodeRow, RunId, Stamp, Table};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The start of the ID of every watched update. No kind of run has this name.
@@ -125,7 +124,7 @@ pub struct RollingUpdate {
     pub timeline: Timeline,
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,
-    tracks: BTreeMap<NodeName, NodeTracker>,
+    tracks: trackers::Trackers,
     samples: Vec<UpdateSample>,
     /// The idle times between node updates, each with the role of the preceding node.
     intervals: Vec<(Role, Duration)>,
@@ -167,7 +166,7 @@ impl RollingUpdate {
     /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes, skipped roles and
     /// pools and, if the driver marked its nodes, all others.
     pub fn members(&self) -> Vec<&NodeTracker> {
-        sort_by_role_and_name(self.counted_nodes())
+        self.sorted_nodes().collect()
     }
 
     /// Returns the nodes that are part of the update, in no particular order.
@@ -177,6 +176,16 @@ impl RollingUpdate {
 
     fn counts_node(&self, track: &NodeTracker) -> bool {
         !track.is_extra && !track.is_skipped && (!self.is_listed || track.was_listed || track.is_touched())
+    }
+
+    /// Returns the counted nodes, sorted by role and name.
+    fn sorted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.tracks.sorted().filter(|track| self.counts_node(track))
+    }
+
+    /// Returns the counted nodes that are being updated or have failed.
+    fn unfinished_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.tracks.unfinished().filter(|track| self.counts_node(track))
     }
 
     fn is_driven_by(&self, tool: &str) -> bool {
@@ -192,7 +201,7 @@ impl RollingUpdate {
     fn leaving_surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
         let is_leaving =
             |track: &&NodeTracker| track.phase.is_active() && track.had_cordon && !track.is_disrupted;
-        self.surge_nodes().filter(is_leaving)
+        self.tracks.unfinished().filter(|track| track.is_extra).filter(is_leaving)
     }
 
     /// Returns the tracked state of `node`.
@@ -250,13 +259,13 @@ impl RollingUpdate {
 
     /// Returns the nodes in `phase`, sorted by role and name.
     pub fn in_phase(&self, phase: NodePhase) -> Vec<&NodeTracker> {
-        sort_by_role_and_name(self.counted_nodes().filter(|track| track.phase == phase))
+        self.sorted_nodes().filter(|track| track.phase == phase).collect()
     }
 
     /// Returns the nodes being updated and the surge nodes being drained, longest-running first.
     pub fn active_nodes(&self) -> Vec<&NodeTracker> {
         let mut all: Vec<&NodeTracker> = self
-            .counted_nodes()
+            .unfinished_nodes()
             .filter(|track| track.phase.is_active())
             .chain(self.leaving_surge_nodes())
             .collect();
@@ -279,12 +288,6 @@ impl RollingUpdate {
         let mut known = nodes.values().filter_map(|row| Some((row, self.tracks.get(&row.name)?)));
         known.any(|(row, track)| track.now.uid == row.uid && track.created == row.created)
     }
-}
-
-fn sort_by_role_and_name<'a>(tracks: impl Iterator<Item = &'a NodeTracker>) -> Vec<&'a NodeTracker> {
-    let mut all: Vec<&NodeTracker> = tracks.collect();
-    all.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
-    all
 }
 
 #[cfg(test)]

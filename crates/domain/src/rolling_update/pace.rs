@@ -115,12 +115,12 @@ impl RollingUpdate {
         if !self.is_rolling() || !self.is_live {
             return Vec::new();
         }
-        let unfinished = self.counted_nodes().filter(|track| track.phase.is_unfinished());
-        let tracks: Vec<&NodeTracker> = unfinished.chain(self.leaving_surge_nodes()).collect();
+        let tracks: Vec<&NodeTracker> = self.unfinished_nodes().chain(self.leaving_surge_nodes()).collect();
         // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
         let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
         let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.is_roll();
-        let at_rest_since = self.counted_nodes().map(|track| track.moved).max().filter(|_| is_at_rest);
+        let at_rest_since =
+            if is_at_rest { self.counted_nodes().map(|track| track.moved).max() } else { None };
         let mut all: Vec<Stall> =
             tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
         all.extend(self.idle_stall(now));

@@ -35,7 +35,7 @@ impl RollingUpdate {
 
     /// Returns the pending nodes, next first.
     pub fn queue(&self, now: Stamp) -> Vec<Turn<'_>> {
-        let pending = super::sort_by_role_and_name(self.counted_nodes().filter(|track| track.is_pending()));
+        let pending: Vec<&NodeTracker> = self.sorted_nodes().filter(|track| track.is_pending()).collect();
         let busy_until =
             self.active_nodes().into_iter().filter_map(|track| self.expected_end(track, now)).max();
         let mut previous_end = busy_until.or(self.last_completion()).unwrap_or(now);

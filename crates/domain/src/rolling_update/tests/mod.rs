@@ -14,6 +14,7 @@ use crate::{
     Amount, BudgetConstraint, BudgetRow, ClusterState, Delta, Liveness, Observation, PodKey, PodRow,
     Readiness,
 };
+use std::collections::BTreeMap;
 
 pub(super) const START: Stamp = Stamp(1_795_144_364_000);
 pub(super) const OLD_VERSION: &str = "v1.34.2";
