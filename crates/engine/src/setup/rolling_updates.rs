@@ -111,9 +111,10 @@ fn write_update(state_dir: &Path, context: &str, rolling_update: &RollingUpdate)
     let Some(started) = rolling_update.began() else { return Ok(()) };
     let dir = context_dir(state_dir, context);
     let stored = StoredUpdate { format: FORMAT_VERSION, context: context.to_owned(), rolling_update };
-    let contents = serde_json::to_vec(&stored)
-        .map_err(|error| failure!(Unexpected, "could not save the rolling update: {error}"))?;
-    write_atomically(&dir, &format!("{:015}.json", started.0), &contents)
+    // A large cluster's update has megabytes, so it is not buffered.
+    let path = dir.join(format!("{:015}.json", started.0));
+    fs::create_dir_all(&dir)
+        .and_then(|()| write_atomic(&path, |out| Ok(serde_json::to_writer(out, &stored)?)))
         .map_err(|error| write_failure(&dir, &error))?;
     prune(&dir);
     Ok(())
