@@ -6,7 +6,7 @@ use crate::filter::Filter;
 use crate::list::Query;
 use pitstop_domain::table::KeySetId;
 use std::cell::OnceCell;
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The cached order of one table. It is derived data, so a clone starts empty and all caches compare equal.
@@ -137,10 +137,16 @@ fn ordered_indexes<R>(
     match columns.iter().find(|column| column.name() == query.sort).and_then(|column| column.sort_key) {
         // The rows are already sorted by name.
         _ if query.sort == "name" && query.descending => indexes.reverse(),
-        Some(key) if query.descending => {
-            indexes.sort_by_cached_key(|index| Reverse(key(model, rows[*index])));
+        Some(key) => {
+            // Most keys have no text, and comparing two empty strings is slow with some C libraries.
+            let keyed = indexes.iter().map(|index| {
+                let (number, text) = key(model, rows[*index]);
+                ((number, Some(text).filter(|text| !text.is_empty())), *index)
+            });
+            let mut keyed: Vec<_> = keyed.collect();
+            keyed.sort_by(|(a, _), (b, _)| if query.descending { b.cmp(a) } else { a.cmp(b) });
+            indexes = keyed.into_iter().map(|(_, index)| index).collect();
         }
-        Some(key) => indexes.sort_by_cached_key(|index| key(model, rows[*index])),
         None => {}
     }
     indexes
