@@ -110,7 +110,7 @@ pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
 pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
     let roll = &model.watch.rolling_update;
     let rows: Vec<&NodeTracker> = if roll.is_roll() {
-        roll.counted_nodes().chain(roll.surge_nodes()).collect()
+        roll.sorted_nodes().chain(roll.surge_nodes()).collect()
     } else {
         roll.touched_nodes().collect()
     };

@@ -43,9 +43,9 @@ pub const COLUMNS: &[TrackColumn] = &[
     .filter_by(&["roles", "role"], |_, track| vec![track.role.label().to_owned()])
     .sort_by(|_, track| (track.role as i64, String::new())),
     TrackColumn::new("VERSION", ColumnWidth::fit_content(3), |_, track| {
-        text_cell(Tone::Muted, track.now.version.clone())
+        text_cell(Tone::Muted, track.now.version.to_string())
     })
-    .filter_by(&["version"], |_, track| vec![track.now.version.clone(), track.now.kernel.clone()]),
+    .filter_by(&["version"], |_, track| vec![track.now.version.to_string(), track.now.kernel.to_string()]),
 ];
 
 /// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes, finished nodes

@@ -54,7 +54,7 @@ impl RollingUpdate {
 
     /// Describes the recent updates, such as `2 nodes were recently rebooted`.
     pub fn describe_recent_activity(&self) -> String {
-        let number = self.touched_nodes().count();
+        let number = self.totals().touched;
         let were = if number == 1 { "was" } else { "were" };
         let verb = match self.aim {
             UpdateTarget::Rebooted => "rebooted",
@@ -129,7 +129,7 @@ impl RollingUpdate {
         let nodes = pluralize(members.len(), "node");
         let mut versions: Vec<(&str, usize)> = Vec::new();
         for track in &members {
-            match versions.iter_mut().find(|(version, _)| *version == track.now.version) {
+            match versions.iter_mut().find(|(version, _)| track.now.version == *version) {
                 Some((_, number)) => *number += 1,
                 None => versions.push((&track.now.version, 1)),
             }

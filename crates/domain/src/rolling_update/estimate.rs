@@ -120,7 +120,8 @@ impl RollingUpdate {
         let measured = self.samples.len();
         let busy: Vec<&NodeTracker> = self.active_nodes();
         if busy.is_empty()
-            && !self.counted_nodes().any(|track| track.is_pending() || track.phase == NodePhase::Failed)
+            && self.totals().pending() == 0
+            && !self.unfinished_nodes().any(|track| track.phase == NodePhase::Failed)
             && let Some(reason) = self.describe_final_wait()
         {
             return Err(reason);
@@ -147,10 +148,8 @@ impl RollingUpdate {
             late = late.max(time_remaining(track, p90));
         }
         let mut is_first = busy.is_empty();
-        let pending_roles: Vec<Role> =
-            self.counted_nodes().filter(|track| track.is_pending()).map(|track| track.role).collect();
         for role in Role::ALL {
-            let pending = pending_roles.iter().filter(|other| **other == role).count();
+            let pending = self.totals().pending_with(role);
             if pending == 0 {
                 continue;
             }
@@ -190,7 +189,7 @@ impl RollingUpdate {
     }
 
     pub(super) fn last_completion(&self) -> Option<Stamp> {
-        self.counted_nodes().filter(|track| track.updates > 0).filter_map(|track| track.done_at).max()
+        self.totals().last_completion
     }
 
     /// Estimates the end without samples, from the times at which the completed nodes became Ready.
@@ -199,8 +198,10 @@ impl RollingUpdate {
         if !self.aim.identifies_pending_nodes() && self.args.since.is_none() {
             return None;
         }
-        let members: Vec<&NodeTracker> = self.counted_nodes().collect();
-        let done = members.iter().filter(|track| track.phase == NodePhase::Done);
+        if self.progress().0 <= MIN_SAMPLES {
+            return None;
+        }
+        let done = self.counted_nodes().filter(|track| track.phase == NodePhase::Done);
         let mut stamps: Vec<Stamp> =
             done.filter_map(|track| track.done_at).filter(|at| now.since(*at) < RECENT).collect();
         stamps.sort();
@@ -208,7 +209,8 @@ impl RollingUpdate {
         let measured = stamps.len();
         let (median, p90) = median_and_p90(gaps).filter(|_| measured > MIN_SAMPLES)?;
         let last = stamps.last().copied()?;
-        let pending = members.iter().filter(|track| track.is_pending() || track.phase.is_active()).count();
+        let pending =
+            self.totals().pending() + self.unfinished_nodes().filter(|track| track.phase.is_active()).count();
         let pending = u32::try_from(pending).ok()?;
         let idle = now.since(last);
         let ends = now.plus((median * pending).saturating_sub(idle.min(median)));

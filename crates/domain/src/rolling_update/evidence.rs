@@ -29,6 +29,13 @@ impl NodeTracker {
         self.has_evidence || self.was_stuck || (self.updates > 0 && (!self.changed.is_empty() || was_drained))
     }
 
+    /// Returns whether a touched node is evidence of a rolling update.
+    pub(super) fn is_evidence(&self, was_mixed: bool) -> bool {
+        // The evictions of an update that was in progress at the first observation were missed.
+        let is_interrupted = self.phase == NodePhase::Down || self.load.blocking().is_some();
+        self.shows_update() || (was_mixed && self.midway && is_interrupted)
+    }
+
     /// Returns whether the node is cordoned and nothing else has happened to it.
     pub(super) fn is_only_cordoned(&self) -> bool {
         matches!(self.phase, NodePhase::Cordoned | NodePhase::Draining)
@@ -47,26 +54,10 @@ impl RollingUpdate {
         if self.args.is_explicit() || self.has_actor || self.has_surge_evidence {
             return true;
         }
-        let (mut members, mut touched, mut is_evident) = (0_usize, 0_usize, false);
-        for track in self.counted_nodes() {
-            if track.marks.to_come.is_some() || track.was_stuck {
-                return true;
-            }
-            members += 1;
-            // Single-node pitstop runs and crashes do not count, however many there are.
-            if !track.is_touched() || track.is_single || track.has_crashed() {
-                continue;
-            }
-            // The evictions of an update that was in progress at the first observation were missed.
-            let is_interrupted = track.phase == NodePhase::Down || track.load.blocking().is_some();
-            let shows_update = track.shows_update() || (self.was_mixed && track.midway && is_interrupted);
-            is_evident |= shows_update;
-            touched += usize::from(shows_update || !track.may_be_scaled_down());
-            if is_evident && (touched > 1 || self.was_mixed) {
-                return true;
-            }
-        }
-        is_evident && members == 1 && self.selector.is_some()
+        let totals = self.totals();
+        let is_sole_target = totals.nodes() == 1 && self.selector.is_some();
+        let is_several = totals.involved > 1 || self.was_mixed;
+        totals.has_marked || totals.has_stuck || totals.is_evident && (is_several || is_sole_target)
     }
 
     /// Returns whether nothing but cordons has been observed.

@@ -1,17 +1,19 @@
 //! Tracks the node properties that an update can change.
 
-use crate::NodeRow;
+use crate::{NodeRow, Text};
 use serde::{Deserialize, Serialize};
 
 /// The properties of a node that an update can change. An empty string means unknown.
+///
+/// Each tracker has three, which usually are clones and then share their text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
     /// `metadata.uid` of the Node object.
-    pub uid: String,
-    pub boot_id: String,
-    pub version: String,
-    pub kernel: String,
-    pub os_image: String,
+    pub uid: Text,
+    pub boot_id: Text,
+    pub version: Text,
+    pub kernel: Text,
+    pub os_image: Text,
 }
 
 /// A property that changed, ordered from most to least significant.
@@ -36,18 +38,21 @@ impl NodeIdentity {
     /// Reads the identity of a node.
     pub fn from_row(row: &NodeRow) -> Self {
         Self {
-            uid: row.uid.clone(),
-            boot_id: row.boot_id.clone(),
-            version: row.version.clone(),
-            kernel: row.kernel.clone(),
-            os_image: row.os_image.clone(),
+            uid: row.uid.as_str().into(),
+            boot_id: row.boot_id.as_str().into(),
+            version: row.version.as_str().into(),
+            kernel: row.kernel.as_str().into(),
+            os_image: row.os_image.as_str().into(),
         }
     }
 
     /// Returns whether this is the identity of `row`.
     pub(super) fn matches(&self, row: &NodeRow) -> bool {
-        (&self.uid, &self.boot_id, &self.version, &self.kernel, &self.os_image)
-            == (&row.uid, &row.boot_id, &row.version, &row.kernel, &row.os_image)
+        self.uid == row.uid
+            && self.boot_id == row.boot_id
+            && self.version == row.version
+            && self.kernel == row.kernel
+            && self.os_image == row.os_image
     }
 
     /// Returns whether the kubelet version, the OS image and the kernel are the same, as far as they are known.
@@ -64,7 +69,7 @@ impl NodeIdentity {
             (IdentityChange::Node, &self.uid, &later.uid),
             (IdentityChange::Boot, &self.boot_id, &later.boot_id),
         ];
-        let differs = |(change, before, after): (IdentityChange, &String, &String)| {
+        let differs = |(change, before, after): (IdentityChange, &Text, &Text)| {
             (!before.is_empty() && !after.is_empty() && before != after).then_some(change)
         };
         pairs.into_iter().filter_map(differs).collect()
@@ -105,7 +110,7 @@ mod tests {
             version: "v1".into(),
             ..NodeIdentity::default()
         };
-        let after = NodeIdentity { version: String::new(), boot_id: "2".into(), ..before.clone() };
+        let after = NodeIdentity { version: Text::new(), boot_id: "2".into(), ..before.clone() };
         assert_eq!(before.changes(&after), [IdentityChange::Boot]);
         assert_eq!(before.describe_changes(&after), "new boot ID");
         let replaced = NodeIdentity { uid: "b".into(), version: "v2".into(), ..after };

@@ -34,6 +34,7 @@ mod surge;
 mod target;
 mod timeline;
 mod tool_pod;
+mod totals;
 mod tracker;
 mod trackers;
 
@@ -179,7 +180,7 @@ impl RollingUpdate {
     }
 
     /// Returns the counted nodes, sorted by role and name.
-    fn sorted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+    pub fn sorted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
         self.tracks.sorted().filter(|track| self.counts_node(track))
     }
 
@@ -218,7 +219,7 @@ impl RollingUpdate {
     /// indicates that more follow.
     pub fn is_tentative(&self) -> bool {
         let is_explicit = self.args.is_explicit() || self.has_actor || self.knows_pending_nodes();
-        !is_explicit && self.active_nodes().is_empty() && self.touched_nodes().count() < 3
+        !is_explicit && self.active_nodes().is_empty() && self.totals().touched < 3
     }
 
     /// Returns whether the update has started and not yet ended.
@@ -238,23 +239,6 @@ impl RollingUpdate {
     pub fn id(&self) -> Option<RunId> {
         let began = jiff::Timestamp::from_millisecond(self.began()?.0).ok()?;
         Some(RunId(format!("{UPDATE_ID_PREFIX}{}", began.strftime("-%Y%m%d-%H%M%S"))))
-    }
-
-    /// Returns the completed and total node counts for each role that has nodes.
-    pub fn counts(&self) -> Vec<RoleCount> {
-        let mut counts = Role::ALL.map(|role| RoleCount { role, done: 0, total: 0 });
-        for track in self.counted_nodes() {
-            if let Some(count) = counts.iter_mut().find(|count| count.role == track.role) {
-                count.done += usize::from(track.phase == NodePhase::Done);
-                count.total += 1;
-            }
-        }
-        counts.into_iter().filter(|count| count.total > 0).collect()
-    }
-
-    /// Returns the numbers of completed and total nodes.
-    pub fn progress(&self) -> (usize, usize) {
-        self.counts().iter().fold((0, 0), |(done, total), count| (done + count.done, total + count.total))
     }
 
     /// Returns the nodes in `phase`, sorted by role and name.

@@ -18,6 +18,8 @@ const DEFAULT_DOWN_TIMEOUT: Duration = Duration::from_mins(15);
 const POD_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum interval between pod counts.
 const POD_COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval for a large cluster, in which a count takes longer than a frame.
+const BATCHED_POD_COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of unready critical pods to list.
 const MAX_UNREADY_PODS: usize = 3;
 /// A longer gap between observations counts as missing data.
@@ -406,7 +408,8 @@ impl RollingUpdate {
     }
 
     fn count_pods(&mut self, now: Stamp, cluster: &ClusterState) {
-        let is_due = self.tallied.is_none_or(|at| now.since(at) >= POD_COUNT_INTERVAL);
+        let interval = if self.is_batched(cluster) { BATCHED_POD_COUNT_INTERVAL } else { POD_COUNT_INTERVAL };
+        let is_due = self.tallied.is_none_or(|at| now.since(at) >= interval);
         if cluster.has_pods_and_budgets() && is_due {
             self.tallied = Some(now);
             self.pods = Some(PodCounts::from_pods(cluster.pods().rows()));

@@ -82,7 +82,7 @@ impl RollingUpdate {
             return RollPace::Stuck(stall);
         }
         let busy = self.active_nodes();
-        let moved = self.counted_nodes().map(|track| track.moved).max().unwrap_or_default();
+        let moved = self.totals().moved.unwrap_or_default();
         let quiet = now.since(moved);
         if quiet < QUIET_AFTER {
             return RollPace::Moving;
@@ -119,8 +119,7 @@ impl RollingUpdate {
         // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
         let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
         let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.is_roll();
-        let at_rest_since =
-            if is_at_rest { self.counted_nodes().map(|track| track.moved).max() } else { None };
+        let at_rest_since = if is_at_rest { self.totals().moved } else { None };
         let mut all: Vec<Stall> =
             tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
         all.extend(self.idle_stall(now));
@@ -189,12 +188,12 @@ impl RollingUpdate {
     fn idle_stall(&self, now: Stamp) -> Option<Stall> {
         const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
         const MIN_TIMEOUT: Duration = Duration::from_mins(2);
-        let members = || self.counted_nodes();
-        let pending = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
-        if pending == 0 || members().any(|track| track.phase.is_unfinished()) || !self.is_roll() {
+        let totals = self.totals();
+        let pending = totals.pending();
+        if pending == 0 || self.unfinished_nodes().next().is_some() || !self.is_roll() {
             return None;
         }
-        let since = members().map(|track| track.since.max(track.moved)).max()?;
+        let since = totals.changed?;
         let timeout = match self.interval(None) {
             Some((_, p90)) if self.samples.len() > MIN_SAMPLES => (p90 * (STALL_FACTOR + 1)).max(MIN_TIMEOUT),
             _ => DEFAULT_TIMEOUT,

@@ -5,7 +5,7 @@
 
 use super::observe::FORGET_AFTER;
 use super::{IdentityChange, NodeTracker, Role, RollStage, RollingUpdate, UpdateTarget};
-use crate::{ClusterState, NodeName, Stamp};
+use crate::{ClusterState, NodeName, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,13 +25,13 @@ pub(super) struct Arrival {
 }
 
 /// The kubelet versions of the surge nodes, by role and pool.
-pub(super) struct SurgeVersions(BTreeSet<(Role, Option<String>, String)>);
+pub(super) struct SurgeVersions(BTreeSet<(Role, Option<String>, Text)>);
 
 impl SurgeVersions {
     /// Returns whether a surge node in the pool of `track` runs another version, which a scale-up would not cause.
     pub(super) fn differ_from(&self, track: &NodeTracker) -> bool {
         let version = &track.now.version;
-        let differs = |(role, pool, other): &(Role, Option<String>, String)| {
+        let differs = |(role, pool, other): &(Role, Option<String>, Text)| {
             *role == track.role && *pool == track.pool && other != version
         };
         !version.is_empty() && self.0.iter().any(differs)
@@ -111,16 +111,15 @@ impl RollingUpdate {
     }
 
     /// Returns the kubelet versions that the update is known to replace.
-    fn outdated_versions(&self) -> BTreeSet<String> {
+    fn outdated_versions(&self) -> BTreeSet<Text> {
         let has_upgraded =
             |track: &NodeTracker| track.updates > 0 && track.changed.contains(&IdentityChange::Version);
-        let outdated: BTreeSet<&String> = if let Some(version) = &self.args.to_version {
+        let outdated: BTreeSet<&Text> = if let Some(version) = &self.args.to_version {
             let target = UpdateTarget::Version(version.clone());
             self.surge_nodes().filter(|track| !target.is_met(track)).map(|track| &track.now.version).collect()
         } else if self.is_rolling() {
             let upgraded = self.tracks.values().filter(|track| has_upgraded(track));
-            let is_target =
-                |version: &String| matches!(&self.aim, UpdateTarget::Version(to) if to == version);
+            let is_target = |version: &Text| matches!(&self.aim, UpdateTarget::Version(to) if version == to);
             upgraded.map(|track| &track.start.version).filter(|version| !is_target(version)).collect()
         } else {
             BTreeSet::new()

@@ -74,9 +74,9 @@ impl UpdateTarget {
         if let Some((change, track)) = changes.max_by_key(|(change, track)| (Reverse(*change), track.done_at))
         {
             return match change {
-                IdentityChange::Version => Self::Version(track.now.version.clone()),
-                IdentityChange::Image => Self::Image(track.now.os_image.clone()),
-                IdentityChange::Kernel => Self::Kernel(track.now.kernel.clone()),
+                IdentityChange::Version => Self::Version(track.now.version.to_string()),
+                IdentityChange::Image => Self::Image(track.now.os_image.to_string()),
+                IdentityChange::Kernel => Self::Kernel(track.now.kernel.to_string()),
                 IdentityChange::Node => Self::Replaced,
                 IdentityChange::Boot => Self::Rebooted,
             };
@@ -160,9 +160,7 @@ impl RollingUpdate {
 
     /// Returns whether the pending nodes are known, either from the target or because the driving tool marked them.
     pub fn knows_pending_nodes(&self) -> bool {
-        self.aim.identifies_pending_nodes()
-            || self.is_listed
-            || self.counted_nodes().any(|track| track.marks.to_come.is_some())
+        self.aim.identifies_pending_nodes() || self.is_listed || self.totals().has_marked
     }
 }
 

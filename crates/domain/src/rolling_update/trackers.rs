@@ -1,6 +1,7 @@
 //! The trackers of all nodes, with the lookups that a frame of the console needs many times.
 
 use super::NodeTracker;
+use super::totals::{Basis, Totals};
 use crate::NodeName;
 use crate::text::natural_cmp;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ pub(super) struct Trackers {
     /// The positions in `by_name`, sorted by role and name.
     #[serde(skip)]
     order: OnceLock<Vec<usize>>,
+    #[serde(skip)]
+    totals: OnceLock<(Basis, Totals)>,
 }
 
 impl Trackers {
@@ -30,6 +33,12 @@ impl Trackers {
             unfinished.map(|(name, _)| name.clone()).collect()
         });
         names.iter().filter_map(|name| self.by_name.get(name))
+    }
+
+    /// Returns the result of `count`, which is cached for the `basis` of the first call.
+    pub(super) fn totals(&self, basis: Basis, count: impl Fn() -> Totals) -> Totals {
+        let (cached_for, totals) = self.totals.get_or_init(|| (basis, count()));
+        if *cached_for == basis { *totals } else { count() }
     }
 
     /// Returns all nodes, sorted by role and name.
@@ -61,6 +70,7 @@ impl DerefMut for Trackers {
     fn deref_mut(&mut self) -> &mut ByName {
         self.unfinished.take();
         self.order.take();
+        self.totals.take();
         &mut self.by_name
     }
 }

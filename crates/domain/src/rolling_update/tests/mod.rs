@@ -88,7 +88,7 @@ impl Simulation {
 
     pub(super) fn observe(&mut self) {
         let phases = |update: &RollingUpdate| -> BTreeMap<String, NodePhase> {
-            update.counted_nodes().map(|track| (track.now.uid.clone(), track.phase)).collect()
+            update.counted_nodes().map(|track| (track.now.uid.to_string(), track.phase)).collect()
         };
         let before = phases(&self.rolling_update);
         self.rolling_update.observe(self.now, &self.cluster);
