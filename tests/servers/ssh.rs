@@ -47,7 +47,9 @@ async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
     let options_with = |files: &[PathBuf]| SshOptions { identity_files: files.to_vec(), ..server.options() };
     assert_eq!(whoami(server.options()).await.expect("ed25519"), server.user);
     for kind in ["rsa", "ecdsa"] {
-        let key = generate_key(server.dir.path(), kind, kind, "");
+        // The SSH library cannot read one ECDSA key in 512, whose private number is a byte shorter.
+        let mut keys = (0..3).map(|at| generate_key(server.dir.path(), &format!("{kind}{at}"), kind, ""));
+        let key = keys.find(|key| russh::keys::load_secret_key(key, None).is_ok()).expect(kind);
         server.authorize(&key);
         assert_eq!(whoami(options_with(&[key])).await.expect(kind), server.user);
     }
