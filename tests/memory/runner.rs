@@ -11,6 +11,7 @@ mod roles;
 mod scheduled;
 mod snapshots;
 mod watchdog;
+mod wrap_up;
 
 use crate::test_env::TestEnv;
 use job::{TestJob, WAIT};

@@ -5,12 +5,13 @@
 use crate::case::{Cluster, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User};
 use crate::front_end::{flags, parse, policy};
 use crate::generate::Dice;
-use crate::history::{Entry, Fact, Mark};
+use crate::history::{Entry, Fact, Goal, Mark};
 use crate::invariants::{self, Violation};
 use crate::job;
 use crate::network::Link;
 use crate::play::{Played, final_history, in_virtual_time};
 use crate::process::Process;
+use crate::test_env::TestEnv;
 use crate::world::World;
 use parking_lot::Mutex;
 use pitstop::backend::notifier::Notifier;
@@ -38,11 +39,12 @@ const BACKOFF_LIMIT: usize = 4;
 const WATCHDOG_INTERVAL: Duration = Duration::from_mins(5);
 
 /// The part of the chart's values that a night can change.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Release {
     interval_seconds: u64,
     /// If 0, there is no patch command.
     patch_seconds: u64,
+    has_hooks: bool,
 }
 
 /// A reboot that a node needs.
@@ -51,16 +53,22 @@ struct Need {
     calm_nights: usize,
 }
 
+/// What the Jobs of both CronJobs share.
+struct Chart {
+    world: Arc<World>,
+    release: Mutex<Release>,
+    processes: Mutex<Vec<Arc<Process>>>,
+    /// When each notification of a problem was sent.
+    notices: Mutex<Vec<Duration>>,
+}
+
 struct Month {
     world: Arc<World>,
+    chart: Arc<Chart>,
     dice: Dice,
-    release: Release,
-    processes: Vec<Arc<Process>>,
-    /// Whether the last Job failed.
-    has_failed: bool,
     needs: BTreeMap<String, Need>,
-    /// When each notification of a problem was sent.
-    notices: Arc<Mutex<Vec<Duration>>>,
+    /// How often each host has come to need a reboot.
+    totals: BTreeMap<String, usize>,
     violations: Vec<Violation>,
 }
 
@@ -71,26 +79,24 @@ pub fn play(seed: u64) -> Played {
             control_planes: dice.pick(&[3, 3, 3, 1]),
             workers: 3,
             host_pods: dice.chance(50),
-            hooks: dice.chance(25),
             ..Cluster::default()
         };
         let world = World::start(&cluster, dice.chance(25)).await;
         world.note(format!("{cluster:?}"));
         crate::programs::install(&world);
-        for machine in world.sim.machines() {
-            world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_required = false);
+        let nodes: Vec<String> = world.sim.machines().iter().map(|it| it.name().to_owned()).collect();
+        for node in &nodes {
+            world.sim.host(node).expect("a host").update_faults(|it| it.reboot_required = false);
+            world.history.add(Fact::Needs { node: node.clone(), reboots: 0 });
         }
-        let mut month = Month {
-            world,
-            dice,
-            release: Release { interval_seconds: 1, patch_seconds: 0 },
-            processes: Vec::new(),
-            has_failed: false,
-            needs: BTreeMap::new(),
-            notices: Arc::default(),
-            violations: Vec::new(),
-        };
-        tokio::task::spawn_local(watch(month.process(Vec::new()), month.notices.clone()));
+        // Enabling the CronJob confirms all of its runs, so the invariants treat them as one.
+        world.history.add(Fact::Confirmed { run: 0, goal: Goal::Reboot, nodes, max_unavailable: Some(1) });
+        let (release, processes, notices) = Default::default();
+        let chart = Arc::new(Chart { world: world.clone(), release, processes, notices });
+        tokio::task::spawn_local(chart.clone().watch());
+        let (needs, totals, violations) = Default::default();
+        let mut month = Month { world, chart, dice, needs, totals, violations };
+        month.upgrade_release();
         for night in 1..=NIGHTS {
             Box::pin(month.play_night(night)).await;
             if !month.violations.is_empty() {
@@ -102,26 +108,58 @@ pub fn play(seed: u64) -> Played {
     played.unwrap_or_else(|_| panic!("seed {seed} panicked"))
 }
 
-/// Runs the watchdog, which meets no faults of its own.
-async fn watch(process: Arc<Process>, notices: Arc<Mutex<Vec<Duration>>>) {
-    let (env, policy) = (process.connect(), policy());
-    let watchdog = Watchdog { backends: &env.backends, policy: &policy, namespace: job::NAMESPACE };
-    loop {
-        sleep(WATCHDOG_INTERVAL).await;
-        for alarm in Box::pin(watchdog.inspect()).await.unwrap_or_default() {
-            process.print(&format!("watchdog: {}", alarm.notice.text));
-            notices.lock().push(process.world.history.elapsed());
-            drop(watchdog.acknowledge(&alarm).await);
+impl Chart {
+    fn process(&self, faults: Vec<ScheduledFault>) -> Arc<Process> {
+        let invocation = Invocation { front_end: FrontEnd::Job, faults, ..Invocation::new("", User::First) };
+        let mut processes = self.processes.lock();
+        let process = Process::new(&self.world, 0, invocation, &processes);
+        self.world.history.add(Fact::Started { process: process.number, run: 0 });
+        processes.push(process.clone());
+        process
+    }
+
+    fn notify(&self) {
+        self.notices.lock().push(self.world.history.elapsed());
+    }
+
+    /// Runs the watchdog, which meets no faults of its own.
+    async fn watch(self: Arc<Self>) {
+        let mut schedule = tokio::time::interval(WATCHDOG_INTERVAL);
+        loop {
+            schedule.tick().await;
+            let (process, policy) = (self.process(Vec::new()), policy());
+            let name = format!("watchdog-{}", process.number);
+            let identity = RunnerIdentity {
+                pod: name.clone(),
+                namespace: job::NAMESPACE.to_owned(),
+                node: "elsewhere".into(),
+                job: name.clone(),
+                job_uid: name,
+                is_scheduled: true,
+                requested_by: None,
+                snapshot_volume: None,
+            };
+            let env = connect(&process, &identity, *self.release.lock());
+            let watchdog = Watchdog { backends: &env.backends, policy: &policy, namespace: job::NAMESPACE };
+            // Its next Job replaces this one.
+            let alarms = tokio::time::timeout(WATCHDOG_INTERVAL, Box::pin(watchdog.inspect())).await;
+            for alarm in alarms.ok().and_then(Result::ok).unwrap_or_default() {
+                process.print(&format!("watchdog: {}", alarm.notice.text));
+                self.notify();
+                drop(watchdog.acknowledge(&alarm).await);
+            }
+            process.network.switch(Link::Cut);
         }
     }
 }
 
 impl Month {
-    fn process(&mut self, faults: Vec<ScheduledFault>) -> Arc<Process> {
-        let invocation = Invocation { front_end: FrontEnd::Job, faults, ..Invocation::new("", User::First) };
-        let process = Process::new(&self.world, 0, invocation, &self.processes);
-        self.processes.push(process.clone());
-        process
+    fn upgrade_release(&mut self) {
+        let (interval_seconds, patch_seconds) = (self.dice.pick(&[1, 2]), self.dice.pick(&[0, 5, 10]));
+        let release = Release { interval_seconds, patch_seconds, has_hooks: self.dice.chance(30) };
+        if std::mem::replace(&mut *self.chart.release.lock(), release).has_hooks != release.has_hooks {
+            self.world.history.add(Fact::HooksConfigured(release.has_hooks));
+        }
     }
 
     fn violate(&mut self, class: &str, detail: String) {
@@ -131,10 +169,8 @@ impl Month {
     async fn play_night(&mut self, night: usize) {
         let world = self.world.clone();
         let is_calm = night + CALM_NIGHTS > NIGHTS || self.dice.chance(80);
-        // A run that has failed needs a person if the configuration changes before the next Job.
-        if self.dice.chance(15) && !self.has_failed {
-            let (interval_seconds, patch_seconds) = (self.dice.pick(&[1, 2]), self.dice.pick(&[0, 5, 10]));
-            self.release = Release { interval_seconds, patch_seconds };
+        if self.dice.chance(25) {
+            self.upgrade_release();
         }
         // Most faults only matter while a node is serviced.
         for machine in world.sim.machines() {
@@ -143,19 +179,22 @@ impl Month {
             if is_eligible && self.dice.chance(if is_calm { 2 } else { 35 }) {
                 world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_required = true);
                 let need = Need { reboots: machine.reboots(), calm_nights: 0 };
-                self.needs.entry(machine.name().to_owned()).or_insert(need);
+                let node = machine.name().to_owned();
+                self.needs.entry(node.clone()).or_insert(need);
+                let total = self.totals.entry(node.clone()).or_default();
+                *total += 1;
+                world.history.add(Fact::Needs { node, reboots: *total });
             }
         }
         world.note(format!(
             "NIGHT {night}, calm: {is_calm}, {:?}, due: {:?}",
-            self.release,
+            *self.chart.release.lock(),
             self.needs.keys()
         ));
         let blocked = self.undrainable_nodes();
         let name = format!("night-{night}");
         let condition = Box::pin(self.run_job(&name, is_calm)).await;
         job::end_job(&world, &name, condition);
-        self.has_failed = condition == "Failed";
         if !is_calm {
             self.await_morning().await;
         }
@@ -185,7 +224,7 @@ impl Month {
     /// Removes old Jobs as the CronJob's controller would, and the disks of their pods.
     fn collect_garbage(&self, night: usize) {
         let (store, name) = (self.world.sim.store(), format!("night-{}", night.saturating_sub(2)));
-        for process in &self.processes {
+        for process in self.chart.processes.lock().iter() {
             if store.remove(&PODS, job::NAMESPACE, &format!("{name}-{}", process.number)).is_some() {
                 drop(std::fs::remove_dir_all(&process.state_dir));
             }
@@ -215,7 +254,7 @@ impl Month {
                 continue;
             }
             let faults = (0..counts.pop().unwrap_or_default()).map(|_| self.fault()).collect();
-            let (process, node) = (self.process(faults), self.dice.pick(&nodes));
+            let (process, node) = (self.chart.process(faults), self.dice.pick(&nodes));
             let identity = job::create_pod(&process, name, &node, true);
             match Box::pin(self.run_pod(&process, identity, deadline)).await.map(Exit::code) {
                 Some(0) => return "Complete",
@@ -223,7 +262,11 @@ impl Month {
                 Some(75 | 130) => {}
                 _ => failures += 1,
             }
-            sleep(Duration::from_secs(10)).await;
+            let cannot_start = !is_calm && self.dice.chance(20);
+            if cannot_start {
+                self.world.note("FAULT: no successor can start for 15m".to_owned());
+            }
+            sleep(if cannot_start { Duration::from_mins(15) } else { Duration::from_secs(10) }).await;
         }
         "Failed"
     }
@@ -239,7 +282,8 @@ impl Month {
         let machine = world.sim.machine(&node).expect("a machine").clone();
         world.note(format!("process {} on {node}", process.number));
         process.reach(Trigger::Start);
-        let mut task = tokio::task::spawn_local(execute(process.clone(), identity, self.release));
+        let mut task =
+            tokio::task::spawn_local(execute(process.clone(), identity, *self.chart.release.lock()));
         let exit = loop {
             tokio::select! {
                 biased;
@@ -254,7 +298,7 @@ impl Month {
         process.ended.cancel();
         // A runner reports every result but these.
         if exit.is_some_and(|exit| !matches!(exit, Exit::Done | Exit::HandedOver)) {
-            self.notices.lock().push(world.history.elapsed());
+            self.chart.notify();
         }
         if exit.is_none() && machine.is_on() && self.dice.chance(50) {
             let (machine, minutes) = (machine.clone(), self.dice.pick(&[3, 20, 40]));
@@ -314,7 +358,7 @@ impl Month {
 
     fn judge(mut self) -> Played {
         let history = final_history(&self.world);
-        let notices = self.notices.lock().clone();
+        let notices = self.chart.notices.lock().clone();
         for (node, since, until) in cordons(&history) {
             let is_told = notices.iter().any(|at| (since..=since + MAX_SILENCE).contains(at));
             if until.unwrap_or_else(|| self.world.history.elapsed()) > since + MAX_SILENCE && !is_told {
@@ -324,11 +368,7 @@ impl Month {
                 self.violate("nights/cordoned", format!("{node} stays cordoned after {}s", since.as_secs()));
             }
         }
-        // No person has confirmed a run, so the invariants that compare a process with its run do not apply.
-        let is_of_cluster =
-            |entry: &&Entry| !matches!(entry.fact, Fact::Wrote { .. } | Fact::Reported { .. });
-        let facts: Vec<Entry> = history.iter().filter(is_of_cluster).cloned().collect();
-        self.violations.extend(invariants::check(&facts));
+        self.violations.extend(invariants::check(&history));
         Played { history, violations: self.violations, reached: self.world.reached.lock().clone() }
     }
 }
@@ -348,17 +388,27 @@ fn cordons(history: &[Entry]) -> Vec<(String, Duration, Option<Duration>)> {
     found
 }
 
-async fn execute(process: Arc<Process>, identity: RunnerIdentity, release: Release) -> Exit {
-    sleep(Duration::from_secs(5)).await;
-    let env = process.connect();
-    let mut backends = env.backends.clone();
-    backends.settings.holder = identity.holder();
-    backends.settings.runner = Some(identity.clone());
-    backends.settings.service.patch = (release.patch_seconds > 0).then(|| CommandSpec {
+/// Returns the backends of a pod, with the configuration of `release`.
+fn connect(process: &Arc<Process>, identity: &RunnerIdentity, release: Release) -> TestEnv {
+    let mut env = process.connect();
+    let settings = &mut env.backends.settings;
+    settings.holder = identity.holder();
+    settings.runner = Some(identity.clone());
+    settings.service.patch = (release.patch_seconds > 0).then(|| CommandSpec {
         argv: vec!["sleep".to_owned(), release.patch_seconds.to_string()],
         timeout: Duration::from_mins(5),
     });
-    backends.apply_host_access();
+    if release.has_hooks {
+        crate::programs::configure_hooks(&mut settings.service);
+    }
+    env.backends.apply_host_access();
+    env
+}
+
+async fn execute(process: Arc<Process>, identity: RunnerIdentity, release: Release) -> Exit {
+    sleep(Duration::from_secs(5)).await;
+    let env = connect(&process, &identity, release);
+    let backends = env.backends.clone();
     let command = format!(
         "roll --all --if-needed --no-canary --node-interval {0}s --control-plane-interval {0}s",
         release.interval_seconds

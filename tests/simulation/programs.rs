@@ -23,15 +23,20 @@ fn command(args: &str) -> CommandSpec {
     CommandSpec { argv, timeout: Duration::from_mins(2) }
 }
 
+/// Adds hooks and a health check to a user's configuration.
+pub fn configure_hooks(service: &mut ServiceOptions) {
+    (service.before, service.after) = (Some(command("before")), Some(command("after")));
+    service.health.before_node = Some(command("before {node}"));
+    service.health.after_node = Some(command("after {node}"));
+    let CommandSpec { argv, timeout } = command("health");
+    let check = HealthCheck { name: "storage".to_owned(), args: argv, timeout, ..HealthCheck::default() };
+    service.health.checks.push(HealthCheck { command_timeout: timeout, ..check });
+}
+
 /// Adds the programs that the cluster of the case has to a user's configuration.
 pub fn configure(service: &mut ServiceOptions, world: &World) {
     if world.spec.hooks {
-        (service.before, service.after) = (Some(command("before")), Some(command("after")));
-        service.health.before_node = Some(command("before {node}"));
-        service.health.after_node = Some(command("after {node}"));
-        let CommandSpec { argv, timeout } = command("health");
-        let check = HealthCheck { name: "storage".to_owned(), args: argv, timeout, ..HealthCheck::default() };
-        service.health.checks.push(HealthCheck { command_timeout: timeout, ..check });
+        configure_hooks(service);
     }
     if !world.spec.programs {
         return;
@@ -57,7 +62,7 @@ pub fn configure(service: &mut ServiceOptions, world: &World) {
 /// Makes the programs that this thread starts act on `world`.
 pub fn install(world: &Arc<World>) {
     if world.spec.hooks {
-        world.history.add(Fact::HooksConfigured);
+        world.history.add(Fact::HooksConfigured(true));
     }
     let world = Arc::downgrade(world);
     substitute_on_thread(move |args| {

@@ -153,8 +153,13 @@ pub enum Fact {
         node: String,
         kind: Disruption,
     },
-    /// Every user has hooks around each run and each node.
-    HooksConfigured,
+    /// Whether, from now on, every user has hooks around each run and each node.
+    HooksConfigured(bool),
+    /// The host has come to need a reboot this many times. Scheduled Jobs may reboot it that often.
+    Needs {
+        node: String,
+        reboots: usize,
+    },
     Ran(Program),
     /// The Node object or the etcd member of a machine has been removed.
     Removed {

@@ -69,6 +69,7 @@ struct Checker {
     reboot_requests: BTreeMap<String, BTreeSet<u32>>,
     /// For each node and run ID, the boot in which the host accepted that run's reboot.
     rebooted_by: BTreeMap<(String, String), u32>,
+    needs: BTreeMap<String, usize>,
     upgraded: BTreeSet<String>,
     defragmented: BTreeSet<String>,
     drained: BTreeSet<String>,
@@ -130,7 +131,8 @@ impl Checker {
             }
             Fact::Panicked { message } => self.violate("recovery/panic", message),
             Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
-            Fact::HooksConfigured => self.programs.has_hooks = true,
+            Fact::HooksConfigured(has_hooks) => self.configure_hooks(has_hooks),
+            Fact::Needs { node, reboots } => drop(self.needs.insert(node, reboots)),
             Fact::Ran(program) => self.check_program(program),
             Fact::Removed { node, is_member } => self.check_removal(&node, is_member),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
@@ -209,6 +211,7 @@ impl Checker {
             self.schedulable_since.remove(&name);
         } else {
             self.schedulable_since.entry(name.clone()).or_insert(self.now);
+            self.programs.begun_without_hooks.remove(&name);
         }
         if was_cordoned && !state.is_cordoned && self.foreign_cordons.remove(&name) {
             self.violate("scope/foreign-cordon", format!("another user's cordon of {name} was removed"));
@@ -264,7 +267,8 @@ impl Checker {
         let (boot, confirmations) = (self.machines[node].0.reboots, self.runs_of(node).count());
         let boots = self.reboot_requests.entry(node.to_owned()).or_default();
         boots.insert(boot);
-        let mut is_repeated = confirmations > 0 && boots.len() > confirmations;
+        let mut is_repeated =
+            confirmations > 0 && boots.len() > *self.needs.get(node).unwrap_or(&confirmations);
         // Without a record of the confirmations, the lock or the cordon identifies the run.
         if let Some(run) = self.locking_run.clone().or_else(|| self.nodes.get(node)?.run.clone()) {
             is_repeated |= *self.rebooted_by.entry((node.to_owned(), run)).or_insert(boot) != boot;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Programs {
-    pub has_hooks: bool,
+    has_hooks: bool,
+    /// The nodes that have been cordoned since before the hooks were configured. Their reboot request may have to be sent again.
+    pub begun_without_hooks: BTreeSet<String>,
     /// The nodes whose hook before them has run, and the one after them has not. `None` stands for the whole run.
     open_hooks: BTreeSet<Option<String>>,
     /// The nodes for which a command, a power cycle or a provisioner has run.
@@ -17,6 +19,13 @@ pub(super) struct Programs {
 }
 
 impl Checker {
+    pub(super) fn configure_hooks(&mut self, has_hooks: bool) {
+        let cordoned = self.nodes.iter().filter(|(_, node)| node.is_cordoned).map(|(name, _)| name.clone());
+        self.programs.begun_without_hooks = cordoned.collect();
+        self.programs.has_hooks = has_hooks;
+        self.programs.open_hooks.clear();
+    }
+
     pub(super) fn check_program(&mut self, program: Program) {
         let node = match program {
             Program::Before(node) => {
@@ -106,8 +115,9 @@ impl Checker {
 
     pub(super) fn check_hooks_ran(&mut self, node: &str, action: &str) {
         let has_run = |scope: Option<&str>| self.programs.open_hooks.contains(&scope.map(str::to_owned));
-        if self.runs_of(node).any(|run| self.judges_hooks_of(run)) && !(has_run(None) && has_run(Some(node)))
-        {
+        let is_covered =
+            has_run(None) && has_run(Some(node)) || self.programs.begun_without_hooks.contains(node);
+        if self.runs_of(node).any(|run| self.judges_hooks_of(run)) && !is_covered {
             self.violate("hooks/missing", format!("{action} on {node} outside its hooks"));
         }
     }

@@ -50,10 +50,7 @@ impl Job {
 }
 
 /// Reads a variable that the chart sets in every pod.
-pub(super) fn required_variable(
-    lookup: &dyn Fn(&str) -> Option<String>,
-    name: &str,
-) -> Result<String, Failure> {
+fn required_variable(lookup: &dyn Fn(&str) -> Option<String>, name: &str) -> Result<String, Failure> {
     lookup(name).filter(|value| !value.is_empty()).ok_or_else(|| {
         Failure::new(FailureKind::Local, format!("{name} is not set; this command works only inside a Job"))
             .with_hint("install the chart, then start a run with --detach")

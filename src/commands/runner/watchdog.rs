@@ -1,6 +1,6 @@
 //! Implements `pitstop runner watchdog`, which inspects the Jobs of its namespace once and sends what it finds.
 
-use super::job::required_variable;
+use super::Job;
 use crate::cli::GlobalFlags;
 use crate::commands::connect;
 use crate::commands::headless::{Exit, print_notice};
@@ -12,9 +12,12 @@ use crate::setup::Environment;
 
 /// Fails if a notification cannot be delivered. The next inspection repeats it if the run still has no runner.
 pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
-    let namespace = required_variable(&|name| std::env::var(name).ok(), "PITSTOP_POD_NAMESPACE")?;
+    let identity = Job::from_variables(&|name| std::env::var(name).ok())?.identity;
+    let namespace = identity.namespace.clone();
     let environment = Environment::new(global)?;
-    let (backends, notifier) = (connect(&environment).await?, environment.notifier(true)?);
+    let (mut backends, notifier) = (connect(&environment).await?, environment.notifier(true)?);
+    backends.settings.holder = identity.holder();
+    backends.settings.runner = Some(identity);
     let policy = environment.policy(&backends.cluster);
     let watchdog = Watchdog { backends: &backends, policy: &policy, namespace: &namespace };
     let alarms = Box::pin(watchdog.inspect()).await?;

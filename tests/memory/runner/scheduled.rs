@@ -194,11 +194,11 @@ async fn window_that_closes_during_a_node_leaves_it_in_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_starts_while_a_failed_run_has_left_a_node_cordoned() {
+async fn nothing_starts_while_a_failed_detached_run_has_left_a_node_cordoned() {
     let env = TestEnv::new(CLUSTER);
     let machine = env.sim.machine("worker-1").unwrap().clone();
     machine.set_reboot_outcome(RebootOutcome::NeverReturns);
-    let mut job = TestJob::scheduled(&env, "monday", ROLL_WORKERS);
+    let mut job = TestJob::detached(&env, "roll-1", ROLL_WORKERS);
     let summary = job.expect_on("cp-1", Exit::Findings).await;
     job.fail();
     assert!(summary.contains("worker-1 is cordoned"), "{summary}");

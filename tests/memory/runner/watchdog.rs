@@ -1,10 +1,15 @@
 //! The watchdog replaces a runner that was lost with its node, and reports a run that has no runner.
 
 use super::job::TestJob;
-use super::{CLUSTER, WORKERS, fetch_lock, is_reboot_accepted, reboots};
+use super::{
+    CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, change_of, fetch_lock, is_reboot_accepted,
+    reboots,
+};
 use crate::test_env::TestEnv;
+use pitstop::commands::headless::Exit;
 use pitstop::domain::notice::Cause;
-use pitstop::domain::{FailureKind, Notice, Policy};
+use pitstop::domain::{FailureKind, Notice, Policy, RunChange, RunEvent};
+use pitstop::engine::Backends;
 use pitstop::engine::session::job::watchdog::Watchdog;
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{LEASES, PODS};
@@ -16,8 +21,12 @@ const POD: &str = "nightly-runner-1";
 
 /// Inspects the cluster as one pod of the watchdog does, and returns the notifications or the kind of its failure.
 async fn try_inspect(env: &TestEnv) -> Result<Vec<Notice>, FailureKind> {
+    inspect_with(&env.backends).await
+}
+
+async fn inspect_with(backends: &Backends) -> Result<Vec<Notice>, FailureKind> {
     let policy = Policy { context: "sim".into(), protected: vec!["*".into()], ..Policy::default() };
-    let watchdog = Watchdog { backends: &env.backends, policy: &policy, namespace: "default" };
+    let watchdog = Watchdog { backends, policy: &policy, namespace: "default" };
     let alarms = Box::pin(watchdog.inspect()).await.map_err(|failure| failure.kind)?;
     for alarm in &alarms {
         watchdog.acknowledge(alarm).await.expect("recorded");
@@ -120,4 +129,54 @@ async fn runner_that_cannot_be_replaced_is_reported() {
     sleep(Duration::from_mins(6)).await;
     assert_eq!((inspect(&env).await, is_replaced(&env)), (vec![Cause::NeedsYou], false));
     assert_eq!(try_inspect(&env).await, Err(FailureKind::Forbidden));
+}
+
+/// Waits until a run without a runner is overdue, and inspects the cluster from a pod that can take it over.
+async fn inspect_from_pod(env: &TestEnv) -> Vec<Notice> {
+    sleep(Duration::from_mins(6)).await;
+    let pod = TestJob::scheduled(env, "watchdog", "reboot cp-3").pod_on("cp-3").await;
+    Box::pin(inspect_with(&pod.runner.backends)).await.expect("an inspection")
+}
+
+async fn is_cordoned(env: &TestEnv, node: &str) -> bool {
+    env.backends.cluster.fetch_node(&node.into()).await.expect("the node").cordoned
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_returns_although_no_successor_starts_and_a_late_successor_continues() {
+    for (args, expected) in [(ROLL_WORKERS, [1, 1, 1]), ("reboot worker-1", [1, 0, 0])] {
+        let env = TestEnv::new(CLUSTER);
+        let mut job = TestJob::detached(&env, "run-1", args);
+        job.pod_on("cp-1").await.kill_at(is_reboot_accepted).await;
+        let notices = Box::pin(inspect_from_pod(&env)).await;
+        assert_eq!(
+            (is_cordoned(&env, "worker-1").await, reboots(&env, WORKERS)),
+            (false, [1, 0, 0]),
+            "{args}"
+        );
+        let [Notice { text, .. }] = notices.as_slice() else { panic!("{notices:?}") };
+        assert!(text.contains("returned worker-1 to service"), "{text}");
+
+        job.expect_on("cp-2", Exit::Done).await;
+        assert_eq!(reboots(&env, WORKERS), expected, "{args}");
+        assert_cluster_is_free(&env).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_a_runner_has_left_for_a_successor_is_uncordoned() {
+    let env = TestEnv::new(CLUSTER);
+    TestJob::detached(&env, "run-1", "roll worker-1").expect_on("worker-1", Exit::HandedOver).await;
+    assert!(is_cordoned(&env, "worker-1").await);
+    assert_eq!(Box::pin(inspect_from_pod(&env)).await.len(), 1);
+    assert_eq!((is_cordoned(&env, "worker-1").await, reboots(&env, WORKERS)), (false, [0, 0, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn watchdog_sends_no_reboot_request() {
+    let env = TestEnv::new(CLUSTER);
+    let is_journaled = |event: &RunEvent| matches!(change_of(event), RunChange::RequestSent { .. });
+    TestJob::detached(&env, "run-1", "roll worker-1").pod_on("cp-1").await.kill_at(is_journaled).await;
+    assert_eq!(Box::pin(inspect_from_pod(&env)).await.len(), 1);
+    assert_eq!(reboots(&env, WORKERS), [0, 0, 0]);
 }

@@ -105,9 +105,18 @@ impl<'a> Scheduler<'a> {
         pauses
     }
 
+    /// Drops the postponed nodes if the others go first, unless there are no others.
+    fn pass_postponed(self, candidates: &mut Vec<&NodeRunView>) {
+        if self.roll.passes_postponed_nodes(self.who) {
+            prefer(candidates, |node_run| node_run.put_off.is_none());
+        }
+    }
+
     /// Returns the group from which a node may start, or else the decision.
     pub fn next_group(self) -> ControlFlow<NextNode, RollGroup> {
-        let Some(group) = self.queued().map(|node_run| node_run.group).min() else {
+        let mut queued: Vec<&NodeRunView> = self.queued().collect();
+        self.pass_postponed(&mut queued);
+        let Some(group) = queued.iter().map(|node_run| node_run.group).min() else {
             return ControlFlow::Break(NextNode::None);
         };
         // Only workers run at the same time, and only with each other.
@@ -186,6 +195,7 @@ impl<'a> Scheduler<'a> {
         }
         // Nodes that an earlier process started come before untouched ones.
         prefer(&mut candidates, |node_run| node_run.run.is_some());
+        self.pass_postponed(&mut candidates);
         // A runner's own node goes last and alone, so that the handover interrupts nothing.
         let is_only_own_node = !prefer(&mut candidates, |node_run| Some(&node_run.node) != readings.own_node);
         if is_only_own_node && !self.active.is_empty() {

@@ -7,6 +7,7 @@
 //! | What happens once the run has stopped? | [`next`], and [`Stop`] in a Job |
 //! | What happens if no decision comes? | [`Control::when_abandoned`], [`when_node_abandoned`] |
 //! | What does a roll do about a node that stops, and when does it end? | [`NodeStop`], [`RollStatus`] |
+//! | What does a pod do with the nodes of another Job's run? | [`WrapUp`] |
 //! | What will a command do? | [`effect()`] |
 //!
 //! The exit code follows from [`RunResult`](super::RunResult).
@@ -17,11 +18,13 @@ mod nodes;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod wrap_up;
 
 pub use control::{Abandoned, Control, Mode, Trigger};
 pub use effect::{Effect, effect};
 pub use nodes::{NodeAction, NodeStop, RollEnding, RollPhase, RollStatus, keeps_going, when_node_abandoned};
 pub use stop::{Stop, StopCause};
+pub use wrap_up::WrapUp;
 
 use super::{RunState, RunView, StepView};
 use crate::{Confirmation, Kind, StepKind};

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::change::RecordedChanges;
-use pitstop_domain::run::policy::Role;
+use pitstop_domain::run::policy::{Role, WrapUp};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     Attendance, Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit,
@@ -57,6 +57,8 @@ pub struct RunContext {
     pub hand_over: CancellationToken,
     /// The run's lock as observed before a takeover, during which it was not renewed.
     pub idle_lock: Option<Box<LeaseRow>>,
+    /// Set if this process only returns the run's nodes to service.
+    pub(crate) wrap_up: Option<WrapUp>,
     /// Whether this process has seen the node pass its verification. A resumed run does not rely on an earlier process.
     pub(crate) is_verified: AtomicBool,
     /// The first pass of a roll's final check, if the last node's run has made it.
@@ -99,6 +101,7 @@ impl RunContext {
             stop,
             hand_over: CancellationToken::new(),
             idle_lock: None,
+            wrap_up: None,
             is_verified: AtomicBool::default(),
             first_pass: Mutex::default(),
             health_passed: Mutex::default(),
@@ -116,8 +119,9 @@ impl RunContext {
     /// Makes this a node run of `roll`, sharing the roll's lock, journal copier and set of active nodes.
     #[must_use]
     pub fn with_roll(mut self, roll: Option<RollContext>) -> Self {
-        if let Some(RollContext { siblings, renewer, copier, hand_over, doubts }) = roll {
+        if let Some(RollContext { siblings, renewer, copier, hand_over, doubts, wrap_up }) = roll {
             self.doubts = doubts;
+            self.wrap_up = wrap_up;
             self.siblings = Some(siblings);
             self.renewer = Mutex::new(renewer);
             self.hand_over = hand_over;
@@ -130,7 +134,7 @@ impl RunContext {
     pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
         let hand_over = self.hand_over.clone();
         let (copier, doubts) = (self.copier.get().cloned(), Arc::clone(&self.doubts));
-        RollContext { siblings, renewer: self.renewer(), copier, hand_over, doubts }
+        RollContext { siblings, renewer: self.renewer(), copier, hand_over, doubts, wrap_up: self.wrap_up }
     }
 
     /// Returns the journal copier. The first call enables copying the journal to the cluster.

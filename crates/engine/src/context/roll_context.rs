@@ -7,6 +7,7 @@ use crate::store::copier::Copier;
 use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
 use pitstop_domain::apps::{AppBefore, Application};
+use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{Baseline, NodeName, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub struct RollContext {
     /// The roll's handover token, shared with each node run as `RunContext::hand_over`.
     pub hand_over: CancellationToken,
     pub doubts: Arc<Doubts>,
+    pub wrap_up: Option<WrapUp>,
 }
 
 /// Ready pod counts per application.

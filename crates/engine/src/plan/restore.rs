@@ -98,6 +98,11 @@ pub(crate) fn restore(
     merge.finish()
 }
 
+/// Returns whether a user must approve reverting `change` if only an in-cluster copy records it.
+pub(crate) fn needs_approval(change: &TemporaryChange) -> bool {
+    !matches!(change, TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. })
+}
+
 /// Older versions did not mark the copies that they installed, so their journals count as local only if this user started them.
 fn is_own(record: &Record, settings: &Settings) -> bool {
     !record.is_imported() && (record.header.spec.is_some() || record.header.holder == settings.holder)
@@ -324,7 +329,7 @@ impl SpecMerge<'_> {
         let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
         for change in records.flat_map(|record| &record.checkpoint.pending_reverts) {
-            if !matches!(change, TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. }) {
+            if needs_approval(change) {
                 self.require(format!("undo a temporary change: {}", change.describe_with_command()), false);
             }
         }

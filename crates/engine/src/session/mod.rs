@@ -64,11 +64,11 @@ pub fn begin(backends: Backends, plan: Plan, permit: Permit, launch: Launch) -> 
 pub fn resume(backends: Backends, record: &Record, permit: Permit, launch: Launch) -> Result<Run, Failure> {
     let mode =
         launch.mode.unwrap_or(Mode::initial(backends.settings.attendance(&permit), record.header.kind));
-    take_over_run(backends, record, permit, Takeover { op: launch.op, mode, aborts: false })
+    take_over_run(backends, record, permit, Takeover { op: launch.op, mode, aborts: false, wrap_up: None })
 }
 
 /// Undoes the changes of the unfinished run in `record`.
 pub fn abort(backends: Backends, record: &Record, permit: Permit, launch: Launch) -> Result<Run, Failure> {
     let mode = launch.mode.unwrap_or(Mode::of_abort(backends.settings.attendance(&permit)));
-    take_over_run(backends, record, permit, Takeover { op: launch.op, mode, aborts: true })
+    take_over_run(backends, record, permit, Takeover { op: launch.op, mode, aborts: true, wrap_up: None })
 }

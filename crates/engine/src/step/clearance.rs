@@ -84,6 +84,11 @@ pub(super) fn check<'a>(
     disruption: Disruption<'a>,
 ) -> BoxFuture<'a, Result<Checked<'a>, Failure>> {
     async move {
+        if ctx.shared.wrap_up.is_some_and(|wrap_up| !wrap_up.may_resend) {
+            let resume = crate::cmd!("pitstop runs resume {}", ctx.shared.lock_owner());
+            return Err(failure!(Denied, "this pod may not disrupt {}", disruption.node(ctx)?)
+                .with_hint(format!("run {resume}")));
+        }
         let mut round = check_once(ctx, disruption).await?;
         if round.is_stale(now()) {
             round = check_once(ctx, disruption).await?;

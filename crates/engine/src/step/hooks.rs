@@ -53,11 +53,22 @@ fn expand_args(command: &CommandSpec, nodes: &[NodeName]) -> Result<Vec<String>,
     Ok(local::expand_template(&command.argv, node, None)?)
 }
 
+/// Ends the step of a hook that is not configured. A pod that wraps up a run has the cluster's current configuration, so a
+/// hook that it lacks was removed on purpose.
+pub(super) async fn report_missing(ctx: &StepContext) -> StepResult {
+    if ctx.shared.wrap_up.is_none() {
+        return Err(failure!(Local, "this hook is not configured on this machine")
+            .with_hint("run it manually, or set it in [cluster.CONTEXT.around]"));
+    }
+    let message = format!("this hook is no longer configured, and did not run: {}", ctx.step.command);
+    ctx.warn(message.clone()).await;
+    Ok(Outcome::not_needed(message))
+}
+
 /// Runs the step's hook. The after hook runs even if the run was cancelled.
 pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let Some(command) = configured_hook(&ctx.settings().service, ctx.step.kind).cloned() else {
-        return Err(failure!(Local, "this hook is not configured on this machine")
-            .with_hint("run it manually, or set it in [cluster.CONTEXT.around]"));
+        return report_missing(ctx).await;
     };
     let argv = expand_args(&command, &ctx.shared.plan.nodes)?;
     let change = Change::Around(redact(&shell::join(&argv)));

@@ -76,6 +76,9 @@ pub struct JournalHeader {
     /// The user who created that Job with `--detach`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,
+    /// Whether the process only returned the run's nodes to service, and did not continue the run as its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wraps_up: bool,
     /// How the run was confirmed: `key`, `typed` or `flag`.
     pub confirmed: String,
     pub program: String,

@@ -21,11 +21,18 @@ pub(super) struct Notices {
     context: String,
     /// The current stop, whose notification has been sent or is due.
     stop: Option<(Obstacle, (RunId, Option<usize>))>,
+    /// Whether a run has been reported as started. The Job may since have gone on to one with nothing to do.
+    has_announced: bool,
 }
 
 impl Notices {
     pub(super) fn new(notifier: Notifier, context: String) -> Self {
-        Self { sender: RunNotifier::new(notifier, context.clone()), context, stop: None }
+        Self {
+            sender: RunNotifier::new(notifier, context.clone()),
+            context,
+            stop: None,
+            has_announced: false,
+        }
     }
 
     /// Reports the start of the run, and each postponed node and each stop once. `tracker` must already include `event`.
@@ -33,13 +40,14 @@ impl Notices {
         let Some(run) = tracker.run() else { return };
         let verb = match event.change {
             RunChange::Planned { .. } => Some("started"),
-            RunChange::Resumed { .. } => Some("resumed"),
+            RunChange::Resumed { aborts: false, .. } => Some("resumed"),
             _ => None,
         };
         if let Some(verb) = verb.filter(|_| tracker.planned_run().is_some()) {
             let (operation, nodes) = (run.operation_name(), abbreviate(&run.nodes, MAX_LISTED_NODES));
             let text = format!("{operation} {verb} on {nodes}. No action needed. {}", attach_hint(&run.id));
             self.send(Cause::Started, &text, Duration::ZERO);
+            self.has_announced = true;
         }
         // A roll may service other nodes for hours before it stops at a postponed one.
         if let RunChange::Queued { postponed: Some(_), why, .. } = &event.change
@@ -66,7 +74,7 @@ impl Notices {
     pub(super) async fn finish(mut self, exit: Exit, has_run: bool, text: &str) {
         let cause = match exit {
             Exit::HandedOver => None,
-            Exit::Done => has_run.then_some(Cause::Ended),
+            Exit::Done => (has_run || self.has_announced).then_some(Cause::Ended),
             _ => Some(Cause::Failed),
         };
         if let Some(cause) = cause {

@@ -1,7 +1,7 @@
 //! Decides what a roll does about a node run that stops, and when the roll stops starting nodes.
 
 use super::{Abandoned, Attendance};
-use crate::{RollAction, RollGroup, RunState, RunView, StepKind};
+use crate::{NodeRunView, RollAction, RollGroup, RollView, RunState, RunView, StepKind};
 
 /// Returns whether the remaining nodes of a roll continue after one has failed.
 ///
@@ -19,8 +19,8 @@ pub fn keeps_going(view: &RunView) -> bool {
 pub struct NodeStop {
     pub who: Attendance,
     pub has_failed: bool,
-    /// Whether the node is a worker that has not been postponed before.
-    pub is_first_try_of_worker: bool,
+    /// See [`RollView::may_postpone`].
+    pub may_postpone: bool,
     /// See [`RunView::can_be_postponed`].
     pub can_be_postponed: bool,
     /// Whether a pause, the probes or the window would stop any other node as well.
@@ -42,8 +42,7 @@ pub enum NodeAction {
 
 impl NodeStop {
     pub fn action(self) -> NodeAction {
-        let may_succeed_later =
-            self.is_first_try_of_worker && self.can_be_postponed && !self.affects_all_nodes;
+        let may_succeed_later = self.may_postpone && self.can_be_postponed && !self.affects_all_nodes;
         if self.who.is_unattended() && may_succeed_later {
             NodeAction::Postpone
         } else if self.is_abandoned || self.has_failed && self.keeps_going {
@@ -51,6 +50,20 @@ impl NodeStop {
         } else {
             NodeAction::Hold
         }
+    }
+}
+
+impl RollView {
+    /// Returns whether the other nodes go before a postponed one, whatever their roles. A scheduled Job would otherwise stop at
+    /// the same node every night. Only reboots can do that, because an upgrade depends on its order.
+    pub fn passes_postponed_nodes(&self, who: Attendance) -> bool {
+        who == (Attendance::Job { is_scheduled: true }) && self.options.action == RollAction::Reboot
+    }
+
+    /// Returns whether the roll postpones the node if its run stops and no user is there. It does so once.
+    pub fn may_postpone(&self, node_run: &NodeRunView, who: Attendance) -> bool {
+        node_run.postponed == 0
+            && (node_run.group != RollGroup::ControlPlane || self.passes_postponed_nodes(who))
     }
 }
 
@@ -83,7 +96,8 @@ pub fn when_node_abandoned(node_run: &RunView, who: Attendance) -> Abandoned {
 ///
 /// | From | Event | To |
 /// | --- | --- | --- |
-/// | `Servicing` | A handover is requested | `HandingOver` |
+/// | `Servicing` | A handover is requested, or a wrap-up leaves the rest to another process | `HandingOver` |
+/// | `Servicing` | A wrap-up that ends the run has returned its nodes | `Aborting` |
 /// | any | A user aborts the roll | `Aborting` |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RollPhase {

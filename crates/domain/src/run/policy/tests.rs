@@ -308,14 +308,8 @@ fn combinations<const N: usize>() -> impl Iterator<Item = [bool; N]> {
 fn every_stop_of_a_node() {
     for who in [USER, FLAG, JOB] {
         for flags in combinations() {
-            let [
-                is_first_try_of_worker,
-                can_be_postponed,
-                affects_all_nodes,
-                is_abandoned,
-                has_failed,
-                keeps_going,
-            ] = flags;
+            let [may_postpone, can_be_postponed, affects_all_nodes, is_abandoned, has_failed, keeps_going] =
+                flags;
             let expected = match (who, flags) {
                 (FLAG | JOB, [true, true, false, ..]) => NodeAction::Postpone,
                 (_, [_, _, _, true, _, _] | [.., true, true]) => NodeAction::Leave,
@@ -324,7 +318,7 @@ fn every_stop_of_a_node() {
             let stop = NodeStop {
                 who,
                 has_failed,
-                is_first_try_of_worker,
+                may_postpone,
                 can_be_postponed,
                 affects_all_nodes,
                 keeps_going,

@@ -27,11 +27,7 @@ pub(super) fn open_with_settings(
     if reviewed.approval.as_ref() != Some(&first.review.digest) {
         deny_unapproved(reviewed, &first)?;
     }
-    let (journal, mut record) = match &reviewed.copy {
-        Some(copy) => Journal::reopen(&copy.install(&backends.settings.state_dir)?)?,
-        None => Journal::reopen(&reviewed.path)?,
-    };
-    record.cluster_nodes = reviewed.cluster_nodes.clone();
+    let (journal, record) = open(backends, reviewed)?;
     // The file may have changed between the review and taking its lock.
     let restored = restore::restore(backends, &record, aborts, first.trusted)?;
     deny_unapproved(&record, &restored)?;
@@ -39,6 +35,37 @@ pub(super) fn open_with_settings(
     backends.settings = restored.settings;
     backends.apply_host_access();
     Ok((journal, record, restored.trusted))
+}
+
+/// Like [`open_with_settings`], but takes no setting from the journal, so that nothing needs an approval.
+pub(super) fn open_verified(
+    backends: &Backends,
+    reviewed: &Record,
+) -> Result<(Journal, Record, BTreeSet<String>), Failure> {
+    history::verify(reviewed, backends)?;
+    // Reverting any other change would write values from the journal to the cluster.
+    let children = journal::read_node_runs(reviewed);
+    let mut changes =
+        std::iter::once(reviewed).chain(&children).flat_map(|it| &it.checkpoint.pending_reverts);
+    if let Some(change) = changes.find(|change| restore::needs_approval(change)) {
+        bail!(
+            Denied,
+            "run {} has a change that a user must undo: {}",
+            reviewed.header.run,
+            change.describe()
+        );
+    }
+    let (journal, record) = open(backends, reviewed)?;
+    Ok((journal, record, BTreeSet::new()))
+}
+
+fn open(backends: &Backends, reviewed: &Record) -> Result<(Journal, Record), Failure> {
+    let (journal, mut record) = match &reviewed.copy {
+        Some(copy) => Journal::reopen(&copy.install(&backends.settings.state_dir)?)?,
+        None => Journal::reopen(&reviewed.path)?,
+    };
+    record.cluster_nodes = reviewed.cluster_nodes.clone();
+    Ok((journal, record))
 }
 
 fn deny_unapproved(record: &Record, restored: &RestoredSettings) -> Result<(), Failure> {

@@ -153,6 +153,7 @@ fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit
         holder: settings.holder.clone(),
         job: settings.runner.as_ref().map(|runner| runner.job_uid.clone()),
         requested_by: settings.runner.as_ref().and_then(|runner| runner.requested_by.clone()),
+        wraps_up: false,
         confirmed: permit.confirmation().name().to_owned(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),

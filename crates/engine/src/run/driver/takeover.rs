@@ -3,7 +3,7 @@
 //! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process. Only one
 //! process can hold a journal open, so two processes never drive the same run.
 
-use super::imported::{check_imported, distrust, open_with_settings, verified_plan};
+use super::imported::{check_imported, distrust, open_verified, open_with_settings, verified_plan};
 use super::{Driver, Run, journal_header, run_span};
 use crate::context::RunContext;
 use crate::context::roll_context::RollContext;
@@ -16,10 +16,11 @@ use crate::store::journal::Record;
 use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin};
 use futures::FutureExt;
 use pitstop_backend::Error;
-use pitstop_domain::resume::{repeat_hooks, resume_blocker};
+use pitstop_domain::resume::{OnResume, repeat_hooks, resume_blocker};
+use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Mode, NodeName, NodeRow, OpId, Permit, RunChange, RunCommand, RunState,
-    RunView, Step, StepKind, cmd,
+    Change, Failure, FailureKind, Mode, NodeName, NodeRow, OpId, Permit, Plan, RunChange, RunCommand,
+    RunState, RunView, Step, StepKind, cmd,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub(crate) struct Takeover {
     pub mode: Mode,
     /// Whether its changes are undone, instead of its steps being continued.
     pub aborts: bool,
+    pub wrap_up: Option<WrapUp>,
 }
 
 /// Resumes or undoes the run in `record`. Fails if its journal cannot be opened or the run cannot be taken over here.
@@ -59,7 +61,8 @@ pub(crate) fn take_over_node_run(
     roll: RollContext,
     aborts: bool,
 ) -> Result<Run, Failure> {
-    take_over(backends, record, permit, Takeover { op, mode: Mode::Automatic, aborts }, Some(roll))
+    let takeover = Takeover { op, mode: Mode::Automatic, aborts, wrap_up: roll.wrap_up };
+    take_over(backends, record, permit, takeover, Some(roll))
 }
 
 /// Checks that the run can be resumed here, or aborted if `aborts` is set.
@@ -106,7 +109,7 @@ fn take_over(
     mut backends: Backends,
     record: &Record,
     permit: Permit,
-    Takeover { op, mode, aborts }: Takeover,
+    Takeover { op, mode, aborts, wrap_up }: Takeover,
     roll: Option<RollContext>,
 ) -> Result<Run, Failure> {
     let watched = record.lock.clone().filter(|_| record.is_lock_idle);
@@ -117,7 +120,10 @@ fn take_over(
         Journal::reopen(&record.path).map(|(journal, record)| (journal, record, BTreeSet::new()))?
     } else {
         check_takeover(record, &backends.settings, aborts)?;
-        open_with_settings(&mut backends, record, aborts)?
+        match wrap_up {
+            Some(_) => open_verified(&backends, record)?,
+            None => open_with_settings(&mut backends, record, aborts)?,
+        }
     };
     let settings = &backends.settings;
     check_context_and_state(&record, settings, aborts)?;
@@ -126,6 +132,7 @@ fn take_over(
     let id = record.header.run.clone();
     let header = JournalHeader {
         origin: Origin::Local { approved },
+        wraps_up: wrap_up.is_some(),
         ..journal_header(&id, &plan, &backends, &permit)
     };
     journal.write(&JournalLine::Header(header), true)?;
@@ -145,6 +152,7 @@ fn take_over(
         .with_checkpoint(record.checkpoint.clone())
         .with_roll(roll);
     shared.idle_lock = watched;
+    shared.wrap_up = wrap_up;
     shared.doubts.inherit(&record.changes);
     restore_decisions(&shared, &record, &view);
     let mut driver = Driver::new(Arc::new(shared), channels, mode);
@@ -174,6 +182,13 @@ fn take_over(
     });
     tokio::spawn(work.instrument(run_span(&id)).boxed());
     Ok(run)
+}
+
+/// Keeps a roll that starts no more nodes from tainting them again.
+fn keep_preparations(plan: &Plan, course: &mut [OnResume]) {
+    for (_, action) in plan.steps.iter().zip(course).filter(|(step, _)| step.kind == StepKind::Taint) {
+        *action = OnResume::Keep;
+    }
 }
 
 fn restore_decisions(shared: &RunContext, record: &Record, view: &RunView) {
@@ -211,6 +226,9 @@ impl Driver {
         let is_back_in_service = has_node_hook && nodes.iter().any(|row| !row.cordoned);
         if is_back_in_service || self.shared.doubts.may_be_undone.load(Ordering::Relaxed) {
             self.shared.events.with_view(|view| repeat_hooks(view, &mut self.resume_actions));
+        }
+        if self.shared.wrap_up.is_some() {
+            keep_preparations(&self.shared.plan, &mut self.resume_actions);
         }
         self.run_steps().await
     }

@@ -3,7 +3,7 @@
 use super::Roll;
 use super::state::{Disposition, NodeRun, NodeRunMessage};
 use pitstop_domain::run::policy::{Abandoned, NodeAction, NodeStop, Trigger, when_node_abandoned};
-use pitstop_domain::{Hold, RollGroup, RunChange, RunCommand, RunEvent, RunState, RunView};
+use pitstop_domain::{Hold, RunChange, RunCommand, RunEvent, RunState, RunView};
 
 impl Roll<'_> {
     /// Dispatches a message from the node run for `step`.
@@ -54,14 +54,14 @@ impl Roll<'_> {
         let affects_all_nodes =
             is_window_closed || self.driver.is_alarmed() || self.driver.control.is_paused();
         let keeps_going = self.keeps_going();
-        let is_first_try_of_worker = self.shared.events.with_roll(|roll| {
-            roll.node_run(step).map(|node| node.group != RollGroup::ControlPlane && node.postponed == 0)
-        });
+        let who = self.shared.attendance;
+        let may_postpone =
+            self.shared.events.with_roll(|roll| Some(roll.may_postpone(roll.node_run(step)?, who)));
         let Some(child) = self.runs.active.get_mut(&step) else { return };
         let stop = NodeStop {
-            who: self.shared.attendance,
+            who,
             has_failed: child.state() == RunState::Failed,
-            is_first_try_of_worker: is_first_try_of_worker == Some(true),
+            may_postpone: may_postpone == Some(true),
             can_be_postponed: child.view.as_ref().is_none_or(RunView::can_be_postponed),
             affects_all_nodes,
             keeps_going,

@@ -17,6 +17,7 @@ mod schedule;
 mod state;
 mod unattended;
 mod undo;
+mod wrap_up;
 
 pub(crate) use remaining::report_remaining_nodes;
 pub(crate) use undo::undo_node_run;

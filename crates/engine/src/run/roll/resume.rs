@@ -6,6 +6,7 @@ use crate::run::driver::Run;
 use crate::run::driver::take_over_node_run;
 use crate::store::journal::{self, Record};
 use pitstop_domain::resume::is_upgrading;
+use pitstop_domain::run::policy::Abandoned;
 use pitstop_domain::{
     Change, Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepView,
 };
@@ -56,12 +57,15 @@ impl Roll<'_> {
             Ok(None) => return ResumePriority::Queued,
             Ok(Some(record)) => record,
         };
-        let is_request_sent = record.may_have_sent_request();
+        let (is_request_sent, decision) = (record.may_have_sent_request(), self.wrap_up_decision(&record));
         match record.state() {
             RunState::Done => ResumePriority::Immediate,
             RunState::Aborted if is_request_sent || node_run.left_out => ResumePriority::Immediate,
             RunState::Aborted => ResumePriority::Queued,
             _ if record.view.as_ref().is_some_and(has_undo_steps) => ResumePriority::Immediate,
+            _ if decision == Some(Abandoned::Undo) => ResumePriority::Immediate,
+            _ if decision == Some(Abandoned::Complete) => ResumePriority::Committed,
+            _ if decision == Some(Abandoned::Leave) => ResumePriority::Queued,
             _ if is_request_sent || record.view.as_ref().is_some_and(is_upgrading) => {
                 ResumePriority::Committed
             }
@@ -98,14 +102,17 @@ impl Roll<'_> {
         }
         let backends = self.shared.backends.clone();
         let (permit, op) = (self.shared.node_run_permit(node)?, self.shared.events.op());
-        if !has_undo_steps(view) {
+        if !has_undo_steps(view) && self.wrap_up_decision(&record) != Some(Abandoned::Undo) {
             let run = take_over_node_run(backends, &record, permit, op, self.roll_context(), false)?;
             return Ok(NodeRunStart::Resume(Box::new(run)));
         }
         let disposition = match (is_excluded, record.may_have_sent_request()) {
             (true, _) => Disposition::Exclude,
             (false, true) => Disposition::Complete,
-            (false, false) => Disposition::Postpone("it was being reverted".to_owned()),
+            (false, false) if has_undo_steps(view) => {
+                Disposition::Postpone("it was being reverted".to_owned())
+            }
+            (false, false) => Disposition::Postpone("its runner has stopped".to_owned()),
         };
         let run = take_over_node_run(backends, &record, permit, op, self.roll_context(), true)?;
         Ok(NodeRunStart::ResumeUndo(Box::new(run), disposition))

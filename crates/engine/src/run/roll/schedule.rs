@@ -45,6 +45,9 @@ impl Roll<'_> {
         if let Some((_, child)) = self.runs.first_stuck() {
             return self.wait_for(Wait::NodeStopped(child.node.clone()), None).await;
         }
+        if let Some(wrap_up) = self.shared.wrap_up {
+            return Box::pin(self.wrap_up(wrap_up)).await;
+        }
         self.hold_for_pause().await?;
         Box::pin(self.wait_while_paused(None)).await?;
         Box::pin(self.recheck_warnings()).await?;

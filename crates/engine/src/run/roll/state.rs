@@ -171,6 +171,8 @@ pub(super) struct NodeRuns {
     pub unblocked: BTreeMap<usize, RunCommand>,
     pub brakes: BrakeState,
     pub recheck: ResumeCheck,
+    /// Whether a wrap-up has finished with the nodes that were in progress.
+    pub has_returned_nodes: bool,
     /// When to next check whether a postponed node can be drained.
     pub recheck_at: Option<Stamp>,
     /// Historical duration estimates, loaded on first use.
@@ -207,6 +209,7 @@ impl NodeRuns {
             unblocked: BTreeMap::new(),
             brakes: BrakeState::default(),
             recheck: ResumeCheck::NotNeeded,
+            has_returned_nodes: false,
             recheck_at: None,
             estimates: None,
             wait_status: None,

@@ -1,29 +1,32 @@
 //! Decides whether a pod starts a run, resumes one or has nothing to do.
 
 use super::ending::has_abort;
-use super::{Ending, Pod, Resumption};
+use super::scheduled::Earlier;
+use super::{Ending, Pod, Resumption, wrap_up};
 use crate::plan::prepare::{Caller, prepare};
 use crate::plan::restore;
 use crate::run::driver::Run;
 use crate::session::{self, Launch, Proposal};
-use crate::store::journal::{self, Record};
+use crate::store::journal::Record;
 use crate::store::remote_runs;
 use pitstop_domain::run::Departure;
 use pitstop_domain::{
-    Change, Confirmation, Exit, Failure, FailureKind, LeaseRow, LockChoice, NodeRow, Request, RunCommand,
-    RunState,
+    Change, Confirmation, Exit, Failure, FailureKind, Kind, LeaseRow, LockChoice, NodeRow, Request,
+    RollAction, RunCommand, RunState,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a pod does after reading the lock and the in-cluster journals.
 pub(super) enum Beginning {
     Follow(Run),
+    /// Follow the run of an earlier Job, and then look again.
+    WrapUp(Run),
     End(Ending),
-    /// Look again, because an earlier pod of this Job is still driving the run.
+    /// Look again, for example because an earlier pod of this Job is still driving the run.
     Wait,
 }
 
@@ -34,26 +37,37 @@ impl Beginning {
     }
 }
 
+/// The options of a run that are compared with the arguments of a Job.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Scope {
+    Run,
+    /// Only those that decide what happens to a node once it has started.
+    Node,
+}
+
+/// Returns whether the request is for a reboot or a roll of reboots.
+pub(super) fn is_of_reboots(request: &Request) -> bool {
+    request.kind == Kind::Reboot
+        || request.roll.as_ref().is_some_and(|roll| roll.action == RollAction::Reboot)
+}
+
 impl Pod<'_> {
-    /// Returns the run to follow, or how the pod ends without one. Waits out an API outage, which the run may have caused.
-    pub(super) async fn begin(&self) -> Result<Run, Ending> {
-        let patience = self.backends.settings.timing.boot_timeout;
-        let mut deadline = Instant::now() + patience;
+    /// Decides what the pod does next. Waits out an API outage, which the run may have caused.
+    pub(super) async fn begin(&self, earlier: &mut Earlier) -> Beginning {
+        let deadline = Instant::now() + self.backends.settings.timing.boot_timeout;
         loop {
-            match Box::pin(self.try_begin()).await {
-                Ok(Beginning::Follow(run)) => return Ok(run),
-                Ok(Beginning::End(ending)) => return Err(ending),
-                Ok(Beginning::Wait) => deadline = Instant::now() + patience,
+            match Box::pin(self.try_begin(earlier)).await {
+                Ok(beginning) => return beginning,
                 Err(failure) if failure.kind.is_transient() && Instant::now() < deadline => {
                     self.arguments.notify(&format!("{failure}; retrying"));
                 }
-                Err(failure) => return Err(failure.into()),
+                Err(failure) => return Beginning::End(failure.into()),
             }
             sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn try_begin(&self) -> Result<Beginning, Failure> {
+    async fn try_begin(&self, earlier: &mut Earlier) -> Result<Beginning, Failure> {
         let (cluster, settings) = (&self.backends.cluster, &self.backends.settings);
         // The Service address may lead to an API server that is rebooting. This enables failover to the others.
         let _ = cluster.discover_endpoints().await;
@@ -66,7 +80,7 @@ impl Pod<'_> {
                 Err(failure) => self.arguments.notify(&format!("ignored: {}", failure.message)),
             }
         }
-        if let Some(own) = records.iter().find(|record| self.is_own_run(record) && !self.has_closed(record)) {
+        if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
             return match self.resumption.filter(|_| !self.has_driven(own)) {
                 Some(resumption) => Box::pin(self.adopt(own, resumption)).await,
                 None => Box::pin(self.rejoin(own)).await,
@@ -74,7 +88,7 @@ impl Pod<'_> {
         }
         let is_stored =
             |lock: &LeaseRow| records.iter().any(|record| lock.run.as_ref() == Some(&record.header.run));
-        if let Some(run) = lock.filter(|lock| !is_stored(lock)).and_then(|lock| lock.run) {
+        if let Some(run) = lock.as_ref().filter(|lock| !is_stored(lock)).and_then(|lock| lock.run.as_ref()) {
             // Starting over could reboot nodes a second time.
             let message = format!("this Job started run {run}, but its journal is missing from the cluster");
             let (check, unlock) = (crate::cmd!("pitstop check"), crate::cmd!("pitstop runs unlock"));
@@ -82,7 +96,7 @@ impl Pod<'_> {
                 .with_hint(format!("find its remaining changes with {check}, then run {unlock}")));
         }
         if self.identity.is_scheduled {
-            return Box::pin(self.begin_scheduled(&records)).await;
+            return Box::pin(self.begin_scheduled(&records, lock.is_some(), earlier)).await;
         }
         Box::pin(self.start_run(LockChoice::Take)).await
     }
@@ -95,7 +109,9 @@ impl Pod<'_> {
     /// Returns whether a pod of this Job has driven the run.
     fn has_driven(&self, record: &Record) -> bool {
         let mut headers = std::iter::once(&record.header).chain(&record.later_headers);
-        headers.any(|header| header.job.as_ref() == Some(&self.identity.job_uid)) || self.holds_lock(record)
+        // A scheduled Job also takes the lock of a run that it only wraps up.
+        headers.any(|header| header.job.as_ref() == Some(&self.identity.job_uid) && !header.wraps_up)
+            || self.holds_lock(record) && !self.identity.is_scheduled
     }
 
     /// A pod that takes over a run acquires the lock before it updates the copy.
@@ -105,7 +121,7 @@ impl Pod<'_> {
 
     /// Returns how the pod ends if its Job's run has ended or belongs to someone else now.
     fn find_ending(&self, record: &Record) -> Option<Ending> {
-        let last = record.last_header();
+        let last = record.last_driver();
         if last.job.as_ref() != Some(&self.identity.job_uid) && !self.holds_lock(record) {
             let (run, state) = (&last.run, record.state().label());
             return Some(Ending::new(
@@ -177,7 +193,7 @@ impl Pod<'_> {
 
     /// Returns why this Job must not continue the run: its journal differs from the Job's arguments or configuration.
     async fn find_objection(&self, record: &Record) -> Result<Option<Failure>, Failure> {
-        if let Some(difference) = self.find_mismatch(record).await? {
+        if let Some(difference) = self.find_mismatch(record, Scope::Run).await? {
             return Ok(Some(failure!(
                 Denied,
                 "the in-cluster journal does not match this Job's arguments: {difference}"
@@ -190,21 +206,17 @@ impl Pod<'_> {
         })
     }
 
-    /// Returns the latest journal of a run whose lock is released, marked or no longer renewed. Returns `None` if it is renewed.
     pub(super) async fn claim(&self, record: &Record) -> Result<Option<Record>, Failure> {
-        let id = record.header.run.as_str();
-        let local = journal::find(&self.backends.settings.state_dir, Some(id));
-        match remote_runs::prepare_takeover(self.backends, id, local, |text| self.arguments.notify(&text))
-            .await
-        {
-            Err(failure) if failure.kind == FailureKind::Denied => Ok(None),
-            record => record.map(Some),
-        }
+        wrap_up::claim(self.backends, record, |text| self.arguments.notify(&text)).await
     }
 
     /// Describes how the run differs from what this Job's arguments request. Anyone who can edit the ConfigMap can forge a
     /// journal, so it must not add nodes or options. Commands and destinations are compared when the run is resumed.
-    pub(super) async fn find_mismatch(&self, record: &Record) -> Result<Option<String>, Failure> {
+    pub(super) async fn find_mismatch(
+        &self,
+        record: &Record,
+        scope: Scope,
+    ) -> Result<Option<String>, Failure> {
         if let Some(resumption) = self.resumption {
             return Ok(
                 (!resumption.matches(record)).then(|| "it has changed since it was confirmed".to_owned())
@@ -217,7 +229,10 @@ impl Pod<'_> {
             wanted.is_selected = wanted.if_needed && stored.is_selected;
         }
         // Compare the stored form, in which durations are rounded.
-        let options = |request: &Request| serde_json::json!([request.kind, request.drain, request.roll]);
+        let options = |request: &Request| match scope {
+            Scope::Run => serde_json::json!([request.kind, request.drain, request.roll]),
+            Scope::Node => serde_json::json!([is_of_reboots(request), request.drain]),
+        };
         let mut accepted = record.plan().into_iter().flat_map(|plan| plan.accept.keys());
         if options(&stored) != options(&wanted)
             || stored.outage && !wanted.outage

@@ -8,10 +8,12 @@ mod ending;
 mod follow;
 mod postponed;
 mod refusal;
+mod rescue;
 mod resumption;
 mod scheduled;
 mod successor;
 pub mod watchdog;
+mod wrap_up;
 
 pub use ending::Ending;
 pub use resumption::Resumption;
@@ -20,8 +22,10 @@ use crate::plan::prepare::Prepared;
 use crate::session::publisher;
 use crate::setup::runner_identity::RunnerIdentity;
 use crate::setup::settings::Backends;
+use begin::Beginning;
 use futures::future::BoxFuture;
 use pitstop_domain::{Exit, Failure, LockChoice, NodeName, Policy, Request, RunEvent, RunId};
+use scheduled::Earlier;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -63,16 +67,31 @@ impl Pod<'_> {
         // Concurrent node runs would each hold all pods, and a Job has a memory limit.
         self.backends.cluster.share_pod_lists();
         let had_job = Box::pin(self.has_job()).await;
-        let run = match self.terminate.run_until_cancelled(Box::pin(self.begin())).await {
-            Some(Ok(run)) => run,
-            Some(Err(ending)) => return ending,
-            None => {
-                return Ending::new(
-                    Exit::HandedOver,
-                    "terminated before starting; the Job's next pod takes over",
-                );
+        let mut earlier = Earlier::default();
+        let mut ending = loop {
+            let beginning = self.terminate.run_until_cancelled(Box::pin(self.begin(&mut earlier))).await;
+            match beginning {
+                Some(Beginning::Follow(run)) => {
+                    break Box::pin(self.follow(publisher::publish(self.backends, run), had_job, observe))
+                        .await;
+                }
+                Some(Beginning::WrapUp(run)) => {
+                    let run = publisher::publish(self.backends, run);
+                    let mut observe = |event: &RunEvent| {
+                        earlier.observe(event);
+                        observe(event);
+                    };
+                    let ending = Box::pin(self.follow(run, had_job, &mut observe)).await;
+                    if ending.exit != Exit::Done || earlier.is_stopped_by_user {
+                        break ending;
+                    }
+                }
+                Some(Beginning::End(ending)) => break ending,
+                Some(Beginning::Wait) => tokio::time::sleep(begin::RETRY_INTERVAL).await,
+                None => break Box::pin(self.end_before_start(had_job)).await,
             }
         };
-        Box::pin(self.follow(publisher::publish(self.backends, run), had_job, observe)).await
+        ending.add_lines(earlier.remarks);
+        ending
     }
 }

@@ -34,7 +34,7 @@ fn postponements(node: &NodeName, records: &[Record]) -> Vec<Stamp> {
             serviced = serviced.max(Some(record.last_activity()));
         } else if node_run.postponed > 0 {
             // Of a roll that several Jobs have continued, only the last is known to have postponed the node.
-            times.extend(Some(record.last_header()).filter(|it| it.job.is_some()).map(|header| header.at));
+            times.extend(Some(record.last_driver()).filter(|it| it.job.is_some()).map(|header| header.at));
         }
     }
     times.retain(|at| Some(*at) > serviced);

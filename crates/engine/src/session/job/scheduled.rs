@@ -1,37 +1,93 @@
-//! Decides what a Job of the CronJob does: nothing, continue the run of an earlier Job, or start a new one.
+//! Decides what a Job of the CronJob does before it has a run of its own.
+//!
+//! It first wraps up what earlier Jobs have left, and then selects nodes anew with its own configuration. It continues an earlier
+//! run only if the cluster cannot show which nodes that run has yet to service.
 
-use super::begin::Beginning;
+use super::begin::{Beginning, Scope, is_of_reboots};
 use super::ending::has_abort;
-use super::{Ending, Pod};
+use super::{Ending, Pod, wrap_up};
 use crate::plan::brakes;
 use crate::plan::restore;
 use crate::session::job::admission::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
-use crate::session::{self, Launch, Proposal};
 use crate::store::journal::Record;
-use crate::store::remote_runs;
 use pitstop_backend::clock::now;
 use pitstop_domain::resume::resume_blocker;
-use pitstop_domain::undo::plan_undo;
+use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{
-    Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, RunChange, RunCommand, RunEvent, RunResult,
-    RunState, RunView, StepKind, StepView,
+    Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, Outcome, RunChange, RunCommand, RunEvent,
+    RunId, RunResult, RunState, RunView, SkipReason, StepKind, StepView,
 };
 use std::collections::BTreeSet;
 
-impl Pod<'_> {
-    /// Begins a scheduled Job that has no run yet. `records` are the runs in the cluster.
-    pub(super) async fn begin_scheduled(&self, records: &[Record]) -> Result<Beginning, Failure> {
-        let backends = self.backends;
-        let window = backends.settings.timing.windows.state_at(now());
-        if !window.is_open() {
-            return Ok(Beginning::skip(format!("nothing started: the maintenance {}", window.describe())));
+/// What a pod remembers about the runs of earlier Jobs.
+#[derive(Default)]
+pub(super) struct Earlier {
+    /// The runs that it has tried to wrap up. A second attempt could repeat a hook without end.
+    tried: BTreeSet<RunId>,
+    /// What the Job's result must say about them.
+    pub remarks: Vec<String>,
+    /// Whether a user has aborted or taken over such a run, and so does not expect the next one to start.
+    pub is_stopped_by_user: bool,
+    view: Option<RunView>,
+}
+
+impl Earlier {
+    /// Takes note of an event of the run that is being wrapped up.
+    pub(super) fn observe(&mut self, event: &RunEvent) {
+        if matches!(event.change, RunChange::Resumed { .. }) {
+            self.view = None;
         }
-        if let Some(pause) = brakes::find_pause(backends).await? {
-            return Ok(Beginning::skip(format!("nothing started: {}", pause.describe())));
+        let Some(view) = RunView::observe(&mut self.view, event) else { return };
+        let (run, change) = match &event.change {
+            RunChange::Child { step, child } => {
+                (view.roll.as_ref().and_then(|roll| roll.node_run(*step)?.child.as_deref()), &child.change)
+            }
+            change => (Some(view), change),
+        };
+        match change {
+            RunChange::Decided { command: RunCommand::Abort | RunCommand::HandOver, .. } => {
+                self.is_stopped_by_user |= run.is_some_and(|run| run.parent.is_none());
+            }
+            RunChange::StepEnded { step, outcome, .. } => {
+                let Some(StepView { step, .. }) = run.and_then(|run| run.steps.get(*step)) else { return };
+                match (step.kind, outcome, &step.node) {
+                    (StepKind::Uncordon, Outcome::Done(_), Some(node)) => {
+                        self.remarks
+                            .push(format!("{node}, which run {} had left, is back in service", view.id));
+                    }
+                    (
+                        StepKind::After | StepKind::AfterNode,
+                        Outcome::Skipped(SkipReason::NotNeeded(why)),
+                        _,
+                    ) => {
+                        self.remarks.push(format!("run {}: {why}", view.id));
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Pod<'_> {
+    /// Begins a scheduled Job that has no run yet. `records` are the runs in the cluster. `has_lock` is whether an earlier pod of
+    /// this Job has the lock, and may have left a node.
+    pub(super) async fn begin_scheduled(
+        &self,
+        records: &[Record],
+        has_lock: bool,
+        earlier: &mut Earlier,
+    ) -> Result<Beginning, Failure> {
+        let backends = self.backends;
+        let brake = self.find_brake().await?;
+        if let Some(brake) = brake.as_ref().filter(|_| !has_lock) {
+            return Ok(Beginning::skip(format!("nothing started: {brake}")));
         }
         let abandoned = match observe_lock(backends).await? {
             LockState::Free => None,
             LockState::Abandoned(lock) => Some(lock),
+            LockState::Active(_) if has_lock => return Ok(Beginning::Wait),
             LockState::Active(lock) => {
                 let holder = lock.describe(now());
                 return Ok(Beginning::skip(format!(
@@ -39,97 +95,90 @@ impl Pod<'_> {
                 )));
             }
         };
-        let is_unlocked = |record: &&Record| abandoned.as_ref().is_none_or(|lock| is_for(lock, record));
-        let mut previous = self.find_unfinished_roll(records).await?.filter(is_unlocked);
-        // Continuing would retry the same nodes night after night, and never look at the others again.
-        if let Some(record) = previous.filter(|record| has_only_postponed_nodes(record))
-            && find_obstacle(records, None).is_none()
-        {
-            if is_hook_due(record) {
-                return Box::pin(self.close_roll(record)).await;
-            }
-            previous = None;
-        }
-        ensure_no_changed_nodes(backends, records, previous.filter(|record| !is_paused(record))).await?;
         ensure_no_kured(backends).await?;
+        let is_open = |record: &&Record| {
+            is_left_by_job(record)
+                && !earlier.tried.contains(&record.header.run)
+                && abandoned.as_ref().is_none_or(|lock| is_for(lock, record))
+        };
+        let mut open: Vec<&Record> = records.iter().filter(is_open).collect();
+        open.sort_by_key(|record| std::cmp::Reverse(record.last_activity()));
+        let mut continued = None;
+        for record in open {
+            let has_same_arguments = self.find_mismatch(record, Scope::Run).await?.is_none();
+            if continued.is_none() && has_same_arguments && self.continues(record) {
+                continued = Some(record);
+            } else if is_of_reboots(&record.request()) && (has_same_arguments || is_scheduled(record)) {
+                return Box::pin(self.wrap_up(record, earlier)).await;
+            }
+        }
+        ensure_no_changed_nodes(backends, records, continued).await?;
         if let Some(lock) = &abandoned {
             ensure_left_by_job(lock, records)?;
         }
-        if let Some(ending) = find_obstacle(records, previous) {
+        if let Some(ending) = find_obstacle(records, continued) {
             return Ok(Beginning::End(ending));
         }
-        let Some(previous) = previous else {
-            return self
-                .start_run(if abandoned.is_some() { LockChoice::Adopt } else { LockChoice::Take })
-                .await;
-        };
-        match self.claim(previous).await?.filter(can_continue) {
-            Some(record) => self.resume_run(&record).await,
-            None => Ok(Beginning::Wait),
+        match (continued, brake) {
+            (Some(record), _) => match self.claim(record).await?.filter(is_left_by_job) {
+                Some(record) => self.resume_run(&record).await,
+                None => Ok(Beginning::Wait),
+            },
+            (None, Some(brake)) => Ok(Beginning::skip(format!("nothing started: {brake}"))),
+            (None, None) => {
+                self.start_run(if abandoned.is_some() { LockChoice::Adopt } else { LockChoice::Take }).await
+            }
         }
     }
 
-    /// Aborts a roll that will not be continued, which runs its `after` hook. The pod then looks at the cluster again.
-    async fn close_roll(&self, record: &Record) -> Result<Beginning, Failure> {
-        let Some(record) = self.claim(record).await?.filter(can_continue) else { return Ok(Beginning::Wait) };
-        self.arguments
-            .notify(&format!("ending run {}, which has only postponed nodes left", record.header.run));
-        let permit = Proposal::abort(self.backends, &record)?.grant(self.policy, self.confirmation())?;
-        let mut run = session::abort(self.backends.clone(), &record, permit, Launch::default())?;
-        // Without a sender of commands, the run ends if a step fails.
-        drop(run.commands);
-        while run.events.recv().await.is_some() {}
-        // A second attempt could repeat the hook without end.
-        let stored = remote_runs::find(self.backends, record.header.run.as_str()).await?;
-        if stored.is_some_and(|stored| !has_abort(&stored)) {
-            let abort = crate::cmd!("pitstop runs abort {}", record.header.run);
-            return Err(failure!(Denied, "run {} could not be ended", record.header.run)
-                .with_hint(format!("run {abort}")));
+    /// Describes the closed window or the pause that keeps a new run from starting.
+    async fn find_brake(&self) -> Result<Option<String>, Failure> {
+        let window = self.backends.settings.timing.windows.state_at(now());
+        if !window.is_open() {
+            return Ok(Some(format!("the maintenance {}", window.describe())));
         }
-        Ok(Beginning::Wait)
+        Ok(brakes::find_pause(self.backends).await?.map(|pause| pause.describe()))
     }
 
-    /// Returns whether this Job has completed [`Self::close_roll`] for the run, and still has to start its own.
-    pub(super) fn has_closed(&self, record: &Record) -> bool {
-        let is_by_user =
-            |event: &RunEvent| matches!(event.change, RunChange::Decided { command: RunCommand::Abort, .. });
-        let is_undone = |view: &RunView| {
-            view.state == RunState::Aborted && view.ended.is_some() && !view.has_failed_undo()
-        };
-        self.identity.is_scheduled
-            && record.header.job.as_ref() != Some(&self.identity.job_uid)
-            && record.last_header().job.as_ref() == Some(&self.identity.job_uid)
-            && record.view.as_ref().is_some_and(is_undone)
-            && record
-                .events
-                .iter()
-                .any(|event| matches!(event.change, RunChange::Resumed { aborts: true, .. }))
-            && !record.events.iter().any(is_by_user)
-    }
-
-    /// Returns the latest run that a Job with the same arguments started, if this Job should continue it.
-    async fn find_unfinished_roll<'a>(&self, records: &'a [Record]) -> Result<Option<&'a Record>, Failure> {
-        let mut by_jobs: Vec<&Record> = records.iter().filter(|record| record.header.job.is_some()).collect();
-        by_jobs.sort_by_key(|record| std::cmp::Reverse(record.last_activity()));
-        for record in by_jobs {
-            if self.find_mismatch(record).await?.is_some() {
-                continue;
-            }
-            if !can_continue(record) {
-                break;
-            }
-            // The comparison goes both ways: a hook that was added since must not be omitted.
-            let restored = restore::restore(self.backends, record, false, BTreeSet::new());
-            if restored.is_ok_and(|it| it.review.unapproved.is_empty() && !it.ignores_local) {
-                return Ok(Some(record));
-            }
+    /// Returns whether this Job continues a run that has its arguments. A new run would service the completed nodes again.
+    fn continues(&self, record: &Record) -> bool {
+        let Some(view) = &record.view else { return false };
+        let request = record.request();
+        let selects_anew = request.roll.as_ref().is_some_and(|roll| roll.if_needed)
+            || is_of_reboots(&request) && has_only_postponed_nodes(view);
+        if selects_anew || !has_begun(record, view) || has_abort(record) || resume_blocker(view).is_some() {
+            return false;
+        }
+        // The comparison goes both ways: a hook that was added since must not be omitted.
+        let restored = restore::restore(self.backends, record, false, BTreeSet::new());
+        let has_same_settings = restored.is_ok_and(|it| it.review.unapproved.is_empty() && !it.ignores_local);
+        if !has_same_settings {
             let id = &record.header.run;
-            self.arguments.notify(&format!(
-                "not continuing run {id}, because its journal does not match the configuration"
-            ));
-            break;
+            self.arguments.notify(&format!("not continuing run {id}, because the configuration has changed"));
         }
-        Ok(None)
+        has_same_settings
+    }
+
+    async fn wrap_up(&self, record: &Record, earlier: &mut Earlier) -> Result<Beginning, Failure> {
+        let Some(record) = self.claim(record).await?.filter(is_left_by_job) else {
+            return Ok(Beginning::Wait);
+        };
+        let (id, may_resend) =
+            (&record.header.run, self.find_mismatch(&record, Scope::Node).await?.is_none());
+        self.arguments.notify(&format!("wrapping up run {id}, which an earlier Job has left"));
+        let begun =
+            wrap_up::begin(self.backends, self.policy, &record, WrapUp { ends_run: true, may_resend });
+        let run = match Box::pin(begun).await {
+            Err(failure) if failure.kind.is_transient() => return Err(failure),
+            // Whether the run keeps this Job from starting its own is then up to the state of the cluster.
+            Err(failure) => {
+                earlier.remarks.push(format!("run {id} could not be ended: {}", failure.to_line()));
+                None
+            }
+            Ok(run) => run,
+        };
+        earlier.tried.insert(id.clone());
+        Ok(run.map_or(Beginning::Wait, Beginning::WrapUp))
     }
 }
 
@@ -180,41 +229,31 @@ fn describe_node_failure(view: &RunView) -> Option<String> {
     view.describe_failure().filter(|_| is_affected)
 }
 
-fn is_paused(record: &Record) -> bool {
-    record.view.as_ref().is_some_and(|view| view.paused_by.is_some())
+/// Returns whether a Job has left the run unfinished, and no person has paused it or taken it over.
+fn is_left_by_job(record: &Record) -> bool {
+    record.last_header().job.is_some()
+        && !wrap_up::is_over(record)
+        && record.view.as_ref().is_some_and(|view| view.paused_by.is_none())
 }
 
-/// Returns whether a Job has left a run unfinished, and no person has ended it or taken it over. A roll that has neither
-/// completed nor changed a node is planned afresh instead.
-fn can_continue(record: &Record) -> bool {
-    let Some(view) = &record.view else { return false };
+/// Returns whether only Jobs of the CronJob have driven the run. A user may want to resume any other.
+fn is_scheduled(record: &Record) -> bool {
+    [&record.header, record.last_driver()].iter().all(|it| it.job.is_some() && it.requested_by.is_none())
+}
+
+/// Returns whether the run has completed or changed a node. Otherwise it is planned afresh.
+fn has_begun(record: &Record, view: &RunView) -> bool {
     let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
-    let has_progress =
-        node_runs.any(|node| view.steps.get(node.step).is_some_and(|step| step.state.is_done()));
-    let has_cordon = record.leftovers().iter().any(|left| matches!(left.change, Some(Change::Cordon(_))));
-    (has_progress || has_cordon || describe_node_failure(view).is_some())
-        && record.last_header().job.is_some()
-        && resume_blocker(view).is_none()
-        && !has_abort(record)
+    node_runs.any(|node| view.steps.get(node.step).is_some_and(|step| step.state.is_done()))
+        || record.leftovers().iter().any(|left| matches!(left.change, Some(Change::Cordon(_))))
+        || describe_node_failure(view).is_some()
 }
 
-/// Returns whether a roll of the nodes that needed a reboot has postponed all that remain, and left no change.
-fn has_only_postponed_nodes(record: &Record) -> bool {
-    let Some(view) = &record.view else { return false };
-    let Some(roll) = &view.roll else { return false };
+/// Returns whether a roll has postponed all the nodes that remain. Continuing it would never reach the others again.
+fn has_only_postponed_nodes(view: &RunView) -> bool {
     let is_open = |step: usize| view.steps.get(step).is_some_and(|step| !step.state.is_done_or_skipped());
-    let open: Vec<_> = roll.node_runs.iter().filter(|node_run| is_open(node_run.step)).collect();
-    roll.options.if_needed
-        && !open.is_empty()
-        && open.iter().all(|node_run| node_run.postponed > 0)
-        && record.leftovers().iter().all(|left| left.change.is_none())
-}
-
-fn is_hook_due(record: &Record) -> bool {
-    record
-        .view
-        .as_ref()
-        .is_some_and(|view| plan_undo(view).steps.iter().any(|step| step.kind == StepKind::After))
+    let mut open = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|it| is_open(it.step)).peekable();
+    open.peek().is_some() && open.all(|node_run| node_run.postponed > 0 && node_run.run.is_none())
 }
 
 fn is_for(lock: &LeaseRow, record: &Record) -> bool {

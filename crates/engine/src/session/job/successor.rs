@@ -2,8 +2,8 @@
 //!
 //! `helm uninstall` removes the Job, its roles and the watchdog together, so only the pod itself can report that it has none.
 
-use super::Pod;
-use pitstop_domain::FailureKind;
+use super::{Ending, Pod};
+use pitstop_domain::{Exit, FailureKind, cmd};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -14,6 +14,20 @@ impl Pod<'_> {
     pub(super) async fn has_job(&self) -> bool {
         let read = self.backends.cluster.is_job_finished(&self.identity.namespace, &self.identity.job);
         matches!(timeout(READ_TIMEOUT, read).await, Ok(Ok(Some(_))))
+    }
+
+    /// Returns how a pod ends that is terminated before it has a run. Its predecessor may have left one.
+    pub(super) async fn end_before_start(&self, had_job: bool) -> Ending {
+        let Some(loss) = self.find_loss(had_job).await else {
+            return Ending::new(
+                Exit::HandedOver,
+                "terminated before starting; the Job's next pod takes over",
+            );
+        };
+        let list = cmd!("pitstop runs list");
+        let summary =
+            format!("terminated before starting, and {loss}. To find a run that has stopped, run {list}");
+        Ending::new(Exit::Findings, summary)
     }
 
     /// Returns why no successor can continue the run, if that is known.

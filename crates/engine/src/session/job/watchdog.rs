@@ -1,8 +1,10 @@
 //! Notices a run that has lost its runner. The watchdog is a pod of its own, which a second CronJob starts every few minutes.
 //!
-//! It never drives a run, because only a pod of the run's Job has the arguments against which a journal is verified. It makes
-//! that Job start a successor instead. A wrong verdict is harmless, because the lock fences a runner that is still alive.
+//! It never continues a run, because only a pod of the run's Job has the arguments against which a journal is verified. It makes
+//! that Job start a successor instead, and returns the run's nodes to service if none starts. A wrong verdict is harmless, because
+//! the lock fences a runner that is still alive.
 
+use super::rescue::{Rescue, rescue};
 use crate::setup::settings::Backends;
 use crate::store::lock::watch_idle;
 use pitstop_backend::clock::now;
@@ -144,12 +146,18 @@ impl Watchdog<'_> {
             return Ok(None);
         };
         let cluster = &self.backends.cluster;
-        if now().since(renewed) < OVERDUE_AFTER || cluster.is_lock_reported(&lock).await? {
+        if now().since(renewed) < OVERDUE_AFTER {
             return Ok(None);
         }
         let is_finished = cluster.is_job_finished(self.namespace, job).await?;
         // A runner that has marked the lock and ended its Job has also sent its result.
-        if is_finished == Some(true) && lock.failure_note.is_some() || !self.is_abandoned(&lock).await? {
+        if is_finished == Some(true) && lock.failure_note.is_some() {
+            return Ok(None);
+        }
+        let age = format_duration(now().since(renewed));
+        let outcome = Box::pin(rescue(self.backends, self.policy, run)).await;
+        let has_acted = matches!(outcome, Ok(Some(_)));
+        if !has_acted && (cluster.is_lock_reported(&lock).await? || !self.is_abandoned(&lock).await?) {
             return Ok(None);
         }
         let advice = match (obstacle, is_finished) {
@@ -165,11 +173,26 @@ impl Watchdog<'_> {
                 format!("Its Job has ended. Resume it with {resume}, or undo it with {abort}")
             }
         };
-        let age = format_duration(now().since(renewed));
         let node = lock.node.as_ref().map_or("a node", NodeName::as_str);
-        let text =
-            format!("run {run} has had no runner for {age}, and {node} may be out of service. {advice}");
-        Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock: Some(lock) }))
+        let (state, advice) = match outcome {
+            Ok(Some(Rescue { summary, is_over: true })) => (
+                summary,
+                format!("The run has ended. For details, run {}", cmd!("pitstop runs show {}", run)),
+            ),
+            Ok(Some(Rescue { summary, .. })) => (summary, advice),
+            Ok(None) => (format!("{node} may be out of service"), advice),
+            Err(failure) => (format!("{node} may be out of service ({})", failure.to_line()), advice),
+        };
+        let text = format!("run {run} has had no runner for {age}, and {state}. {advice}");
+        // A rescue has changed the lock.
+        let lock = if has_acted { self.fetch_own_lock().await } else { Some(lock) };
+        Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock }))
+    }
+
+    async fn fetch_own_lock(&self) -> Option<LeaseRow> {
+        let settings = &self.backends.settings;
+        let lock = self.backends.cluster.fetch_lease(&settings.lease_namespace).await.ok()?;
+        lock.filter(|lock| lock.holder == settings.holder)
     }
 
     /// As for a handover, no confirmation is needed, because the watchdog only changes which pod continues a run.

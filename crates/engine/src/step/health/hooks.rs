@@ -40,8 +40,7 @@ pub(super) fn insert_hooks(plan: &mut Plan, input: &PlanInput) {
 /// Runs the step's hook. The one after the node reverts a change, so it also runs during an abort.
 pub(crate) async fn run_hook(ctx: &StepContext) -> StepResult {
     let Some(hook) = configured(&ctx.settings().service.health, ctx.step.kind) else {
-        return Err(failure!(Local, "this hook is not configured on this machine")
-            .with_hint("run it manually, or set it in [cluster.CONTEXT.around]"));
+        return crate::step::hooks::report_missing(ctx).await;
     };
     let node = ctx.node()?;
     let needs_address = hook.argv.iter().any(|arg| arg.contains("{address}"));

@@ -211,6 +211,11 @@ impl Record {
         self.later_headers.last().unwrap_or(&self.header)
     }
 
+    /// Like [`Self::last_header`], but ignores the processes that have only wrapped the run up.
+    pub fn last_driver(&self) -> &JournalHeader {
+        self.later_headers.iter().rfind(|header| !header.wraps_up).unwrap_or(&self.header)
+    }
+
     /// Returns whether the run's reboot, or for a replacement the node's removal, may have been requested.
     ///
     /// The announcement precedes the request, so a reboot that was saved in the checkpoint but never announced was

@@ -18,6 +18,7 @@ fn header(run: &str) -> JournalHeader {
         holder: "ann@desk".into(),
         job: None,
         requested_by: None,
+        wraps_up: false,
         confirmed: "typed".into(),
         program: "0".into(),
         pid: 1,

@@ -21,6 +21,7 @@ fn header(at: i64) -> JournalHeader {
         holder: "ann@desk".into(),
         job: None,
         requested_by: None,
+        wraps_up: false,
         confirmed: "typed".into(),
         program: "0".into(),
         pid: 7,
