@@ -42,7 +42,10 @@ impl Hosts {
         target: &'a HostTarget,
         argv: &'a [&'a str],
     ) -> BoxFuture<'a, Result<CommandOutput>> {
-        self.run_with_hook(target, argv, async { Ok(()) })
+        Box::pin(async move {
+            let running = self.transport().start_short(target, quote::join_args(argv)?).await?;
+            self.await_output(target, argv, running).await
+        })
     }
 
     /// Runs a command with `LC_ALL=C` so that its output can be parsed regardless of the host's locale.
@@ -64,20 +67,29 @@ impl Hosts {
         Box::pin(async move {
             let line = quote::join_args(argv)?;
             let running = self.transport().start(target, line, Box::pin(before_send)).await?;
-            let Ok((output, refused)) = timeout(COMMAND_TIMEOUT, collect(running)).await else {
-                let message = format!("{} timed out after {}s", argv.join(" "), COMMAND_TIMEOUT.as_secs());
-                return Err(Error::new(FailureKind::Timeout, "run a command on", target.label(), message));
-            };
-            if refused {
-                let message = "the SSH server does not allow this user to run commands";
-                return Err(Error::new(FailureKind::Forbidden, "run a command on", target.label(), message));
-            }
-            // A pod's stream also breaks when the kubelet or an API server restarts, so partial output means nothing.
-            if output.status.is_none() && self.pods().is_some() {
-                return Err(Error::unreachable("run a command on", target.label(), output.failure_reason()));
-            }
-            Ok(output)
+            self.await_output(target, argv, running).await
         })
+    }
+
+    async fn await_output(
+        &self,
+        target: &HostTarget,
+        argv: &[&str],
+        running: Box<dyn RunningCommand>,
+    ) -> Result<CommandOutput> {
+        let Ok((output, refused)) = timeout(COMMAND_TIMEOUT, collect(running)).await else {
+            let message = format!("{} timed out after {}s", argv.join(" "), COMMAND_TIMEOUT.as_secs());
+            return Err(Error::new(FailureKind::Timeout, "run a command on", target.label(), message));
+        };
+        if refused {
+            let message = "the SSH server does not allow this user to run commands";
+            return Err(Error::new(FailureKind::Forbidden, "run a command on", target.label(), message));
+        }
+        // A pod's stream also breaks when the kubelet or an API server restarts, so partial output means nothing.
+        if output.status.is_none() && self.pods().is_some() {
+            return Err(Error::unreachable("run a command on", target.label(), output.failure_reason()));
+        }
+        Ok(output)
     }
 
     /// Runs a command that must succeed and returns its stdout without trailing whitespace.

@@ -23,6 +23,7 @@ mod output;
 mod packages;
 mod patch;
 mod pod;
+mod pod_shell;
 mod presence;
 mod privilege;
 mod prompts;

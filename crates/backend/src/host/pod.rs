@@ -4,6 +4,7 @@
 //! A failure before the announcement therefore means that nothing ran, and commands stay out of the API server's audit
 //! log, where their arguments could reveal secrets.
 
+use super::pod_shell::{READY, Shells, exited};
 use super::transport::{CommandEnd, HostTransport, OutputChunk, RunningCommand, Started, StartedWithInput};
 use super::{HostTarget, route, split_address};
 use crate::kube::{ExecFrame, ExecStream};
@@ -32,7 +33,6 @@ const SHELL: [&str; 12] = [
     "-c",
     "echo pitstop-ready; exec /bin/sh",
 ];
-const READY: &[u8] = b"pitstop-ready\n";
 /// The timeouts of successive attempts to start the shell.
 const ATTEMPT_TIMEOUTS: [Duration; 3] =
     [Duration::from_secs(8), Duration::from_secs(8), Duration::from_secs(15)];
@@ -49,6 +49,7 @@ struct AttachedPod {
     node: NodeName,
     pod: PodKey,
     since: Instant,
+    shells: Arc<Shells>,
 }
 
 impl HostPods {
@@ -58,8 +59,8 @@ impl HostPods {
 
     /// Verifies that `pod` can start a shell on the host of `node`, and then uses it for that node's commands.
     pub async fn attach(&self, node: &NodeName, pod: PodKey) -> Result<()> {
-        self.open_shell(node, &pod).await?;
-        self.attached.lock().push(AttachedPod { node: node.clone(), pod, since: Instant::now() });
+        let shells = Shells::new(self.open_shell(node, &pod).await?);
+        self.attached.lock().push(AttachedPod { node: node.clone(), pod, since: Instant::now(), shells });
         Ok(())
     }
 
@@ -81,9 +82,13 @@ impl HostPods {
     }
 
     fn pod_on(&self, node: &NodeName) -> Result<PodKey> {
+        self.shells_on(node).map(|(pod, _)| pod)
+    }
+
+    fn shells_on(&self, node: &NodeName) -> Result<(PodKey, Arc<Shells>)> {
         let attached = self.attached.lock();
         let found = attached.iter().rfind(|attached| attached.node == *node);
-        found.map(|attached| attached.pod.clone()).ok_or_else(|| {
+        found.map(|attached| (attached.pod.clone(), attached.shells.clone())).ok_or_else(|| {
             Error::local(OP, node, "it has no host pod; only a run creates one, and only on a Ready node")
         })
     }
@@ -123,7 +128,7 @@ impl HostPods {
     async fn try_open_shell(&self, pod: &PodKey, is_retry: bool) -> Result<ExecStream, String> {
         let mut shell = self.cluster.exec(pod, &SHELL, is_retry).await.map_err(|error| error.message)?;
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-        while !stdout.ends_with(READY) {
+        while !stdout.ends_with(format!("{READY}\n").as_bytes()) {
             let end = match shell.next().await {
                 Some(ExecFrame::Stdout(data)) => {
                     stdout.extend_from_slice(&data);
@@ -163,6 +168,14 @@ impl HostTransport for HostPods {
             // of it may still have arrived, so `next` reports a lost connection.
             shell.write(format!("{{ {line}\n}} </dev/null; exit\n").as_bytes()).await;
             Ok(Box::new(PodCommand { shell, end: CommandEnd::default() }) as Box<dyn RunningCommand>)
+        })
+    }
+
+    fn start_short<'a>(&'a self, target: &'a HostTarget, line: String) -> BoxFuture<'a, Started> {
+        Box::pin(async move {
+            let (pod, shells) = self.shells_on(&target.node)?;
+            let command = shells.start(&line, self.open_shell(&target.node, &pod)).await?;
+            Ok(Box::new(command) as Box<dyn RunningCommand>)
         })
     }
 
@@ -206,10 +219,7 @@ impl RunningCommand for PodCommand {
             match self.shell.next().await? {
                 ExecFrame::Stdout(data) => return Some(OutputChunk::Stdout(data)),
                 ExecFrame::Stderr(data) => return Some(OutputChunk::Stderr(data)),
-                // Container runtimes and shells report a signal as 128 plus its number.
-                ExecFrame::Exited(137) => self.end.signal = Some("KILL".to_owned()),
-                ExecFrame::Exited(143) => self.end.signal = Some("TERM".to_owned()),
-                ExecFrame::Exited(status) => self.end.status = Some(status),
+                ExecFrame::Exited(status) => self.end = exited(status),
                 ExecFrame::Failed(_) => {}
             }
             None

@@ -74,6 +74,11 @@ pub(super) trait HostTransport: Sync {
         before_send: BoxFuture<'a, Result<()>>,
     ) -> BoxFuture<'a, Started>;
 
+    /// Starts one of many short command lines, which may share a session.
+    fn start_short<'a>(&'a self, target: &'a HostTarget, line: String) -> BoxFuture<'a, Started> {
+        self.start(target, line, Box::pin(async { Ok(()) }))
+    }
+
     /// Starts a command line with a large output, without delaying other commands.
     fn start_transfer<'a>(&'a self, target: &'a HostTarget, line: String) -> BoxFuture<'a, Started> {
         self.start(target, line, Box::pin(async { Ok(()) }))

@@ -13,6 +13,7 @@ use super::forward::{frame, reach_kubelet};
 use super::request::{Call, Target};
 use super::upgrade::{Socket, Upgrade};
 use crate::host::{Output, storage};
+use crate::store::resources::PODS;
 use crate::{Host, JsonExt, Status};
 
 const STDIN: u8 = 0;
@@ -23,6 +24,9 @@ const STATUS: u8 = 3;
 const CHUNK_SIZE: usize = 32 * 1024;
 /// The end of a shell command that then reads commands from its input.
 const READS_INPUT: &str = "exec /bin/sh";
+
+/// Returns whether the pod's container is still running.
+type IsAlive<'a> = &'a (dyn Fn() -> bool + Sync);
 
 /// Upgrades the request to a WebSocket and runs its command.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
@@ -43,23 +47,36 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     };
     let is_privileged = pod["spec"]["hostPID"] == true && container["securityContext"]["privileged"] == true;
     let command: Vec<String> = call.params("command").map(str::to_owned).collect();
+    let (store, name) = (api.store.clone(), (target.namespace().to_owned(), target.name().to_owned()));
+    let is_alive = move || {
+        let current = store.get(&PODS, &name.0, &name.1);
+        current.is_some_and(|it| {
+            it["metadata"]["uid"] == pod["metadata"]["uid"] && it["status"]["phase"] == "Running"
+        })
+    };
     upgrade.serve(move |mut socket| async move {
         tokio::select! {
             biased;
-            _ = run(&mut socket, &host, &command, is_privileged) => {}
+            _ = run(&mut socket, &host, &command, is_privileged, &is_alive) => {}
             () = host.wait_until_down() => {}
         }
     })
 }
 
 /// Runs the command and reports its result. Returns `None` if the connection ends first.
-async fn run(socket: &mut Socket, host: &Host, command: &[String], is_privileged: bool) -> Option<()> {
+async fn run(
+    socket: &mut Socket,
+    host: &Host,
+    command: &[String],
+    is_privileged: bool,
+    is_alive: IsAlive<'_>,
+) -> Option<()> {
     // The first channel that the server writes to starts with an empty message.
     socket.send(Message::Binary(frame(STDOUT, &[]))).await.ok()?;
     let separator = command.iter().position(|arg| arg == "--");
     let output = match (command.first().map(String::as_str), separator) {
         (Some("nsenter"), Some(separator)) if is_privileged => {
-            run_on_host(socket, host, command[separator + 1..].to_vec()).await?
+            run_on_host(socket, host, command[separator + 1..].to_vec(), is_alive).await?
         }
         (Some("nsenter"), _) => Output::failure(1, "nsenter: setns(): can't reassociate to namespace 'mnt'"),
         (program, _) => {
@@ -88,8 +105,13 @@ async fn run(socket: &mut Socket, host: &Host, command: &[String], is_privileged
     socket.send(Message::Close(None)).await.ok()
 }
 
-/// Runs `argv` as root. If it ends by starting a shell, that shell runs one `{ ... }` group from the input.
-async fn run_on_host(socket: &mut Socket, host: &Host, mut argv: Vec<String>) -> Option<Output> {
+/// Runs `argv` as root. If it ends by starting a shell, that shell runs lines from the input, and ends with the first `{ ... }` group.
+async fn run_on_host(
+    socket: &mut Socket,
+    host: &Host,
+    mut argv: Vec<String>,
+    is_alive: IsAlive<'_>,
+) -> Option<Output> {
     let Some(script) = argv.last_mut().filter(|script| script.ends_with(READS_INPUT)) else {
         return Some(host.run_as_root(&argv).await);
     };
@@ -100,7 +122,17 @@ async fn run_on_host(socket: &mut Socket, host: &Host, mut argv: Vec<String>) ->
         if let [STDIN, data @ ..] = &socket.next().await?.ok()?.into_data()[..] {
             input.extend_from_slice(data);
         }
+        if !is_alive() {
+            return Some(Output { status: 137, ..Output::default() });
+        }
         let text = String::from_utf8_lossy(&input).into_owned();
+        if let Some(output) = run_line(host, &text).await {
+            if output.drops_connection {
+                return None;
+            }
+            send_output(socket, &output).await?;
+            input.clear();
+        }
         if let Some(group) = text.strip_prefix("{ ").and_then(|text| text.strip_suffix("}; exit\n")) {
             return run_with_input(socket, host, group).await;
         }
@@ -114,6 +146,20 @@ async fn run_on_host(socket: &mut Socket, host: &Host, mut argv: Vec<String>) ->
             return Some(host.run_as_root(&["sh".to_owned(), "-c".to_owned(), group.to_owned()]).await);
         }
     }
+}
+
+/// Runs `input` if it is a complete line that leaves the shell running: an `echo`, or a subshell and the marks of its end.
+async fn run_line(host: &Host, input: &str) -> Option<Output> {
+    if let Some(text) = input.strip_prefix("echo ").filter(|text| text.ends_with('\n')) {
+        return Some(Output::text(text));
+    }
+    let line = input.strip_prefix("( ")?.strip_suffix(" $? >&2\n")?;
+    let (group, marks) = line.rsplit_once(") </dev/null; echo ")?;
+    let mark = marks.split(' ').next()?;
+    let mut output = host.run_as_root(&["sh".to_owned(), "-c".to_owned(), group.to_owned()]).await;
+    output.stdout.extend_from_slice(format!("{mark} {}\n", output.status).as_bytes());
+    output.stderr.extend_from_slice(format!("{mark} 0\n").as_bytes());
+    Some(output)
 }
 
 /// Runs a command line that reads the rest of the input.
