@@ -2,9 +2,10 @@
 //! needs that kubelet, and its failure does not show that the host is down.
 
 use crate::context::StepContext;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt as _};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
+use pitstop_backend::kube::WatchStream;
 use pitstop_domain::{NodeRow, Stamp};
 use std::time::Duration;
 
@@ -47,6 +48,30 @@ pub(super) async fn fetch_boot_id_after_request(
 /// Returns whether boot IDs come from the host over SSH.
 pub(super) fn has_ssh(ctx: &StepContext, row: &NodeRow) -> bool {
     ctx.backends().ssh_hosts_of(row).is_some()
+}
+
+/// Paces the readings of a boot ID. If only the kubelet reports it, a change of the Node brings the next reading forward.
+pub(super) struct BootPace(Option<WatchStream<NodeRow>>);
+
+impl BootPace {
+    pub(super) fn new(ctx: &StepContext, row: &NodeRow) -> Self {
+        Self((!has_ssh(ctx, row)).then(|| ctx.cluster().watch_node(&row.name)))
+    }
+
+    /// Waits for at most the polling interval.
+    pub(super) async fn wait(&mut self, ctx: &StepContext) {
+        let changed = async {
+            if let Some(changes) = &mut self.0 {
+                while let Some(change) = changes.next().await {
+                    if change.is_ok() {
+                        return;
+                    }
+                }
+            }
+            std::future::pending::<()>().await;
+        };
+        let _ = tokio::time::timeout(ctx.settings().timing.poll, changed).await;
+    }
 }
 
 /// Tracks across polls whether the reported boot ID is current.

@@ -1,6 +1,6 @@
 //! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
 
-use super::boot_id::{fetch_boot_id_after_request, has_ssh};
+use super::boot_id::{BootPace, fetch_boot_id_after_request, has_ssh};
 use super::power;
 use super::reboot::last_known_node;
 use crate::context::{StepContext, StepResult};
@@ -68,7 +68,7 @@ async fn wait_for_new_boot(
     before: &str,
     started: Stamp,
 ) -> Result<String, Failure> {
-    let timing = &ctx.settings().timing;
+    let (timing, mut pace) = (&ctx.settings().timing, BootPace::new(ctx, row));
     loop {
         let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
         let result = fetch_boot_id_after_request(ctx, row, before).await;
@@ -95,7 +95,7 @@ async fn wait_for_new_boot(
             return Err(add_diagnostics(ctx, row, failure.with_cause(text)).await);
         }
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
-        tokio::time::sleep(timing.poll).await;
+        pace.wait(ctx).await;
     }
 }
 

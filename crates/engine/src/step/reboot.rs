@@ -1,6 +1,6 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
-use super::boot_id::{fetch_boot_id, fetch_boot_id_after_request, has_ssh};
+use super::boot_id::{BootPace, fetch_boot_id, fetch_boot_id_after_request, has_ssh};
 use super::clearance::{self, Disruption};
 use super::patch::run_logged;
 use super::{reboot_check, reboot_record};
@@ -212,7 +212,7 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
     let before = checkpoint.boot_before.unwrap_or_default();
     let row = last_known_node(ctx).await?;
-    let started = now();
+    let (started, mut pace) = (now(), BootPace::new(ctx, &row));
     loop {
         if let Some(outcome) = detect_shutdown_via_api(ctx, &row, started).await {
             return Ok(outcome);
@@ -242,7 +242,7 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
                 ctx.set_status(text);
             }
         }
-        ctx.sleep_poll_interval().await;
+        pace.wait(ctx).await;
     }
 }
 

@@ -15,6 +15,9 @@ use tokio::time::{Instant, timeout};
 
 /// How long a pod may take to start, including the image pull. The step's timeout is extended by the time spent.
 const START_TIMEOUT: Duration = Duration::from_mins(3);
+/// A pod whose image is on the node starts within this time, during which it is read more often.
+const USUAL_START: Duration = Duration::from_secs(3);
+const EARLY_POLL_FACTOR: u32 = 8;
 /// How long a pod runs before its kubelet ends it, in addition to the timeout of the patch command.
 const LIFETIME: Duration = Duration::from_hours(3);
 /// A step replaces a pod that is older than this, so that the pod outlasts the step.
@@ -153,8 +156,10 @@ async fn wait_until_running(
             return Err(failure(FailureKind::Timeout).with_cause(waited).with_hint(hint));
         }
         ctx.set_status(format!("starting the host pod on {node}: {detail}"));
-        ctx.extend(ctx.settings().timing.poll);
-        ctx.sleep_poll_interval().await;
+        let poll = ctx.settings().timing.poll;
+        let delay = if started.elapsed() < USUAL_START { poll / EARLY_POLL_FACTOR } else { poll };
+        ctx.extend(delay);
+        tokio::time::sleep(delay).await;
         let fetch = || ctx.cluster().fetch_host_pod(&key.namespace, &key.name);
         let current = ctx.retry("reading the host pod", fetch).await?.filter(|current| current.key == key);
         status = current.ok_or_else(|| {
