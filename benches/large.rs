@@ -18,8 +18,6 @@
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
-#[path = "../tests/support/large_roll.rs"]
-mod large_roll;
 #[path = "large/link.rs"]
 mod link;
 #[path = "large/runner.rs"]
@@ -29,11 +27,6 @@ mod slow_link;
 #[expect(dead_code, reason = "some helpers are only used by the tests")]
 #[path = "../tests/support/terminal.rs"]
 mod terminal;
-#[path = "../tests/support/test_case.rs"]
-mod test_case;
-#[expect(dead_code, clippy::panic, reason = "most of it is only used by the tests")]
-#[path = "../tests/support/test_env.rs"]
-mod test_env;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use std::io::{BufRead, BufReader, Read as _, Write as _};

@@ -21,6 +21,8 @@ use tower::ServiceExt;
 pub struct LargeRoll {
     pub env: TestEnv,
     pub id: Option<RunId>,
+    /// How many of the workers the roll services.
+    pub nodes: usize,
     /// The size in bytes of the journal ConfigMap's data after each write.
     sizes: Arc<Mutex<Vec<usize>>>,
     max_unavailable: usize,
@@ -33,7 +35,7 @@ impl LargeRoll {
             "[size]\ncontrol_planes = 3\nworkers = {workers}\npods = {}\n",
             workers * 3
         ));
-        Self { env, id: None, sizes: Arc::default(), max_unavailable, pods: 0 }
+        Self { env, id: None, nodes: workers, sizes: Arc::default(), max_unavailable, pods: 0 }
     }
 
     pub fn sizes(&self) -> Vec<usize> {
@@ -86,7 +88,7 @@ impl LargeRoll {
             return session::resume(backends, &record, permit, Launch::new(OpId(2)).automatic(true))
                 .expect("resumed");
         }
-        let workers = facts.cluster.nodes.values().filter(|row| !row.is_control_plane());
+        let workers = facts.cluster.nodes.values().filter(|row| !row.is_control_plane()).take(self.nodes);
         let max_unavailable = MaxUnavailable::Nodes(self.max_unavailable);
         let request = Request {
             roll: Some(Box::new(RollOptions { max_unavailable, canary: false, ..RollOptions::default() })),

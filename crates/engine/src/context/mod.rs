@@ -176,11 +176,6 @@ impl RunContext {
         }
     }
 
-    /// Returns whether this is a node run of a roll whose in-cluster copy is costly to write.
-    pub(crate) fn has_large_copy(&self) -> bool {
-        self.plan.parent.is_some() && self.copier.get().is_some_and(|copier| copier.is_large())
-    }
-
     /// Deletes the cluster's copy of the journal, and stops writing it.
     pub(crate) async fn discard_journal_copy(&self) {
         if let Some(copier) = self.copier.get() {
@@ -249,7 +244,8 @@ impl RunContext {
             checkpoint.sync_cordons(&changes);
             // The initial state of a large run is journaled only once.
             let omitted = checkpoint.found.take_if(|found| Some(found.at) == recorded_at);
-            let line = checkpoint.clone();
+            let mut line = checkpoint.clone();
+            line.fold_taints(&self.plan.nodes);
             checkpoint.found = checkpoint.found.take().or(omitted);
             line
         };

@@ -1,5 +1,6 @@
 //! State that a run carries from one step to the next. Every update is written to the journal.
 
+use crate::store::journal::LARGE_RUN;
 use pitstop_domain::apps::AppBefore;
 use pitstop_domain::block_log::BlockLog;
 use pitstop_domain::change::RecordedChanges;
@@ -10,6 +11,7 @@ use pitstop_domain::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 
 /// The node's etcd member as it was before the run changed anything.
@@ -151,7 +153,11 @@ pub struct Checkpoint {
     /// Every temporary change, including reverted ones, each with the value from before the first change.
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "borrowed")]
     pub temporary_changes: Vec<TemporaryChange>,
+    /// In a journal line, stands for a long list of tainted nodes in `pending_reverts`: their positions among the run's nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tainted: Vec<Range<usize>>,
 }
+
 impl Checkpoint {
     /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
     /// this run or by a roll's command.
@@ -180,6 +186,38 @@ impl Checkpoint {
         }
     }
 
+    fn tainted_nodes(&mut self) -> Option<&mut Vec<NodeName>> {
+        self.pending_reverts.iter_mut().find_map(|change| match change {
+            TemporaryChange::NodesMarked { nodes } => Some(nodes),
+            _ => None,
+        })
+    }
+
+    /// Moves a long list of tainted nodes to `tainted`. A roll takes its nodes nearly in order, so a few ranges cover them.
+    pub(crate) fn fold_taints(&mut self, run_nodes: &[NodeName]) {
+        let Some(nodes) = self.tainted_nodes().filter(|nodes| nodes.len() > LARGE_RUN) else { return };
+        let mut rest: BTreeSet<NodeName> = std::mem::take(nodes).into_iter().collect();
+        let mut ranges: Vec<Range<usize>> = Vec::new();
+        for (at, _) in run_nodes.iter().enumerate().filter(|(_, node)| rest.remove(*node)) {
+            match ranges.last_mut() {
+                Some(last) if last.end == at => last.end += 1,
+                _ => ranges.push(at..at + 1),
+            }
+        }
+        nodes.extend(rest);
+        self.tainted = ranges;
+    }
+
+    /// Reverses [`Self::fold_taints`]. The ranges may come from an edited copy, so none can name a node twice.
+    pub(crate) fn unfold_taints(&mut self, run_nodes: &[NodeName]) {
+        let (ranges, mut next) = (std::mem::take(&mut self.tainted), 0);
+        let Some(nodes) = self.tainted_nodes() else { return };
+        for range in ranges {
+            nodes.extend_from_slice(run_nodes.get(range.start.max(next)..range.end).unwrap_or_default());
+            next = next.max(range.end);
+        }
+    }
+
     /// Returns every temporary change, reverted or not, once per object.
     pub fn all_temporary_changes(&self) -> Vec<TemporaryChange> {
         let mut all = self.temporary_changes.clone();
@@ -202,4 +240,28 @@ pub enum ControlPlanePart {
     Server(String),
     /// The leader lease of this component.
     Leader(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn taints_of_a_large_roll_are_journaled_as_ranges() {
+        let run_nodes: Vec<NodeName> =
+            (0..500).map(|number| format!("worker-{number}").as_str().into()).collect();
+        let nodes = [&run_nodes[7..8], &run_nodes[20..]].concat();
+        let original = Checkpoint {
+            pending_reverts: vec![TemporaryChange::NodesMarked { nodes }],
+            ..Checkpoint::default()
+        };
+        let mut folded = original.clone();
+        folded.fold_taints(&run_nodes);
+        let line = serde_json::to_string(&folded).unwrap();
+        assert!(!line.contains("worker-"), "{line}");
+        let mut read: Checkpoint = serde_json::from_str(&line).unwrap();
+        read.tainted.extend([0..500, 499..usize::MAX]);
+        read.unfold_taints(&run_nodes);
+        assert_eq!(read, original);
+    }
 }

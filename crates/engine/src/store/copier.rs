@@ -16,7 +16,7 @@ use pitstop_domain::text::{abbreviate, sanitize};
 use pitstop_domain::{Failure, FailureKind, Permit, RunId, RunState};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -29,6 +29,8 @@ const OTHER_RUNS_MAX_BYTES: usize = 300_000;
 /// The size from which a copy counts as large. Each write stores the whole ConfigMap in etcd again, so a run with a large
 /// copy writes less often, and leaves only this much room to runs that are complete or aborted.
 const LARGE_BYTES: usize = 32_000;
+/// The size from which a roll writes its copy only when a successor depends on it, so that the bytes per node do not grow.
+const HUGE_BYTES: usize = 64_000;
 /// The memory that each compressed byte of a copy may need, whatever the other copies need. Most need less.
 const MEMORY_PER_BYTE: usize = 64;
 /// How long a copy is kept after the run's last activity.
@@ -43,7 +45,8 @@ pub struct Copier {
     /// Path of the local journal.
     path: PathBuf,
     state: Mutex<CopierState>,
-    is_large: AtomicBool,
+    /// The size of the latest copy.
+    size: AtomicUsize,
     /// The unreadable entries that have been deleted and not yet reported.
     deleted: parking_lot::Mutex<Vec<String>>,
 }
@@ -163,14 +166,18 @@ impl Copier {
             name: entry_name(run),
             path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
             state: Mutex::new(CopierState { packer, ..CopierState::default() }),
-            is_large: AtomicBool::new(false),
+            size: AtomicUsize::new(0),
             deleted: parking_lot::Mutex::default(),
         }
     }
 
     /// Returns whether the latest copy was large.
     pub(crate) fn is_large(&self) -> bool {
-        self.is_large.load(Ordering::Relaxed)
+        self.size.load(Ordering::Relaxed) > LARGE_BYTES
+    }
+
+    pub(crate) fn is_huge(&self) -> bool {
+        self.size.load(Ordering::Relaxed) > HUGE_BYTES
     }
 
     /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
@@ -265,7 +272,7 @@ impl Copier {
             return Ok(());
         }
         let bytes = state.packer.pack(MAX_BYTES.saturating_sub(state.other_bytes))?;
-        self.is_large.store(bytes.len() > LARGE_BYTES, Ordering::Relaxed);
+        self.size.store(bytes.len(), Ordering::Relaxed);
         if bytes == state.written {
             return Ok(());
         }

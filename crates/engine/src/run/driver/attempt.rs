@@ -52,15 +52,28 @@ impl Driver {
         let caveat = ctx.caveat.lock().take();
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms, caveat };
         self.shared.events.emit(change).await;
-        // A resume repeats a step that only reads or waits, so nothing has to wait until its success is stored.
-        let is_repeatable = !ctx.step.kind.is_mutating() && ctx.step.kind != StepKind::Verify;
-        if !(is_repeatable && matches!(outcome, Outcome::Done(_))) {
-            self.shared.sync_journal_copy(index, false).await;
-        } else if !self.shared.has_large_copy() {
-            let shared = self.shared.clone();
-            tokio::spawn(async move { shared.sync_journal_copy(index, false).await });
-        }
+        self.copy_outcome(&ctx, &outcome).await;
         stop.unwrap_or(Attempt::Ended(outcome))
+    }
+
+    /// Updates the in-cluster copy after a step. A success that a resume finds out by itself need not be stored at once.
+    async fn copy_outcome(&self, ctx: &StepContext, outcome: &Outcome) {
+        use StepKind as S;
+        let (kind, index) = (ctx.step.kind, ctx.index);
+        let roll_copier = self.shared.started_copier().filter(|_| self.shared.plan.parent.is_some());
+        let is_done = matches!(outcome, Outcome::Done(_));
+        if is_done && !kind.is_mutating() && kind != S::Verify {
+            if !roll_copier.is_some_and(|copier| copier.is_large()) {
+                let shared = self.shared.clone();
+                tokio::spawn(async move { shared.sync_journal_copy(index, false).await });
+            }
+            return;
+        }
+        // The copy has the intents of these steps, and the cluster shows their effects.
+        let is_observable = matches!(kind, S::Cordon | S::Drain | S::Reboot | S::Verify | S::Uncordon);
+        if !(is_done && is_observable && roll_copier.is_some_and(|copier| copier.is_huge())) {
+            self.shared.sync_journal_copy(index, false).await;
+        }
     }
 
     /// Ends the run's silences in Alertmanager, and reports that under the last step that has started.

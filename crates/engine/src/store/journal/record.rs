@@ -285,6 +285,7 @@ pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, 
             Err(error) => return Err(malformed(number + 1, &error.to_string())),
         }
     }
+    record.checkpoint.unfold_taints(&record.header.nodes);
     // The run may have been killed between saving a temporary change and emitting its event.
     if let Some(view) = &mut record.view {
         view.temporary_changes.clone_from(&record.checkpoint.pending_reverts);
