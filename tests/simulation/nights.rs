@@ -21,7 +21,7 @@ use pitstop::commands::runner::{Job, Runner};
 use pitstop::domain::StepKind;
 use pitstop::engine::session::job::watchdog::Watchdog;
 use pitstop::engine::{CommandSpec, RunnerIdentity};
-use pitstop::sim::store::resources::{JOBS, PODS};
+use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS, POD_DISRUPTION_BUDGETS, PODS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +30,10 @@ use tokio::time::{Instant, sleep};
 const NIGHTS: usize = 30;
 /// A node that can be drained must be rebooted within this many consecutive nights without a fault.
 const CALM_NIGHTS: usize = 3;
+/// The night after which the owner of a PDB that allows no disruption deletes it.
+const BLOCKED_NIGHTS: usize = 8;
+/// How long the cluster keeps the copy of a journal. Without the days, none would expire.
+const RETAINED_NIGHTS: usize = 7;
 /// How long a node may be out of service without a notification.
 const MAX_SILENCE: Duration = Duration::from_mins(30);
 /// How long a Job may run before it counts as hung.
@@ -69,6 +73,8 @@ struct Month {
     needs: BTreeMap<String, Need>,
     /// How often each host has come to need a reboot.
     totals: BTreeMap<String, usize>,
+    /// The night on which each copy of a journal appeared.
+    copies: BTreeMap<String, usize>,
     violations: Vec<Violation>,
 }
 
@@ -94,8 +100,8 @@ pub fn play(seed: u64) -> Played {
         let (release, processes, notices) = Default::default();
         let chart = Arc::new(Chart { world: world.clone(), release, processes, notices });
         tokio::task::spawn_local(chart.clone().watch());
-        let (needs, totals, violations) = Default::default();
-        let mut month = Month { world, chart, dice, needs, totals, violations };
+        let (needs, totals, copies, violations) = Default::default();
+        let mut month = Month { world, chart, dice, needs, totals, copies, violations };
         month.upgrade_release();
         for night in 1..=NIGHTS {
             Box::pin(month.play_night(night)).await;
@@ -168,7 +174,7 @@ impl Month {
 
     async fn play_night(&mut self, night: usize) {
         let world = self.world.clone();
-        let is_calm = night + CALM_NIGHTS > NIGHTS || self.dice.chance(80);
+        let is_calm = night + CALM_NIGHTS > NIGHTS || self.dice.chance(90);
         if self.dice.chance(25) {
             self.upgrade_release();
         }
@@ -176,7 +182,7 @@ impl Month {
         for machine in world.sim.machines() {
             // The only control-plane node needs --accept-outage.
             let is_eligible = !machine.is_control_plane() || world.spec.control_planes > 1;
-            if is_eligible && self.dice.chance(if is_calm { 2 } else { 35 }) {
+            if is_eligible && self.dice.chance(if is_calm { 1 } else { 30 }) {
                 world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_required = true);
                 let need = Need { reboots: machine.reboots(), calm_nights: 0 };
                 let node = machine.name().to_owned();
@@ -199,6 +205,10 @@ impl Month {
             self.await_morning().await;
         }
         self.collect_garbage(night);
+        self.expire_copies(night);
+        if night == BLOCKED_NIGHTS {
+            world.sim.store().remove(&POD_DISRUPTION_BUDGETS, "shop", "ledger");
+        }
         self.needs.retain(|node, need| world.sim.machine(node).expect("a machine").reboots() == need.reboots);
         let mut overdue = Vec::new();
         for (node, need) in &mut self.needs {
@@ -232,8 +242,24 @@ impl Month {
         store.remove(&JOBS, job::NAMESPACE, &name);
     }
 
+    fn expire_copies(&mut self, night: usize) {
+        let expire = |map: &mut serde_json::Value| {
+            let Some(entries) = map.get_mut("binaryData").and_then(|data| data.as_object_mut()) else {
+                return;
+            };
+            entries.retain(|name, _| {
+                *self.copies.entry(name.clone()).or_insert(night) + RETAINED_NIGHTS > night
+            });
+        };
+        drop(self.world.sim.store().modify(&CONFIG_MAPS, "kube-system", "pitstop", expire));
+    }
+
     fn undrainable_nodes(&self) -> BTreeSet<String> {
-        let pods = self.world.sim.store().list(&PODS, Some("shop"));
+        let store = self.world.sim.store();
+        if store.get(&POD_DISRUPTION_BUDGETS, "shop", "ledger").is_none() {
+            return BTreeSet::new();
+        }
+        let pods = store.list(&PODS, Some("shop"));
         let blockers = pods.iter().filter(|pod| pod["metadata"]["labels"]["app"] == "ledger");
         blockers.filter_map(|pod| pod["spec"]["nodeName"].as_str().map(str::to_owned)).collect()
     }

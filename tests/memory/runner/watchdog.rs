@@ -146,7 +146,7 @@ async fn is_cordoned(env: &TestEnv, node: &str) -> bool {
 async fn node_returns_although_no_successor_starts_and_a_late_successor_continues() {
     for (args, expected) in [(ROLL_WORKERS, [1, 1, 1]), ("reboot worker-1", [1, 0, 0])] {
         let env = TestEnv::new(CLUSTER);
-        let mut job = TestJob::detached(&env, "run-1", args);
+        let mut job = TestJob::scheduled(&env, "nightly", args);
         job.pod_on("cp-1").await.kill_at(is_reboot_accepted).await;
         let notices = Box::pin(inspect_from_pod(&env)).await;
         assert_eq!(
@@ -166,7 +166,7 @@ async fn node_returns_although_no_successor_starts_and_a_late_successor_continue
 #[tokio::test(start_paused = true)]
 async fn node_that_a_runner_has_left_for_a_successor_is_uncordoned() {
     let env = TestEnv::new(CLUSTER);
-    TestJob::detached(&env, "run-1", "roll worker-1").expect_on("worker-1", Exit::HandedOver).await;
+    TestJob::detached(&env, "roll-worker-1-1", "roll worker-1").expect_on("worker-1", Exit::HandedOver).await;
     assert!(is_cordoned(&env, "worker-1").await);
     assert_eq!(Box::pin(inspect_from_pod(&env)).await.len(), 1);
     assert_eq!((is_cordoned(&env, "worker-1").await, reboots(&env, WORKERS)), (false, [0, 0, 0]));
@@ -176,7 +176,11 @@ async fn node_that_a_runner_has_left_for_a_successor_is_uncordoned() {
 async fn watchdog_sends_no_reboot_request() {
     let env = TestEnv::new(CLUSTER);
     let is_journaled = |event: &RunEvent| matches!(change_of(event), RunChange::RequestSent { .. });
-    TestJob::detached(&env, "run-1", "roll worker-1").pod_on("cp-1").await.kill_at(is_journaled).await;
+    TestJob::detached(&env, "roll-worker-1-1", "roll worker-1")
+        .pod_on("cp-1")
+        .await
+        .kill_at(is_journaled)
+        .await;
     assert_eq!(Box::pin(inspect_from_pod(&env)).await.len(), 1);
     assert_eq!(reboots(&env, WORKERS), [0, 0, 0]);
 }
