@@ -69,6 +69,14 @@ fn single(mut list: Vec<NodeForecast>) -> NodeForecast {
 }
 
 #[test]
+fn waiting_helps_if_the_status_of_a_budget_lags_behind_its_pods() {
+    let elsewhere = |name: &str| PodRow { node: Some("worker-2".into()), ..pod(name, "web") };
+    let pods = [pod("a", "web"), elsewhere("b"), elsewhere("c")];
+    let forecast = forecast_for(&pods, &[budget("web", 0, 2, 2, 3)], &DrainOptions::default());
+    assert!(matches!(forecast[0].expectation, Expectation::Blocked { helps: Some(_), .. }), "{forecast:?}");
+}
+
+#[test]
 fn follows_api_server_budget_rules() {
     let exhausted = budget("web", 0, 2, 2, 3);
     let unready = PodRow { ready: false, ..pod("a", "web") };

@@ -198,6 +198,17 @@ pub(super) fn merge<'a>(
         .collect()
 }
 
+/// Says what an exhausted PDB is waiting for if its status counts fewer healthy pods than there are. The controller updates
+/// the status only after a pod has become Ready, and the two are not read at the same instant.
+fn describe_lag(input: &ForecastInput<'_>, block: &BlockReason) -> Option<String> {
+    let BlockReason::Exhausted(key, ..) = block else { return None };
+    let budget = input.cluster.budgets().get(key)?;
+    let ready =
+        input.cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()).count();
+    let is_behind = i32::try_from(ready).is_ok_and(|ready| ready > budget.healthy.max(budget.desired));
+    is_behind.then(|| format!("its status catches up with its {ready} Ready pods"))
+}
+
 fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>]) -> Expectation {
     let refusals: Vec<(&BlockReason, &Vec<String>)> = scenarios
         .iter()
@@ -226,7 +237,8 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
         let why = describe_block(block, awaited);
         return if refusals.len() == scenarios.len() {
             let condition = if awaited.len() == 1 { "it becomes Ready" } else { "they become Ready" };
-            let helps = (!awaited.is_empty()).then(|| condition.to_owned());
+            let helps =
+                (!awaited.is_empty()).then(|| condition.to_owned()).or_else(|| describe_lag(input, block));
             Expectation::Blocked { budget, why, helps }
         } else {
             Expectation::Unclear { budget, why }
