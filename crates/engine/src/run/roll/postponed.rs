@@ -52,7 +52,7 @@ impl Roll<'_> {
         now: Stamp,
     ) -> BTreeMap<usize, Deferral> {
         let delay = self.shared.backends.settings.timing.ready_timeout;
-        let mut deferred = Vec::new();
+        let (mut deferred, count) = (Vec::new(), queued.len());
         for node_run in queued {
             let Some(until) = node_run.put_off.map(|at| at.plus(delay)) else { continue };
             let is_released = self.runs.confirmed == Some(node_run.step)
@@ -64,6 +64,13 @@ impl Roll<'_> {
         let mut deferrals = BTreeMap::new();
         if deferred.is_empty() {
             return deferrals;
+        }
+        // Each forecast lists all pods, and decides nothing while other nodes are ahead. The last may be the runner's own.
+        if count > deferred.len() + 1 {
+            let deferral = |(node_run, until): (&NodeRunView, Stamp)| {
+                (node_run.step, Deferral { until, blocked_by: None })
+            };
+            return deferred.into_iter().map(deferral).collect();
         }
         let drainable = self.drainable_steps(deferred.iter().map(|(node_run, _)| *node_run).collect()).await;
         for (node_run, until) in
