@@ -21,6 +21,7 @@ use pitstop::commands::runner::{Job, Runner};
 use pitstop::domain::StepKind;
 use pitstop::engine::session::job::watchdog::Watchdog;
 use pitstop::engine::{CommandSpec, RunnerIdentity};
+use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS, POD_DISRUPTION_BUDGETS, PODS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,6 +91,11 @@ pub fn play(seed: u64) -> Played {
         let world = World::start(&cluster, dice.chance(25)).await;
         world.note(format!("{cluster:?}"));
         crate::programs::install(&world);
+        // Publishing the live view costs a fifth of the CPU time, and no one attaches. Roles without it are supported.
+        if dice.chance(75) {
+            let name = Some("pitstop-status".to_owned());
+            world.sim.faults().forbid(RequestFilter { name, ..RequestFilter::default() });
+        }
         let nodes: Vec<String> = world.sim.machines().iter().map(|it| it.name().to_owned()).collect();
         for node in &nodes {
             world.sim.host(node).expect("a host").update_faults(|it| it.reboot_required = false);
