@@ -119,6 +119,29 @@ fn blocked_run_notifies_and_serves_metrics_despite_idle_clients() {
 }
 
 #[test]
+fn a_node_that_stays_blocked_causes_one_short_notification_and_the_result() {
+    let scenario = tempfile::Builder::new().suffix(".toml").tempfile().expect("a file");
+    let text = "[size]\ncontrol_planes = 1\nworkers = 2\n[[workload]]\nkind = 'Deployment'\nnamespace = 'billing'\n\
+        name = 'ledger'\nreplicas = 2\nbudget = { max_unavailable = 0 }\n[[workload]]\nkind = 'Deployment'\n\
+        namespace = 'shop'\nname = 'web'\nreplicas = 20\nbudget = { max_unavailable = 1 }\n";
+    std::fs::write(&scenario, text).expect("a scenario");
+    let served = ServedCluster::start(scenario.path().to_str().expect("a path"));
+    let path = served.sim_dir().join("config.toml");
+    let config = std::fs::read_to_string(&path).expect("a configuration");
+    let config = config.replace(".timing]\n", ".timing]\nready = '1s'\n") + "\n[runner]\nwait = '7s'\n";
+    std::fs::write(&path, config).expect("a configuration");
+
+    let mut pod = Pod::start(served.command(), served.home(), "roll worker-1");
+    pod.expect_exit(2);
+    let notices: Vec<String> =
+        std::iter::from_fn(|| pod.notices.recv_timeout(Duration::from_secs(2)).ok()).collect();
+    let [_started, postponed, result] = notices.as_slice() else { panic!("{notices:#?}") };
+    for notice in [postponed, result] {
+        assert!(notice.contains("pitstop plan resolve billing/ledger") && notice.len() < 700, "{notice}");
+    }
+}
+
+#[test]
 fn failed_setup_is_reported_like_any_other_result() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut pod = Pod::start(pitstop(dir.path()), dir.path(), "roll --all --no-such-flag");
