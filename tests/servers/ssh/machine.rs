@@ -2,7 +2,7 @@
 //! handle the commands.
 //!
 //! Only the boot ID, machine ID, sudoers and `systemctl` are faked, by bind mounts in a per-command namespace. Without
-//! permission to mount, the command line is rewritten to use the fakes instead.
+//! permission to mount, the command line is rewritten to use the fakes instead, and the user is never reported as root.
 
 use super::server::Server;
 use super::sudo::can_mount;
@@ -92,7 +92,7 @@ fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior)
         format!(
             "exec sh -c \"$(printf '%s' \"$SSH_ORIGINAL_COMMAND\" | sed -e \"s#^env 'LC_ALL=C' ##\" -e 's#^sudo -n ##' -e 's#^/usr/bin/systemctl#systemctl#' \
              -e 's#^systemctl#{dir}/systemctl#' -e 's#/proc/sys/kernel/random/boot_id#{dir}/boot_id#' \
-             -e 's#/etc/machine-id#{dir}/machine-id#')\""
+             -e 's#/etc/machine-id#{dir}/machine-id#' -e 's#^id -u$#echo 1000#')\""
         )
     };
     write(
