@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::change::Inverse;
-use pitstop_domain::{Change, Failure, FailureKind, RunChange};
+use pitstop_domain::{Change, Failure, FailureKind, RunChange, StepKind};
 
 /// Journals a change. A backend awaits it immediately before it sends the request, and sends nothing if it fails.
 pub type BeforeSend<'a> = BoxFuture<'a, Result<(), Error>>;
@@ -125,7 +125,15 @@ impl StepContext {
             self.shared.events.record(&line, index + 1 == changes.len())?;
         }
         let is_in_job = self.shared.attendance.is_job();
-        if direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible)) {
+        // On a node that someone else has cordoned, the conditions can be the first change. Without a copy, no one could
+        // abort the run to remove them.
+        let publishes_first = is_in_job
+            && self.step.kind == StepKind::Cordon
+            && self.shared.stored_step.lock().is_none()
+            && changes.iter().any(|change| matches!(change, Change::Publish(_)));
+        if publishes_first
+            || direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible))
+        {
             let stored = if is_in_job {
                 journal_copy::store_intent(self, changes).await
             } else {
