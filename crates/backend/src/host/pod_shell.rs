@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// What a shell prints when it has started, and when it is asked whether it still responds.
+/// What a shell prints when it has started, and in response to a liveness probe.
 pub(super) const READY: &str = "pitstop-ready";
 /// How many commands run in one pod at the same time.
 const MAX_SHELLS: usize = 3;

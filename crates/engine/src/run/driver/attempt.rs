@@ -56,7 +56,7 @@ impl Driver {
         stop.unwrap_or(Attempt::Ended(outcome))
     }
 
-    /// Updates the in-cluster copy after a step. A success that a resume finds out by itself need not be stored at once.
+    /// Updates the in-cluster copy after a step. A success that a resume can read from the cluster need not be stored at once.
     async fn copy_outcome(&self, ctx: &StepContext, outcome: &Outcome) {
         use StepKind as S;
         let (kind, index) = (ctx.step.kind, ctx.index);
