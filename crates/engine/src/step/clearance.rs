@@ -3,7 +3,7 @@
 //! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take long, so
 //! `confirm` repeats whatever has become stale since.
 
-use super::{defragment, gates, node_check, power, recheck, residual};
+use super::{defragment, gates, node_check, power_check, recheck, residual};
 use crate::check::gate::DetailCache;
 use crate::context::StepContext;
 use futures::FutureExt as _;
@@ -115,7 +115,7 @@ async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Rou
             started = ctx.checkpoint().rechecked.unwrap_or_else(now);
         }
         Disruption::KubeletRestart => started = wait_for_other_control_planes(ctx).boxed().await?,
-        Disruption::PowerCut => power::ensure_expendable(ctx).boxed().await?,
+        Disruption::PowerCut => power_check::ensure_expendable(ctx).boxed().await?,
         Disruption::Defragmentation { node, cluster } => {
             defragment::ensure_expendable(ctx, node, cluster).boxed().await?;
         }

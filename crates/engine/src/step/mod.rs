@@ -28,6 +28,7 @@ pub(crate) mod own_node;
 pub(crate) mod patch;
 pub(crate) mod pod_wait;
 pub(crate) mod power;
+mod power_check;
 pub(crate) mod predict;
 pub(crate) mod preflight;
 pub(crate) mod reboot;

@@ -3,17 +3,13 @@
 use super::clearance::{self, Checked, Disruption};
 use crate::context::BeforeSend;
 use crate::context::{StepContext, StepResult};
-use crate::setup::backoff::backoff_delay;
 use crate::setup::service::{ServiceOptions, missing_program_error};
 use pitstop_backend::clock::now;
 use pitstop_backend::power::{PasswordSource, Protocol};
 use pitstop_backend::{Bmc, Clearance, Error};
 use pitstop_domain::power::PowerState;
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{
-    Change, ClusterState, Failure, FailureKind, GuardInput, Kind, NextBoot, NodeName, Outcome, PermitPurpose,
-    Request, Step, StepKind, cmd,
-};
+use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind, cmd};
 use std::time::Duration;
 
 /// Plans the power step, optionally setting the next boot device.
@@ -48,8 +44,6 @@ fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
     Step { timeout: Duration::from_mins(minutes), undo: Some(undo), unchecked, ..step }
 }
 
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
-const READ_RETRIES: u32 = 2;
 /// How long the power may take to come back on after a cycle.
 const POWER_ON_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -86,45 +80,6 @@ pub(crate) fn check_setup(service: &ServiceOptions, node: &NodeName) -> Result<(
 /// Powers the machine off or cycles it, depending on the kind of run.
 pub(crate) async fn run_power_action(ctx: &StepContext) -> StepResult {
     if ctx.shared.plan.kind == Kind::PowerOff { power_off(ctx).await } else { power_cycle(ctx).await }
-}
-
-/// Applies the rules under which the run was confirmed to the cluster as it is now.
-///
-/// The API server may be down with the node, so nodes that cannot be read only cause a warning. etcd is queried directly.
-pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> {
-    let (backends, node) = (ctx.backends(), ctx.node()?);
-    let list_nodes = async {
-        let mut tries = 0;
-        loop {
-            match backends.cluster.list_node_objects().await {
-                Err(error) if error.kind.is_transient() && tries < READ_RETRIES => {}
-                result => return result.ok(),
-            }
-            tokio::time::sleep(backoff_delay(tries)).await;
-            tries += 1;
-        }
-    };
-    let mut cluster = ClusterState::default();
-    if let Ok(Some(rows)) = tokio::time::timeout(READ_TIMEOUT, list_nodes).await {
-        crate::setup::locate::locate_etcd(backends, &rows).await;
-        cluster = ClusterState::from_nodes(rows);
-    } else {
-        ctx.warn("could not read the nodes, so the other control-plane nodes were not checked again").await;
-    }
-    if let Some(etcd) = &backends.etcd {
-        cluster.etcd_hosts = etcd.hosts();
-        cluster.etcd =
-            tokio::time::timeout(READ_TIMEOUT, etcd.fetch_status()).await.ok().and_then(Result::ok);
-    }
-    let request = Request::new(ctx.shared.plan.kind, vec![node.clone()]);
-    if cluster.nodes.get(node).is_none() {
-        // Without its row, a member that is down would look like one that quorum needs.
-        let member = cluster.etcd.as_ref().and_then(|etcd| etcd.member_on(node));
-        if member.is_none_or(|member| !member.health.is_healthy()) {
-            return Ok(());
-        }
-    }
-    (request.kind.rules().denies)(&request, GuardInput::from_cluster(&cluster), PermitPurpose::Begin)
 }
 
 async fn clear(journal: BeforeSend<'_>, checked: Checked<'_>) -> Result<Clearance, Error> {
