@@ -16,6 +16,8 @@ use tokio::time::Instant;
 
 /// How long after [`check`] a request may leave without another one.
 const MAX_DELAY: Duration = Duration::from_secs(2);
+/// How often that check is repeated before the step fails.
+const MAX_REPEATS: u32 = 2;
 /// How old the cluster's checks may be once the node has been read. Beyond that, a wait or a retry came in between.
 const MAX_AGE: Duration = Duration::from_secs(25);
 
@@ -70,6 +72,11 @@ fn is_delayed(checked: Stamp, now: Stamp) -> bool {
     now.since(checked) > MAX_DELAY
 }
 
+fn expired_failure(node: &NodeName) -> Failure {
+    failure!(Timeout, "the final checks of {node} expired twice before they finished")
+        .with_hint("retry once the API server responds promptly")
+}
+
 /// The result of [`check`].
 #[must_use]
 pub(super) struct Checked<'a> {
@@ -94,12 +101,7 @@ pub(super) fn check<'a>(
             round = check_once(ctx, disruption).await?;
         }
         if round.has_expired(now()) {
-            return Err(failure!(
-                Timeout,
-                "the final checks of {} expired twice before they finished",
-                disruption.node(ctx)?
-            )
-            .with_hint("retry once the API server responds promptly"));
+            return Err(expired_failure(disruption.node(ctx)?));
         }
         Ok(Checked { ctx, disruption, at: now() })
     }
@@ -154,8 +156,14 @@ impl Checked<'_> {
     /// Returns the token for the request, which must be sent next.
     pub(super) async fn confirm(self) -> Result<Clearance, Failure> {
         let ctx = self.ctx;
-        if is_delayed(self.at, now()) {
-            drop(check(ctx, self.disruption).await?);
+        let (mut checked, mut repeats) = (self.at, 0);
+        // Renewing the lock can itself wait out an outage of the API server.
+        while is_delayed(checked, now()) {
+            if repeats == MAX_REPEATS {
+                return Err(expired_failure(self.disruption.node(ctx)?));
+            }
+            repeats += 1;
+            checked = check(ctx, self.disruption).await?.at;
             ctx.ensure_lock().await?;
         }
         if ctx.cancel.is_cancelled() {
