@@ -16,9 +16,13 @@ impl Roll<'_> {
     /// Returns whether the run of a queued node is neither complete nor undone.
     fn has_open_node(&self) -> bool {
         let queue = self.shared.events.with_roll(|roll| Some(roll.queue.clone())).unwrap_or_default();
-        let mut records = queue.into_iter().filter_map(|step| self.load_node_record(step).ok().flatten());
-        records.any(|record| {
-            record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
+        queue.into_iter().any(|step| match self.load_node_record(step) {
+            Ok(Some(record)) => {
+                record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
+            }
+            Ok(None) => false,
+            // Nothing shows that this node is in service.
+            Err(_) => true,
         })
     }
 
