@@ -55,6 +55,9 @@ fn configure_talkative_commands(cluster: &ServedCluster, last_exit: u8) {
     file.write_all(text.as_bytes()).expect("written");
 }
 
+/// A runner looks for its lock every 2s before it publishes anything, so the run must last longer than that.
+const LASTS_UNTIL_PUBLISHED: [&str; 2] = ["--node-interval", "3s"];
+
 const ENVIRONMENT: [(&str, &str); 3] =
     [("PGPASS", "planted-1"), ("DB_DSN", "postgres://u:planted-2@planted-3"), ("color", "planted-4")];
 
@@ -89,7 +92,8 @@ async fn output_of_commands_stays_on_the_machine() {
 async fn a_job_publishes_no_values_of_its_environment() {
     let cluster = ServedCluster::start("minimal");
     configure_talkative_commands(&cluster, 0);
-    let output = pod(&cluster, "first", "worker-2").envs(ENVIRONMENT).output().expect("it runs");
+    let output = pod(&cluster, "first", "worker-2").args(LASTS_UNTIL_PUBLISHED).envs(ENVIRONMENT).output();
+    let output = output.expect("it runs");
     assert!(
         output.status.success() && printed(&output).contains(r#""text":"ordinary progress""#),
         "{output:?}"
@@ -131,8 +135,7 @@ async fn oversized_and_countless_entries_stop_nothing() {
     let attach = cluster.command().args(["runs", "attach"]).output().expect("it runs");
     assert!(!attach.status.success() && printed(&attach).contains("too large"), "{attach:?}");
 
-    // A runner looks for its lock every 2s before it publishes anything, so the run must last longer than that.
-    let job = pod(&cluster, "first", "worker-2").args(["--node-interval", "3s"]).output().expect("it runs");
+    let job = pod(&cluster, "first", "worker-2").args(LASTS_UNTIL_PUBLISHED).output().expect("it runs");
     let text = printed(&job);
     assert!(
         job.status.success() && text.contains("too large") && text.contains("deleted unreadable"),

@@ -48,7 +48,7 @@ fn uncordon(site: &Site, name: &str) -> Vec<String> {
 fn drain_and_kubectl_uncordon_leave_working_nodes() {
     let site = balanced_site();
     for name in ["worker-1", "worker-2", "worker-3"] {
-        let ended = site.run(&format!("drain {name} --yes"));
+        let ended = site.run(&format!("drain {name} --wait --yes"));
         assert_eq!(ended.code, 0, "{ended:?}");
         uncordon(&site, name);
         assert!(!site.node(name).is_excluded_by_pitstop(), "{name}");
