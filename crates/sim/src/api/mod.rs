@@ -20,6 +20,7 @@ pub mod faults;
 mod fields;
 mod forward;
 mod health;
+mod list_cache;
 mod logs;
 mod metrics;
 mod openapi;
@@ -115,6 +116,7 @@ pub struct Api {
     faults: Faults,
     options: Arc<Options>,
     list_snapshots: Arc<paging::ListSnapshots>,
+    list_cache: Arc<list_cache::ListCache>,
     tally: Arc<request_counter::RequestCounter>,
 }
 
@@ -125,6 +127,7 @@ impl Api {
             faults,
             options: Arc::new(options),
             list_snapshots: Arc::default(),
+            list_cache: Arc::default(),
             tally: Arc::default(),
         }
     }

@@ -2,15 +2,16 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use serde::ser::{Serialize, Serializer};
 use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use super::paging::{self, Page};
 use super::request::{Call, Target};
 use super::response::{self, Representation};
 use super::selector::Selection;
 use super::{Api, events, table};
-use crate::{JsonExt, Object, Status};
+use crate::{JsonExt, Status};
 
 /// Handles a `get` of one object.
 pub(super) fn get(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
@@ -59,37 +60,25 @@ pub(super) fn list_response(api: &Api, call: &Call, target: &Target, page: &Page
         return response::json(200, &table::build_table(api, target, &page.items, &options, &metadata));
     }
     let (kind, api_version) = response::list_kind(target.served, representation);
-    let items = page.items.iter().map(|object| Item { object, target, representation }).collect();
-    let list = List { kind, api_version, metadata, items };
-    match serde_json::to_string(&list) {
-        Ok(text) => response::build(200, "application/json", Body::from(text)),
-        Err(error) => response::failure(&Status::internal(error)),
-    }
-}
-
-#[derive(serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct List<'a> {
-    kind: String,
-    api_version: String,
-    metadata: Value,
-    items: Vec<Item<'a>>,
-}
-
-/// A list item, which is serialized without its `kind` and `apiVersion`.
-struct Item<'a> {
-    object: &'a Object,
-    target: &'a Target,
-    representation: Representation,
-}
-
-impl Serialize for Item<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let served = events::to_served(self.target, self.object);
-        if self.representation == Representation::Partial {
-            return response::partial(&served).serialize(serializer);
+    let (kind, api_version) = (json!(kind), json!(api_version));
+    let mut text = format!(r#"{{"kind":{kind},"apiVersion":{api_version},"metadata":{metadata},"items":["#);
+    for (index, object) in page.items.iter().enumerate() {
+        if index > 0 {
+            text.push(',');
         }
-        serializer
-            .collect_map(served.fields().filter(|(field, _)| *field != "kind" && *field != "apiVersion"))
+        let served = events::to_served(target, object);
+        match (representation, served) {
+            (Representation::Partial, served) => text.push_str(&response::partial(&served).to_string()),
+            (_, Cow::Owned(converted)) => text.push_str(&item_text(&converted)),
+            (_, Cow::Borrowed(_)) => text.push_str(&api.list_cache.text_of(object, item_text)),
+        }
     }
+    text.push_str("]}");
+    response::build(200, "application/json", Body::from(text))
+}
+
+/// Serializes a list item, which has no `kind` and no `apiVersion`.
+fn item_text(object: &Value) -> String {
+    let fields = object.fields().filter(|(field, _)| *field != "kind" && *field != "apiVersion");
+    serde_json::to_string(&fields.collect::<BTreeMap<_, _>>()).unwrap_or_default()
 }
