@@ -334,6 +334,9 @@ impl Month {
         }
         if exit.is_none() && machine.is_on() && self.dice.chance(50) {
             let (machine, minutes) = (machine.clone(), self.dice.pick(&[3, 20, 40]));
+            // Without an API server no pod can start, so a longer outage could only be reported from outside.
+            let stops_api = machine.is_control_plane() && world.spec.control_planes == 1;
+            let minutes = if stops_api { minutes.min(20) } else { minutes };
             world.note(format!("FAULT: {node} loses power for {minutes}m"));
             machine.power_off();
             tokio::spawn(async move {
