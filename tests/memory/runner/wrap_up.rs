@@ -7,6 +7,7 @@ use pitstop::commands::headless::Exit;
 use pitstop::domain::{Change, RunChange, RunEvent, RunState};
 use pitstop::engine::CommandSpec;
 use pitstop::sim::machine::RebootOutcome;
+use pitstop::sim::store::resources::NODES;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -150,4 +151,28 @@ budget = { min_available = 1 }
     assert_eq!(reboots(&env, ["cp-1", "cp-2", "worker-1"]), [1, 0, 1], "{summary}");
     assert!(summary.contains("cp-2 has been postponed"), "{summary}");
     assert_cluster_is_free(&env).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_a_user_has_uncordoned_after_its_reboot_does_not_hold_the_others() {
+    let env = TestEnv::new(CLUSTER);
+    mark(&env, &["worker-1", "worker-2"]);
+    Box::pin(fail_job(&env, is_reboot_accepted)).await;
+    let uncordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = false.into();
+    env.sim.store().modify(&NODES, "", "worker-1", uncordon).expect("a node");
+
+    TestJob::scheduled(&env, "tuesday", NIGHTLY).expect_on("cp-1", Exit::Done).await;
+    assert_eq!(reboots(&env, WORKERS), [1, 1, 0]);
+    assert_cluster_is_free(&env).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn need_that_arose_before_the_wrap_up_is_not_blamed_on_the_reboot() {
+    let env = TestEnv::new(CLUSTER);
+    mark(&env, &["worker-1"]);
+    Box::pin(fail_job(&env, is_reboot_accepted)).await;
+    mark(&env, &["worker-1"]);
+
+    TestJob::scheduled(&env, "tuesday", NIGHTLY).expect_on("cp-1", Exit::Done).await;
+    assert_eq!(reboots(&env, WORKERS), [2, 0, 0]);
 }

@@ -3,7 +3,7 @@
 
 use super::cordon::{describe_cordon_owner, has_cordoned, owns_cordon};
 use crate::context::StepContext;
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow};
+use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome};
 
 /// Returns the failure for a Node object that was deleted during the run.
 pub(super) fn deleted_failure(node: &NodeName) -> Failure {
@@ -73,4 +73,19 @@ pub(super) fn describe_external_change(ctx: &StepContext, row: &NodeRow) -> Opti
     }
     let risk = "pods may be scheduled on it before its checks pass";
     has_cordoned(ctx, row).then(|| format!("another user or tool uncordoned {}; {risk}", row.name))
+}
+
+/// Returns the outcome of a step that has passed with `message`, and may have seen an external `change` to the cordon.
+pub(super) async fn outcome_after_reboot(
+    ctx: &StepContext,
+    message: String,
+    change: Option<String>,
+) -> Outcome {
+    let Some(change) = change else { return Outcome::Done(message) };
+    let message = format!("{message}; {change}");
+    // This finding never clears, so it would stop every later Job too. A wrap-up starts no node that it could protect.
+    if ctx.shared.wrap_up.is_some() {
+        return Outcome::Done(message);
+    }
+    ctx.finding_outcome(&GateId::NodeChanged, message).await
 }

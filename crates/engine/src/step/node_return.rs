@@ -10,9 +10,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::node::platform::Platform;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
-use pitstop_domain::{
-    Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind, cmd,
-};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Progress, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
 
 /// How long to wait before the host's unit states are added to the progress message.
@@ -53,12 +51,8 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     super::reboot_record::close(ctx, &current).await;
     let message =
         format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
-    Ok(match super::node_check::describe_external_change(ctx, &current) {
-        None => Outcome::Done(message),
-        Some(external_change) => {
-            ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {external_change}")).await
-        }
-    })
+    let external_change = super::node_check::describe_external_change(ctx, &current);
+    Ok(super::node_check::outcome_after_reboot(ctx, message, external_change).await)
 }
 
 /// Polls until the host reports a boot ID other than `before`, and returns it.

@@ -30,6 +30,13 @@ pub(crate) fn plan(node: &NodeName) -> Step {
 pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let cluster = ctx.cluster();
+    // A takeover repeats this step in case the reboot request was lost. If it was not, none is sent again.
+    if let Some(before) = ctx.checkpoint().boot_before {
+        let row = ctx.fetch_node(node).await;
+        if row.is_ok_and(|row| !row.boot_id.is_empty() && row.boot_id != before) {
+            return Ok(Outcome::not_needed(format!("{node} has already rebooted")));
+        }
+    }
     super::node_check::recheck_node(ctx).await?;
     loop {
         let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;

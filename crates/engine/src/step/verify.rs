@@ -11,7 +11,7 @@ use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, Step, StepKind, cmd};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -105,10 +105,7 @@ async fn conclude(
     let since = input.target().and_then(|row| row.ready_since);
     ctx.save(|checkpoint| checkpoint.returned = since)?;
     ctx.shared.is_verified.store(true, Ordering::Relaxed);
-    Ok(match external_change {
-        None => Outcome::Done(message),
-        Some(change) => ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {change}")).await,
-    })
+    Ok(super::node_check::outcome_after_reboot(ctx, message, external_change).await)
 }
 
 /// Measures how long a node has been Ready in its current boot. Uses the local monotonic clock, so clock skew has no effect.

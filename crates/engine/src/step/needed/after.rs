@@ -6,10 +6,15 @@
 use super::steps::{HOST_TIMEOUT, query_node};
 use crate::context::{StepContext, StepResult};
 use futures::FutureExt as _;
+use pitstop_backend::clock::now;
 use pitstop_backend::kube::NodeEvent;
 use pitstop_domain::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, NodeName, Outcome, RunChange, Step, StepKind, cmd};
+use std::time::Duration;
+
+/// How long after the reboot request a need is still attributed to an ineffective reboot.
+const MAX_DELAY: Duration = Duration::from_hours(1);
 
 /// Plans the check for `node`.
 pub(crate) fn plan_query_after(node: &NodeName) -> Step {
@@ -24,10 +29,11 @@ pub(crate) async fn query_after(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let row = ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await?;
     let mut need = query_node(ctx, &row).await;
-    let is_new = need.is_due();
+    // One reboot too many is better than a node that is never patched.
+    let is_new = need.is_due() && is_soon_after_reboot(ctx);
     need.is_persistent |= is_new;
     let message = need.describe(node);
-    if !matches!(need.need, RebootRequirement::Unknown(_)) {
+    if !matches!(need.need, RebootRequirement::Unknown(_)) && !need.is_due() {
         let recorded = tokio::time::timeout(SHORT_TIMEOUT, record(ctx, node, &need).boxed()).await;
         match recorded.unwrap_or_else(|_| Err(failure!(Timeout, "timed out annotating {node}"))) {
             Ok(()) if is_new => report(ctx, node, &message).await,
@@ -41,6 +47,12 @@ pub(crate) async fn query_after(ctx: &StepContext) -> StepResult {
     }
     ctx.shared.events.emit(RunChange::Queried { step: ctx.index, node: node.clone(), need }).await;
     Ok(Outcome::Done(message))
+}
+
+/// Returns whether a need must have outlasted the reboot. Later, an update may have caused a new one.
+fn is_soon_after_reboot(ctx: &StepContext) -> bool {
+    let requested = ctx.checkpoint().reboot_requested;
+    ctx.shared.wrap_up.is_none() && requested.is_none_or(|requested| now().since(requested) <= MAX_DELAY)
 }
 
 /// Makes the node's annotation match `need`.
