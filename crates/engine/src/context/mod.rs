@@ -61,6 +61,8 @@ pub struct RunContext {
     pub(crate) wrap_up: Option<WrapUp>,
     /// Whether this process has seen the node pass its verification. A resumed run does not rely on an earlier process.
     pub(crate) is_verified: AtomicBool,
+    /// The boot in which this process has seen the node return, and when.
+    pub(crate) seen_ready: Mutex<Option<(String, tokio::time::Instant)>>,
     /// The first pass of a roll's final check, if the last node's run has made it.
     pub(crate) first_pass: Mutex<Option<FirstPass>>,
     /// When the health checks passed, until the disruption that they guard has started.
@@ -103,6 +105,7 @@ impl RunContext {
             idle_lock: None,
             wrap_up: None,
             is_verified: AtomicBool::default(),
+            seen_ready: Mutex::default(),
             first_pass: Mutex::default(),
             health_passed: Mutex::default(),
             silencer: Silencer::default(),

@@ -47,6 +47,7 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let (old, new) = (short_boot_id(&before), short_boot_id(&boot));
     ctx.note(format!("{node} responded with boot ID {new} after {elapsed}")).await;
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
+    *ctx.shared.seen_ready.lock() = Some((current.boot_id.clone(), tokio::time::Instant::now()));
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
     super::reboot_record::close(ctx, &current).await;
     let message =

@@ -36,7 +36,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut steady: Option<Box<StabilitySnapshot>> = None;
     let mut last_warning: Option<String> = None;
     let mut details = DetailCache::default();
-    let mut timer = ReadyTimer::new(ctx.checkpoint().returned);
+    let mut timer = ReadyTimer::new(ctx.checkpoint().returned, ctx.shared.seen_ready.lock().take());
     // No sample from before the node's return may count.
     if let Some(etcd) = &ctx.backends().etcd {
         etcd.discard_samples();
@@ -117,8 +117,11 @@ struct ReadyTimer {
 
 impl ReadyTimer {
     /// Starts the timer. `transition` is the time of the Ready condition that an earlier step saw in the new boot.
-    fn new(transition: Option<Stamp>) -> Self {
-        Self { since: Instant::now(), boot_id: None, transition }
+    ///
+    /// If that step ran in this process, `seen` is that boot's ID and the time from which the node counts as Ready.
+    fn new(transition: Option<Stamp>, seen: Option<(String, Instant)>) -> Self {
+        let (boot_id, since) = seen.unzip();
+        Self { since: since.unwrap_or_else(Instant::now), boot_id, transition }
     }
 
     /// Restarts the timer if the node is not Ready, changed its Ready condition, or booted again.
