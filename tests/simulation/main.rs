@@ -41,6 +41,8 @@ const REPEATED_SEEDS: u64 = 20;
 const COMPARED_CASES: usize = 20;
 /// How many months of scheduled Jobs it plays.
 const DEFAULT_MONTHS: u64 = 2;
+/// Months that have found bugs: a stale copy showed an uncordon by another user, and a reboot was only presumed.
+const FIXED_MONTHS: [u64; 2] = [6115, 6387];
 
 /// Reads an option of `tests/simulate`.
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
@@ -152,7 +154,10 @@ fn random_cases_violate_only_open_findings() {
 #[test]
 fn scheduled_jobs_need_no_person() {
     let first = option("SEED").unwrap_or(0);
-    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(DEFAULT_MONTHS)).collect();
+    let mut seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(DEFAULT_MONTHS)).collect();
+    if option::<u64>("SEEDS").is_none() {
+        seeds.extend(FIXED_MONTHS);
+    }
     let problems = in_parallel(&seeds, |seed| {
         let played = nights::play(*seed);
         if option("HISTORY") == Some(true) {

@@ -100,6 +100,19 @@ pub fn repeat_hooks(view: &RunView, actions: &mut [OnResume]) {
     }
 }
 
+/// Repeats a reboot step that saw no response to its request, unless the node has returned. Otherwise every resume would
+/// wait for a reboot that was never requested. The step sends nothing unless the boot ID proves that the request was lost.
+pub fn repeat_presumed_reboot(view: &RunView, actions: &mut [OnResume]) {
+    if view.steps.iter().any(|step| step.step.kind == StepKind::Back && step.state.is_done_or_skipped()) {
+        return;
+    }
+    for (step, action) in view.steps.iter().zip(actions) {
+        if matches!(step.step.kind, StepKind::Reboot | StepKind::Down) && step.state.is_done() {
+            *action = OnResume::Recheck;
+        }
+    }
+}
+
 /// Returns whether the node's upgrade has started and not failed. kubeadm keeps running in a systemd unit on the host,
 /// so the run resumes at that step regardless of the node's state. If a reboot is still pending, all checks run again.
 ///

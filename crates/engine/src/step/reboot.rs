@@ -107,6 +107,7 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
         checkpoint.boot_before = Some(boot.clone());
         checkpoint.heartbeat_before = row.heartbeat;
         checkpoint.reboot_requested = Some(now());
+        checkpoint.is_reboot_presumed = false;
     };
     let (is_recorded, is_cleared) = (AtomicBool::new(false), AtomicBool::new(false));
     let change = Change::Reboot(row.name.clone());

@@ -114,9 +114,9 @@ async fn observe_request(
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
             Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
                 let (node, boot) = (&row.name, short_boot_id(before));
-                return Ok(Some(format!(
-                    "{node} is unreachable after an earlier reboot request (boot ID {boot})"
-                )));
+                let message =
+                    format!("{node} is unreachable after an earlier reboot request (boot ID {boot})");
+                return presume_reboot(ctx, message);
             }
             // A host that is shutting down refuses logins.
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
@@ -125,7 +125,10 @@ async fn observe_request(
         // A pod could not deliver another request now. The next steps wait for a new boot ID.
         if ctx.backends().host_pods().is_some() && (is_unknown || evidence.is_unready) {
             let (node, boot) = (&row.name, short_boot_id(before));
-            return Ok(Some(format!("{node} stopped reporting after the reboot request (boot ID {boot})")));
+            return presume_reboot(
+                ctx,
+                format!("{node} stopped reporting after the reboot request (boot ID {boot})"),
+            );
         }
         if is_unknown {
             return Err(unknown_state_failure(&row, requested));
@@ -140,6 +143,12 @@ async fn observe_request(
         ));
         tokio::time::sleep(timing.poll).await;
     }
+}
+
+/// Records that a resume must look again. The network or the API server may have failed instead of the node.
+fn presume_reboot(ctx: &StepContext, message: String) -> Result<Option<String>, Failure> {
+    ctx.save(|checkpoint| checkpoint.is_reboot_presumed = true)?;
+    Ok(Some(message))
 }
 
 fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {

@@ -81,6 +81,9 @@ pub struct Checkpoint {
     pub heartbeat_before: Option<Stamp>,
     /// When the reboot was requested. This is saved first, so the request may never have been sent.
     pub reboot_requested: Option<Stamp>,
+    /// Whether the only sign that this request has arrived is that the node could no longer be read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reboot_presumed: bool,
     /// When a roll's command was started for the node, if its result is not yet known.
     pub command_started: Option<Stamp>,
     /// The roll's command that ran for the node instead of a reboot.

@@ -4,7 +4,7 @@ use super::{
     JournalCopy, JournalHeader, JournalLine, Origin, VERSION, directory, io_failure, legacy, node_runs,
 };
 use crate::store::checkpoint::Checkpoint;
-use pitstop_domain::resume::{OnResume, is_upgrading, resume_actions};
+use pitstop_domain::resume::{OnResume, is_upgrading, repeat_presumed_reboot, resume_actions};
 use pitstop_domain::{
     Change, Failure, Kind, LeaseRow, Leftover, NodeName, NodeRow, NodeRunView, Plan, Progress, Request,
     RunChange, RunEvent, RunState, RunView, Stamp, StepKind, cmd, undo,
@@ -106,7 +106,11 @@ impl Record {
         // Repeating the cordon and the drain after the uncordon step would leave the node cordoned.
         let mut uncordons = view.steps.iter().filter(|step| step.step.kind == StepKind::Uncordon);
         let is_back = uncordons.any(|step| step.state.is_done_or_skipped());
-        resume_actions(view, self.may_have_sent_request() || is_upgrading(view) || is_back)
+        let mut course = resume_actions(view, self.may_have_sent_request() || is_upgrading(view) || is_back);
+        if self.checkpoint.is_reboot_presumed {
+            repeat_presumed_reboot(view, &mut course);
+        }
+        course
     }
 
     /// Returns whether the run's process exited before the run finished.
