@@ -221,6 +221,17 @@ async fn etcd_sample_is_reused_unless_it_is_stale_or_precedes_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reboot_through_host_pods_observes_etcd_for_the_full_interval_before_its_request() {
+    let mut env = TestEnv::new(CLUSTER).via_pod();
+    let interval = Duration::from_secs(20);
+    env.backends.settings.timing.etcd_sample_interval = interval;
+    let timed = run(&env, Request::new(Kind::Reboot, vec!["cp-2".into()]), Caller::Prompt, None).await;
+    assert_eq!(timed.view.state, RunState::Done);
+    assert!(timed.started[&StepKind::Recheck] < interval, "{:#?}", timed.started);
+    assert!(timed.started[&StepKind::Reboot] >= interval, "{:#?}", timed.started);
+}
+
+#[tokio::test(start_paused = true)]
 async fn roll_keeps_its_pauses_and_overlaps_its_own_checks() {
     let options = RollOptions { canary_pause: Duration::ZERO, ..RollOptions::default() };
     let timed = run(&TestEnv::new(CLUSTER), roll(&["cp-2", "worker-1"], options), Caller::Prompt, None).await;

@@ -11,6 +11,7 @@ use futures::FutureExt;
 use pitstop_domain::{
     Failure, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Step, StepKind, Verdict,
 };
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ impl StepChecks<'_> {
         let has_etcd_checks =
             self.step.gates.iter().any(|gate| matches!(gate, GateId::EtcdQuorum | GateId::EtcdMember));
         let had_etcd = has_etcd_checks && self.step.node.as_ref() == Some(&node);
-        let mut input =
-            GateInput::fetch_with_role(self.backends, Some(&node), had_etcd, purpose).boxed().await;
+        let backends = self.backends_for_reading();
+        let mut input = GateInput::fetch_with_role(&backends, Some(&node), had_etcd, purpose).boxed().await;
         if matches!(input.purpose, CheckPurpose::Before { .. }) {
             crate::setup::platform::ensure_supported(
                 self.plan,
@@ -68,6 +69,22 @@ impl StepChecks<'_> {
         }
         details.annotate(&self.backends.cluster, &mut gates).await;
         Ok((input, gates))
+    }
+
+    /// Halves the time between the samples of etcd in a preflight that can take the first only once a host pod has started.
+    ///
+    /// The other half passes during the backup and the drain, and the checks before the reboot require all of it.
+    fn backends_for_reading(&self) -> Cow<'_, Backends> {
+        let repeats_check =
+            |step: &Step| step.kind == StepKind::Recheck && step.gates.contains(&GateId::EtcdHealthy);
+        let is_early =
+            self.step.kind == StepKind::Preflight && self.plan.applicable_steps().any(repeats_check);
+        if !is_early || self.backends.host_pods().is_none() {
+            return Cow::Borrowed(self.backends);
+        }
+        let mut backends = self.backends.clone();
+        backends.settings.timing.etcd_sample_interval /= 2;
+        Cow::Owned(backends)
     }
 
     /// Starts the host pods that the checks for `purpose` need, if hosts are reached through pods.
