@@ -42,7 +42,7 @@ struct Run {
     /// The newest process that has changed anything, unless an older one has acquired the lock since.
     driver: ProcessNumber,
     former_drivers: BTreeSet<ProcessNumber>,
-    final_report: Option<Report>,
+    final_report: Option<(ProcessNumber, Report)>,
     /// The marks that were on each node at the final report, and have been there since.
     checked_marks: BTreeMap<String, BTreeSet<Mark>>,
 }
@@ -321,8 +321,11 @@ impl Checker {
         if is_newer || *write == Write::Lock && process != run.driver {
             run.former_drivers.insert(run.driver);
             run.former_drivers.remove(&process);
-            (run.driver, run.final_report) = (process, None);
-            run.checked_marks.clear();
+            run.driver = process;
+            // A process that had nothing to undo stores its journal only after its report.
+            if run.final_report.take_if(|(reporter, _)| *reporter != process).is_some() {
+                run.checked_marks.clear();
+            }
         }
         let is_taken_over = self.former_lock_owners.contains(&process)
             && self.lock_owner.as_ref().is_some_and(|owner| owner.0 != process && sent > owner.1);
@@ -444,7 +447,7 @@ impl Checker {
         if report.is_final {
             let marks = self.nodes.iter().map(|(name, node)| (name.clone(), node.marks.clone())).collect();
             let run = self.runs.get_mut(&number).expect("a run");
-            (run.final_report, run.checked_marks) = (Some(report), marks);
+            (run.final_report, run.checked_marks) = (Some((process, report)), marks);
         }
     }
 
@@ -473,7 +476,7 @@ impl Checker {
     fn check_recovery(&mut self) {
         let mut found = Vec::new();
         for (number, run) in &self.runs {
-            let report = run.final_report.clone();
+            let report = run.final_report.clone().map(|(_, report)| report);
             let is_ended = report.is_some();
             for (kind, what) in self.unreported(*number, &report.unwrap_or_default()) {
                 let is_known = self.violations.iter().any(|it| it.class == format!("report/{kind}"));
