@@ -32,7 +32,7 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
             NodeList::Unanswered if ctx.shared.renewer().is_some() && !reading.is_etcd_healthy() => {
                 Some("the nodes cannot be read".to_owned())
             }
-            // Without the lock, the run may be the recovery of a control plane that is down.
+            // A run without the lock does not depend on the API server, which may be down with the node.
             NodeList::Unanswered | NodeList::Refused => {
                 ctx.warn("could not read the nodes, so the other control-plane nodes were not checked again")
                     .await;
@@ -41,10 +41,11 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
         };
         let Some(doubt) = doubt else { return Ok(()) };
         if Instant::now() >= deadline {
-            let hint = "retry once the control plane is healthy; to recover a hung one, abort this run and \
-                        repeat the command with --unlocked";
-            let hint =
-                if matches!(reading.nodes, NodeList::Unanswered) { hint } else { "recover that node first" };
+            let hint = if matches!(reading.nodes, NodeList::Unanswered) {
+                "retry once the API server responds; if it stays down, find the hung machine and use its BMC directly"
+            } else {
+                "recover that node first"
+            };
             let message = format!("cutting the power of {node} is denied: {doubt}");
             return Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
         }
