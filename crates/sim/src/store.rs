@@ -8,6 +8,7 @@ pub mod audit;
 pub mod clock;
 mod deletion;
 pub mod feed;
+mod field_index;
 pub mod kinds;
 pub mod meta;
 pub mod resources;
@@ -26,6 +27,7 @@ use tokio::sync::watch;
 pub use audit::AuditEntry;
 pub use deletion::{DeleteOptions, Propagation};
 pub use feed::{Change, ChangeKind, Gone, Subscription};
+pub use field_index::indexed_field;
 pub use kinds::Kinds;
 pub use resources::Resource;
 pub use status::{FieldError, Status};
@@ -61,6 +63,7 @@ struct State {
     uids: HashMap<String, (&'static Resource, Key)>,
     /// The UIDs of each owner's dependents, by the owner's UID.
     dependents: HashMap<String, BTreeSet<String>>,
+    fields: field_index::FieldIndex,
     history: feed::History,
     /// Notifies the subscribers of each resource.
     notifiers: HashMap<GroupResource, watch::Sender<u64>>,
@@ -424,7 +427,9 @@ impl State {
             self.objects.entry(group_resource(resource)).or_default().insert(key.clone(), object.clone());
         if let Some(previous) = &previous {
             self.unindex_owners(previous);
+            self.fields.remove(resource, &key, previous);
         }
+        self.fields.insert(resource, &key, &object);
         self.index_owners(resource, key, &object);
         let kind = if previous.is_some() { ChangeKind::Modified } else { ChangeKind::Added };
         self.record(Change { revision: self.revision, kind, resource, object: object.clone(), previous });
@@ -442,6 +447,7 @@ impl State {
     fn take(&mut self, resource: &'static Resource, key: &Key) -> Option<Object> {
         let previous = self.objects.get_mut(&group_resource(resource))?.remove(key)?;
         self.unindex_owners(&previous);
+        self.fields.remove(resource, key, &previous);
         self.uids.remove(meta::uid(&previous));
         self.revision = self.current_revision() + 1;
         let mut last = Value::clone(&previous);

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Api;
 use super::request::{Call, Target};
 use super::selector::Selection;
-use crate::store::meta;
+use crate::store::{indexed_field, meta};
 use crate::{FieldError, Object, Status};
 
 /// How long a continue token stays valid, matching etcd's compaction interval.
@@ -150,15 +150,25 @@ pub(super) fn list_page(
         }
         return pager.resume(&ContinueToken::decode(token)?);
     }
-    let (revision, items) = list_at_revision(api, call, target)?;
+    let (revision, items) = list_at_revision(api, call, target, selection)?;
     // Revision "0" is served from the watch cache, which does not paginate.
     let limit = if call.param("resourceVersion") == Some("0") { 0 } else { limit };
     Ok(Pager { limit, ..pager }.first_page(revision, items))
 }
 
-fn list_at_revision(api: &Api, call: &Call, target: &Target) -> Result<(u64, Vec<Object>), Status> {
+/// Returns at least the objects that `selection` matches.
+fn list_at_revision(
+    api: &Api,
+    call: &Call,
+    target: &Target,
+    selection: &Selection,
+) -> Result<(u64, Vec<Object>), Status> {
     let namespace = target.namespace.as_deref();
-    let (current, items) = api.store.list_with_revision(target.stored, namespace);
+    let (current, items) =
+        match indexed_field(target.stored).and_then(|field| selection.required_value(field)) {
+            Some(value) => api.store.list_by_field(target.stored, namespace, value),
+            None => api.store.list_with_revision(target.stored, namespace),
+        };
     let Some(text) = call.param("resourceVersion") else { return Ok((current, items)) };
     let requested = parse_revision(text)?;
     if requested > current {

@@ -272,6 +272,12 @@ impl Selection {
         self.labels.0.is_empty() && self.fields.0.is_empty() && self.name.is_none()
     }
 
+    /// Returns the value that the field selector requires `field` to have, if any.
+    pub(super) fn required_value(&self, field: &str) -> Option<&str> {
+        let term = self.fields.0.iter().find(|(name, is_equal, _)| name == field && *is_equal);
+        term.map(|(_, _, value)| value.as_str())
+    }
+
     /// Returns `true` if `object` matches the name and both selectors.
     pub(super) fn matches(&self, object: &Value) -> bool {
         self.name.as_deref().is_none_or(|name| object["metadata"]["name"] == name)

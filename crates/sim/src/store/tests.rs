@@ -21,6 +21,27 @@ fn owned_pod(name: &str, owner: &Object) -> Value {
 }
 
 #[test]
+fn field_index_follows_changes() {
+    let store = Store::new();
+    let on = |node, namespace| -> Vec<String> {
+        let (_, pods) = store.list_by_field(&PODS, namespace, node);
+        pods.iter().map(|pod| meta::name(pod).to_owned()).collect()
+    };
+    for name in ["z", "y", "x"] {
+        store.create(&PODS, pod(name)).unwrap();
+    }
+    assert_eq!(on("n", Some("a")), ["x", "y", "z"]);
+    assert!(on("n", Some("b")).is_empty());
+
+    store.modify(&PODS, "a", "x", |pod| pod["spec"]["nodeName"] = Value::Null).unwrap();
+    store.remove(&PODS, "a", "y");
+    let mut successor = pod("y");
+    successor["spec"]["nodeName"] = json!("m");
+    store.create(&PODS, successor).unwrap();
+    assert_eq!([on("", None), on("m", None), on("n", None)], [["x"], ["y"], ["z"]]);
+}
+
+#[test]
 fn create_sets_identity_and_rejects_duplicates() {
     let store = Store::new();
     let created = store.create(&PODS, pod("x")).unwrap();
