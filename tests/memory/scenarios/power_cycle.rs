@@ -1,6 +1,7 @@
-//! Tests how a power cycle uses the maintenance lock. The real steps run on the simulated cluster, without a BMC.
+//! Tests the lock and the final check of a power cycle. The real steps run on the simulated cluster, without a BMC.
 
 use crate::test_env::{HOLDER, TestEnv};
+use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
@@ -8,10 +9,15 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::LEASES;
 use serde_json::json;
 
 async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {
+    run_with_warnings(env, node).await.0
+}
+
+async fn run_with_warnings(env: &TestEnv, node: &str) -> (RunView, Vec<String>) {
     let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = Request::new(Kind::PowerCycle, vec![node.into()]);
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
@@ -26,7 +32,7 @@ async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {
         permit,
         Launch::new(OpId(1)).automatic(true),
     );
-    let mut view: Option<RunView> = None;
+    let (mut view, mut warnings): (Option<RunView>, _) = (None, Vec::new());
     while let Some(event) = run.events.recv().await {
         match &mut view {
             Some(view) => view.apply(&event),
@@ -35,8 +41,11 @@ async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {
         if matches!(event.change, RunChange::State { state: RunState::Failed, .. }) {
             run.commands = tokio::sync::mpsc::channel(1).0;
         }
+        if let RunChange::Noted { text, warn: true, .. } = event.change {
+            warnings.push(text);
+        }
     }
-    view.expect("a run")
+    (view.expect("a run"), warnings)
 }
 
 fn step_outcome(view: &RunView, kind: StepKind) -> Option<&Outcome> {
@@ -107,4 +116,25 @@ fn power_cycle_shares_lock_only_with_own_run_on_same_node() {
         assert!(matches!(step_outcome(&view, StepKind::Power), Some(Outcome::Failed(_))));
         assert!(view.left.is_empty(), "it holds no lock: {:?}", view.left);
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn warns_about_peers_that_neither_etcd_nor_a_heartbeat_vouches_for() {
+    for has_etcd in [true, false] {
+        let mut env = TestEnv::new("default");
+        let (resource, namespace) = (Some("leases".to_owned()), Some("kube-node-lease".to_owned()));
+        env.sim.faults().forbid(RequestFilter { resource, namespace, ..RequestFilter::default() });
+        if !has_etcd {
+            env.backends.etcd = None;
+        }
+        // Any attempt to use this BMC fails with a local error.
+        let protocol =
+            Protocol::Ipmi { program: env.dir.path().join("ipmitool"), interface: "lanplus".into() };
+        let password = PasswordSource::File(env.dir.path().join("password"));
+        let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
+        env.backends.settings.service.bmc.insert("cp-1".into(), bmc);
+        let (_, warnings) = run_with_warnings(&env, "cp-1").await;
+        let about_peers = warnings.iter().filter(|text| text.contains("cp-2, cp-3"));
+        assert_eq!(about_peers.count(), usize::from(!has_etcd), "{warnings:?}");
+    }
 }

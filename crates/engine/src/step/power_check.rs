@@ -27,7 +27,18 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
         let reading = Reading::fetch(ctx).await;
         reading.apply_rules(ctx, node)?;
         let doubt = match &reading.nodes {
-            NodeList::Read { clock } => reading.doubt_about_peers(node, *clock),
+            NodeList::Read { clock: Some(clock) } => reading.doubt_about_peers(node, *clock),
+            NodeList::Read { clock: None } => {
+                let peers: Vec<&str> = reading.unproven_peers(node).map(|row| row.name.as_str()).collect();
+                if !peers.is_empty() {
+                    let peers = peers.join(", ");
+                    ctx.warn(format!(
+                        "could not read the node Leases, so the heartbeats of {peers} were not checked"
+                    ))
+                    .await;
+                }
+                None
+            }
             // The API server worked when the lock was acquired, so the cluster has changed since the confirmation.
             NodeList::Unanswered if ctx.shared.renewer().is_some() && !reading.is_etcd_healthy() => {
                 Some("the nodes cannot be read".to_owned())
@@ -110,21 +121,25 @@ impl Reading {
         self.cluster.etcd.as_ref().and_then(|etcd| etcd.quorum()?.margin()).is_some()
     }
 
-    /// Describes a control-plane node that may be down although it is Ready, if that matters for `node`.
-    ///
-    /// A dead node stays Ready for up to 50s, and for longer if the controller manager was down with it.
-    fn doubt_about_peers(&self, node: &NodeName, clock: Option<Stamp>) -> Option<String> {
-        let (cluster, clock) = (&self.cluster, clock?);
+    /// Returns the other control-plane nodes that have no healthy etcd member, if they matter for `node`.
+    fn unproven_peers(&self, node: &NodeName) -> impl Iterator<Item = &NodeRow> {
+        let cluster = &self.cluster;
         let is_working =
             cluster.nodes.get(node).is_some_and(NodeRow::is_ready) || self.has_healthy_member(node);
-        if !is_working || !cluster.hosts_control_plane_or_etcd(node) {
-            return None;
-        }
-        let mut peers = cluster.control_planes().filter(|row| row.name != *node);
-        peers.find_map(|row| {
-            let age = clock.since(row.heartbeat?);
-            let is_silent = age > MAX_HEARTBEAT_AGE && !self.has_healthy_member(&row.name);
-            is_silent.then(|| format!("the last heartbeat of {} is {} old", row.name, format_duration(age)))
+        let matters = is_working && cluster.hosts_control_plane_or_etcd(node);
+        cluster
+            .control_planes()
+            .filter(move |row| matters && row.name != *node && !self.has_healthy_member(&row.name))
+    }
+
+    /// Describes a control-plane node that may be down although it is Ready.
+    ///
+    /// A dead node stays Ready for up to 50s, and for longer if the controller manager was down with it.
+    fn doubt_about_peers(&self, node: &NodeName, clock: Stamp) -> Option<String> {
+        self.unproven_peers(node).find_map(|row| match row.heartbeat.map(|at| clock.since(at)) {
+            Some(age) if age <= MAX_HEARTBEAT_AGE => None,
+            Some(age) => Some(format!("the last heartbeat of {} is {} old", row.name, format_duration(age))),
+            None => Some(format!("{} has no heartbeat", row.name)),
         })
     }
 }
