@@ -6,7 +6,6 @@
 use super::verify::Verifier;
 use std::fs::File;
 use std::io::{self, Write};
-use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -177,7 +176,8 @@ impl TrailingReader {
 /// kernel may ignore the advice.
 pub(super) fn drop_page_cache(file: &File, offset: u64, length: u64) {
     #[cfg(target_os = "linux")]
-    let _ = rustix::fs::fadvise(file, offset, NonZeroU64::new(length), rustix::fs::Advice::DontNeed);
+    let _ =
+        rustix::fs::fadvise(file, offset, std::num::NonZeroU64::new(length), rustix::fs::Advice::DontNeed);
     #[cfg(not(target_os = "linux"))]
     let _ = (file, offset, length);
 }
