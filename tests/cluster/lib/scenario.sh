@@ -50,8 +50,8 @@ renew() {
 }
 trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
 [ ! -f "$CHANGED" ] || renew
-[ -f "$LAB_HOME/made" ] && [ -e "/run/netns/$NS" ] || "$HERE/lab" up
 touch "$CHANGED"; keep_changed=
+[ -f "$LAB_HOME/made" ] && [ -e "/run/netns/$NS" ] || "$HERE/lab" up
 workloads; wait_for 240 all_ready || { kube get nodes; kube get pods -A | grep -v Running; fail "the cluster is not ready"; }
 . "$HERE/scenarios/$1"
 [ "$keep_changed" ] || rm "$CHANGED"
