@@ -1,4 +1,4 @@
-//! Checks the links between pages, the pages that source files refer to, and the README's index.
+//! Checks the links between pages, the pages that source files refer to, and the table of contents.
 
 use crate::markdown::{anchors, links};
 use crate::{assert_no_problems, files, read, root};
@@ -46,9 +46,11 @@ fn pages_named_in_source_files_exist() {
 }
 
 #[test]
-fn readme_links_to_every_page() {
-    let links = links(&read(Path::new("README.md")));
-    let is_linked = |page: &Path| links.iter().any(|link| link.split('#').next() == page.to_str());
+fn contents_list_every_page() {
+    let links = links(&read(Path::new("docs/SUMMARY.md")));
+    let is_linked = |page: &Path| {
+        page.ends_with("SUMMARY.md") || links.iter().any(|link| Path::new("docs").join(link) == page)
+    };
     let pages = files("docs", &["md"]);
     let missing = pages.iter().filter(|page| !is_linked(page));
     assert_no_problems(&missing.map(|page| format!("{} is not linked", page.display())).collect::<Vec<_>>());

@@ -44,6 +44,11 @@ fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [Stri
     format!("\n| {} |\n|{}\n{}", header.join(" | "), " --- |".repeat(N), rows.collect::<String>())
 }
 
+/// Formats terms and their descriptions as a list.
+fn definitions(rows: impl IntoIterator<Item = [String; 2]>) -> String {
+    rows.into_iter().map(|[term, description]| format!("- {term}: {description}\n")).collect()
+}
+
 fn heading_link(heading: &str) -> String {
     format!("[`{heading}`](#{})", slug(heading))
 }
@@ -80,9 +85,10 @@ fn argument_row(arg: &Arg) -> [String; 2] {
     [format!("`{}`", name.join(" ")), help]
 }
 
-/// A flag and the commands that take it with the same description.
+/// An argument and the commands that take it with the same description.
 struct Flag {
-    long: String,
+    /// `None` for a positional argument.
+    long: Option<String>,
     heading: String,
     row: [String; 2],
     commands: Vec<String>,
@@ -120,12 +126,13 @@ fn collect_flags(commands: &[(String, &Command)]) -> Vec<Flag> {
     let mut flags: Vec<Flag> = Vec::new();
     for (path, command) in commands {
         for arg in listed_arguments(command, path) {
-            let (Some(long), row) = (arg.get_long(), argument_row(arg)) else { continue };
+            let (long, row) = (arg.get_long().map(str::to_owned), argument_row(arg));
             if let Some(flag) = flags.iter_mut().find(|flag| flag.row == row) {
                 flag.commands.push(path.clone());
             } else {
-                let heading = arg.get_help_heading().unwrap_or("Common options").to_owned();
-                flags.push(Flag { long: long.to_owned(), heading, row, commands: vec![path.clone()] });
+                let default = if long.is_some() { "Common options" } else { "Positional arguments" };
+                let heading = arg.get_help_heading().unwrap_or(default).to_owned();
+                flags.push(Flag { long, heading, row, commands: vec![path.clone()] });
             }
         }
     }
@@ -144,11 +151,11 @@ fn by_heading<'a>(flags: impl Iterator<Item = &'a Flag>) -> Vec<Vec<&'a Flag>> {
     groups
 }
 
-/// Describes the flags that several commands take. If a flag's description varies, its rarer forms list their commands.
+/// Describes the arguments that several commands take. If a description varies, its rarer forms list their commands.
 fn shared_flags_section(shared: &[Flag]) -> String {
     let row = |flag: &Flag| {
         let [name, help] = flag.row.clone();
-        let variants = shared.iter().filter(|other| other.long == flag.long);
+        let variants = shared.iter().filter(|other| other.row[0] == name);
         if variants.max_by_key(|other| other.commands.len()).is_some_and(|usual| usual.row == flag.row) {
             return [name, help];
         }
@@ -157,51 +164,76 @@ fn shared_flags_section(shared: &[Flag]) -> String {
     let mut text = "\n## Shared flags\n".to_owned();
     for mut group in by_heading(shared.iter()) {
         group.sort_by(|a, b| a.long.cmp(&b.long));
-        text += &format!("\n### {}\n", group[0].heading);
-        text += &table(["Flag", "Description"], group.into_iter().map(row));
+        text += &format!("\n### {}\n\n{}", group[0].heading, definitions(group.iter().copied().map(row)));
     }
     text
 }
 
-/// Describes a command's arguments, and links to those that it shares with other commands.
+/// Links to a group of shared flags, and names those that a command takes or, if they are fewer, those that it does not.
+fn group_link(group: &[&Flag], path: &str) -> Option<String> {
+    let (taken, others): (Vec<&Flag>, Vec<&Flag>) =
+        group.iter().partition(|flag| flag.commands.iter().any(|it| it == path));
+    let names = |flags: &[&Flag]| -> Vec<String> {
+        flags.iter().filter_map(|flag| Some(format!("`--{}`", flag.long.as_ref()?))).collect()
+    };
+    let (heading, taken) = (&group[0].heading, names(&taken));
+    let mut others = names(&others);
+    others.retain(|name| !taken.contains(name));
+    others.dedup();
+    let link = format!("[{}](#{})", heading.trim_end_matches(" (same as kubectl)"), slug(heading));
+    if taken.is_empty() {
+        None
+    } else if others.is_empty() {
+        Some(format!("- {link}\n"))
+    } else if others.len() < taken.len() && heading != "Common options" {
+        Some(format!("- {link}, except {}\n", others.join(", ")))
+    } else {
+        Some(format!("- {link}: {}\n", taken.join(", ")))
+    }
+}
+
+/// Describes a command's arguments, and links to the flags that it shares with other commands.
 fn arguments_section(command: &Command, path: &str, shared: &[Flag]) -> String {
     let rows = listed_arguments(command, path).into_iter().map(argument_row);
-    let rows: Vec<_> = rows.filter(|row| shared.iter().all(|flag| flag.row != *row)).collect();
-    let header = [if path == "pitstop" { "Global flag" } else { "Argument" }, "Description"];
-    let mut text = if rows.is_empty() { String::new() } else { table(header, rows) };
-    let groups = by_heading(shared.iter().filter(|flag| flag.commands.iter().any(|it| it == path)));
-    if !groups.is_empty() {
-        text.push('\n');
-    }
-    for group in groups {
-        let (heading, names) = (&group[0].heading, group.iter().map(|flag| flag.long.as_str()));
-        let names = names.collect::<Vec<_>>().join("`, `--");
-        text += &format!("- [{heading}](#{}): `--{names}`\n", slug(heading));
+    let mut text = definitions(rows.filter(|row| shared.iter().all(|flag| flag.row != *row)));
+    text.extend(by_heading(shared.iter()).iter().filter_map(|group| group_link(group, path)));
+    if text.is_empty() { text } else { format!("\n{text}") }
+}
+
+/// Formats the sections that follow a command's flags in its help. `seen` has those of earlier commands, by their path.
+fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, String)>) -> String {
+    let sections = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let lines: Vec<&str> = sections.trim().lines().collect();
+    let mut text = String::new();
+    for section in lines.chunk_by(|_, next| next.is_empty() || next.starts_with(' ')) {
+        let body: Vec<&str> =
+            section[1..].iter().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
+        let (title, body) = (section[0], body.join("\n").trim_end().to_owned());
+        if title == "Examples:" {
+            // A single example only repeats the description and the usage.
+            if body.lines().count() > 2 {
+                text += &format!("\n```sh\n{body}\n```\n");
+            }
+        } else if let Some((earlier, _)) = seen.iter().find(|(_, text)| *text == body) {
+            text += &format!("\n{title} see {}.\n", heading_link(earlier));
+        } else {
+            text += &format!("\n{title}\n\n```text\n{body}\n```\n");
+            seen.push((path.to_owned(), body));
+        }
     }
     text
 }
 
-/// Describes a command. `index` lists its subcommands.
+/// Describes a command and its arguments. `index` lists its subcommands.
 fn command_section(command: &Command, path: &str, index: &str, shared: &[Flag]) -> String {
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     let about: Vec<String> =
         about.split("\n\n").map(|text| inline(text.trim_end_matches('.')) + ".").collect();
     let aliases: String = command.get_visible_aliases().map(|alias| format!(" Alias: `{alias}`.")).collect();
-    let usage = command.clone().render_usage().to_string().replace("Usage: ", "").replace("\n       ", "\n");
-    let mut text = format!("\n## {path}\n\n{}{aliases}\n\n```text\n{usage}\n```\n{index}", about.join(" "));
-    text += &arguments_section(command, path, shared);
-    let sections = format!("\n{}", command.get_after_help().map(ToString::to_string).unwrap_or_default());
-    let lines: Vec<&str> = sections.trim().lines().collect();
-    for section in lines.chunk_by(|_, next| next.is_empty() || next.starts_with(' ')) {
-        let body: Vec<&str> =
-            section[1..].iter().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
-        let body = body.join("\n");
-        text += &match section[0] {
-            "Examples:" => format!("\n```sh\n{}\n```\n", body.trim_end()),
-            title => format!("\n{title}\n\n```text\n{}\n```\n", body.trim_end()),
-        };
-    }
-    text
+    let usage = command.clone().render_usage().to_string().replace("Usage: ", "").replace(" [OPTIONS]", "");
+    let usage = if usage == path { String::new() } else { format!("`{usage}`\n\n") };
+    let arguments = arguments_section(command, path, shared);
+    format!("\n## {path}\n\n{usage}{}{aliases}\n{index}{arguments}", about.join(" "))
 }
 
 fn command_links<'a>(path: &str, names: impl IntoIterator<Item = &'a str>) -> String {
@@ -217,10 +249,12 @@ fn commands() {
     let shared: Vec<Flag> = collect_flags(&commands).into_iter().filter(Flag::is_shared).collect();
     let groups = COMMAND_GROUPS
         .map(|(title, names)| [title.to_owned(), command_links("pitstop", names.iter().copied())]);
-    let mut page = "# Commands and flags\n\nThe same text is available from `pitstop COMMAND --help`, `pitstop options` \
-        and `pitstop man`.\nFlags that several commands take are described under [Shared flags](#shared-flags).\n"
+    let mut page = "# Commands and flags\n\n`pitstop COMMAND --help` and `pitstop man` have the same text, and an example for every command.\n\
+        Arguments that several commands take are described under [Shared flags](#shared-flags).\n"
         .to_owned();
-    page += &command_section(&root, "pitstop", &table(["Group", "Commands"], groups), &shared);
+    let (index, mut seen) = (format!("\n{}\nGlobal flags:\n", definitions(groups)), Vec::new());
+    page += &command_section(&root, "pitstop", &index, &shared);
+    page += &after_help_section(&root, "pitstop", &mut seen);
     for (path, command) in commands {
         let index = if command.has_subcommands() && !command.is_hide_set() {
             format!(
@@ -231,21 +265,24 @@ fn commands() {
             String::new()
         };
         page += &command_section(command, &path, &index, &shared);
+        page += &after_help_section(command, &path, &mut seen);
     }
     assert_current("commands.md", &(page + &shared_flags_section(&shared)));
 }
 
-fn key_table(bindings: &[&Binding]) -> String {
+fn key_list(bindings: &[&Binding]) -> String {
     let row = |binding: &&Binding| {
         let keys =
             binding.keys.iter().map(|key| key.to_string().replace("S-", "Shift-").replace('^', "Ctrl-"));
         let panes = match binding.scope {
-            KeyScope::In(panes) => panes.iter().map(|pane| pane.label()).collect::<Vec<_>>().join(", "),
-            KeyScope::Everywhere | KeyScope::OpenRun => "all".to_owned(),
+            KeyScope::In(panes) => {
+                format!(" ({})", panes.iter().map(|pane| pane.label()).collect::<Vec<_>>().join(", "))
+            }
+            KeyScope::Everywhere | KeyScope::OpenRun => String::new(),
         };
-        [format!("`{}`", keys.collect::<Vec<_>>().join("`, `")), capitalize(&inline(binding.help)), panes]
+        [format!("`{}`{panes}", keys.collect::<Vec<_>>().join("`, `")), capitalize(&inline(binding.help))]
     };
-    table(["Key", "Action", "Panes"], bindings.iter().map(row))
+    format!("\n{}", definitions(bindings.iter().map(row)))
 }
 
 #[test]
@@ -259,46 +296,60 @@ fn keys() {
     let commands = command_help().map(|(name, help)| [format!("`:{name}`"), capitalize(&inline(help))]);
     let page = format!(
         "# Keys\n\nPress `?` in the console for the keys that are available at that moment. Dialogs and pages list their \
-         own keys at the bottom.\n\n## Start a run\n{}\n## Control the open run\n{}\n## Browse and navigate\n{}\n\
+         own keys at the bottom. A key works in every pane, unless its panes follow it.\n\n## Start a run\n{}\n## Control the open run\n{}\n## Browse and navigate\n{}\n\
          ## k9s keys\n\nWith `--keys k9s`, these keys take precedence over the ones above.\n{}\n\
-         ## Command palette\n\nPress `:` and type a command. Tab completes commands and their arguments.\n{}",
-        key_table(&changes),
-        key_table(&run),
-        key_table(&views),
-        key_table(&k9s[..k9s.len() - common.len()]),
-        table(["Command", "Action"], commands),
+         ## Command palette\n\nPress `:` and type a command. Tab completes commands and their arguments.\n\n{}",
+        key_list(&changes),
+        key_list(&run),
+        key_list(&views),
+        key_list(&k9s[..k9s.len() - common.len()]),
+        definitions(commands),
     );
     assert_current("keys.md", &page);
 }
 
-fn entry_section(entry: &Entry, level: &str, summary: &str) -> String {
-    let [advice, usage] = entry.labels();
+/// Describes a check or a remedy. `usage` is left out if it is empty.
+fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> String {
+    let [advice_label, usage_label] = entry.labels();
     let commands = entry.commands.join("\n");
     let commands = if commands.is_empty() { commands } else { format!("\n```sh\n{commands}\n```\n") };
+    let usage =
+        if usage.is_empty() { String::new() } else { format!("\n**{usage_label}:** {}\n", inline(usage)) };
     format!(
-        "\n{level} {}\n\n{}. {}\n\n**{advice}:** {}\n{commands}\n**{usage}:** {}\n",
+        "\n{level} {}\n\n{}. {}\n\n**{advice_label}:** {}\n{commands}{usage}",
         entry.name,
         inline(summary),
         inline(entry.details),
         inline(entry.advice),
-        inline(&entry.usage)
     )
+}
+
+/// Lists checks by how they can be overridden.
+fn override_table(entries: &[&Entry]) -> String {
+    let usage = |entry: &Entry| entry.usage.replace(&format!("{}=", entry.name), "NAME=");
+    let mut rows: Vec<(String, Vec<String>)> = Vec::new();
+    for entry in entries {
+        match rows.iter_mut().find(|(text, _)| *text == usage(entry)) {
+            Some((_, links)) => links.push(heading_link(&entry.name)),
+            None => rows.push((usage(entry), vec![heading_link(&entry.name)])),
+        }
+    }
+    table(["Checks", "Override"], rows.iter().map(|(text, links)| [links.join(", "), inline(text)]))
 }
 
 #[test]
 fn checks() {
     let mut page = "# Checks\n\n`pitstop explain NAME` prints any entry on this page. A result that is unknown counts as \
-        a failure. An override needs a reason, which is recorded in the run's journal. In the commands, replace the \
+        a failure. The table that starts each section shows which checks you can override. An override needs a reason, which is recorded in the run's journal. In the commands, replace the \
         uppercase words with your own values; `etcdctl` also needs your cluster's endpoints and certificates.\n"
         .to_owned();
     let entries = entries();
     for (kind, title) in KINDS.iter().filter(|(kind, _)| *kind != "remedy") {
-        let group = || entries.iter().filter(|entry| entry.kind == *kind);
-        let links: Vec<String> = group().map(|entry| heading_link(&entry.name)).collect();
-        page += &format!("\n## {title}\n\n{}\n", links.join(", "));
-        page.extend(
-            group().map(|entry| entry_section(entry, "###", &format!("Passes if {}", entry.summary))),
-        );
+        let group: Vec<&Entry> = entries.iter().filter(|entry| entry.kind == *kind).collect();
+        page += &format!("\n## {title}\n{}", override_table(&group));
+        for entry in group {
+            page += &entry_section(entry, "###", &format!("Passes if {}", entry.summary), "");
+        }
     }
     assert_current("checks.md", &page);
 }
@@ -309,12 +360,27 @@ fn remedies() {
         console, lists those that apply to a PodDisruptionBudget (PDB). `pitstop run resolve NAMESPACE/PDB --remedy NAME` \
         applies one, and `pitstop explain NAME` prints any entry on this page. They are listed from safest to riskiest.\n"
         .to_owned();
-    let row = |remedy: Remedy| {
-        let key = shortcut_key(remedy).map_or_else(|| "manual".to_owned(), |key| format!("`{key}`"));
-        [heading_link(remedy.name()), capitalize(remedy.title()), key]
+    let links = |is_listed: fn(Remedy) -> bool| {
+        let listed = Remedy::ALL.into_iter().filter(|remedy| is_listed(*remedy));
+        listed.map(|remedy| heading_link(remedy.name())).collect::<Vec<_>>().join(", ")
     };
-    page += &table(["Remedy", "Action", "Key after `B`"], Remedy::ALL.map(row));
-    let remedies = entries().into_iter().filter(|entry| entry.kind == "remedy");
-    page.extend(remedies.map(|entry| entry_section(&entry, "##", &capitalize(entry.summary))));
+    let rows = [
+        ("Manual, so pitstop only shows the commands", links(|remedy| !remedy.is_automated())),
+        ("Journaled and reverted afterward", links(|remedy| remedy.makes_temporary_change())),
+        (
+            "Confirmed by typing a name, and refused if the PDB is known to protect data",
+            links(|remedy| remedy.weakens_protection() && remedy.is_automated()),
+        ),
+    ];
+    page += &format!("\n{}", definitions(rows.map(|(label, links)| [label.to_owned(), links])));
+    let entries = entries().into_iter().filter(|entry| entry.kind == "remedy");
+    for (remedy, entry) in Remedy::ALL.into_iter().zip(entries) {
+        let usage = match shortcut_key(remedy) {
+            Some(_) if remedy == Remedy::SkipPod => entry.usage.clone(),
+            Some(key) => format!("Press `B`, then `{key}`."),
+            None => "Manual.".to_owned(),
+        };
+        page += &entry_section(&entry, "##", &capitalize(entry.summary), &usage);
+    }
     assert_current("remedies.md", &page);
 }
