@@ -40,9 +40,10 @@ in_service() { # in_service NODE...: asserts Ready, schedulable and free of pits
     is "pitstop metadata on $m" "$(kube get node "$m" -o yaml | grep 'pitstop.dev/' || :)" ''
   done
 }
-unlocked() { is 'lock holder' "$(kube -n kube-system get lease pitstop --ignore-not-found -o 'jsonpath={.spec.holderIdentity}')" ''; }
+lock_holder() { kube -n kube-system get lease pitstop --ignore-not-found -o 'jsonpath={.spec.holderIdentity}'; }
+unlocked() { is 'lock holder' "$(lock_holder)" ''; }
 
-# A scenario that fails or permanently changes the cluster leaves this file behind, so the next one recreates the cluster.
+# A scenario that fails, keeps the lock or permanently changes the cluster leaves this file behind, so the next one recreates the cluster.
 CHANGED=$LAB_HOME/changed
 renew() {
   if [ -d "$SAVES/fresh" ]; then "$HERE/lab" load fresh; else "$HERE/lab" wipe; "$HERE/lab" up; fi
@@ -54,4 +55,4 @@ touch "$CHANGED"; keep_changed=
 [ -f "$LAB_HOME/made" ] && [ -e "/run/netns/$NS" ] || "$HERE/lab" up
 workloads; wait_for 240 all_ready || { kube get nodes; kube get pods -A | grep -v Running; fail "the cluster is not ready"; }
 . "$HERE/scenarios/$1"
-[ "$keep_changed" ] || rm "$CHANGED"
+[ "$keep_changed" ] || [ "$(lock_holder)" ] || rm "$CHANGED"
