@@ -63,6 +63,10 @@ fn argument_row(arg: &Arg) -> [String; 2] {
     let name: Vec<String> = flags.chain((!is_switch).then_some(value)).collect();
     let mut help =
         inline(&arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default());
+    if arg.get_long() == Some("scenario") {
+        // In --help, the list follows the flags. This page has it only once.
+        help = help.replace("listed below", &format!("listed under {}", heading_link("pitstop demo")));
+    }
     let aliases = arg.get_visible_aliases().unwrap_or_default();
     let values = arg.get_possible_values();
     let values = values.iter().filter(|value| !value.is_hide_set() && !arg.is_hide_possible_values_set());
