@@ -9,7 +9,6 @@ use pitstop::domain::plan::Kind;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-const SUDO: (&str, &str) = ("sudo", "shift; exec \"$@\"");
 /// Like systemd, it starts the command in the root directory and without the caller's environment.
 const SYSTEMD_RUN: &str =
     "while [ \"$1\" != -- ]; do shift; done; shift; cd /; env -i setsid \"$@\" >/dev/null 2>&1 &";
@@ -22,7 +21,7 @@ struct PatchHost {
 
 impl PatchHost {
     fn new(systemd_run: &str) -> Self {
-        let host = StubHost::new(&[SUDO, ("systemd-run", systemd_run), ("from-login-path", "echo found")]);
+        let host = StubHost::new(&[("systemd-run", systemd_run), ("from-login-path", "echo found")]);
         let name = format!("pitstop-test-{}-{}", std::process::id(), host.server.port);
         Self { host, name }
     }

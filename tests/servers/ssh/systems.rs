@@ -24,6 +24,8 @@ impl StubHost {
             ("systemd-inhibit", "echo 'No inhibitors.'"),
             ("stat", "exit 1"),
             ("systemctl", "exit 1"),
+            // The result must not depend on whether root runs the tests.
+            ("sudo", "shift; exec \"$@\""),
         ];
         for (name, text) in defaults.iter().chain(programs) {
             let path = dir.join(name);
