@@ -4,7 +4,7 @@
 //! A failure before the announcement therefore means that nothing ran, and commands stay out of the API server's audit
 //! log, where their arguments could reveal secrets.
 
-use super::pod_shell::{READY, Shells, exited};
+use super::pod_shell::{READY, Shells};
 use super::transport::{CommandEnd, HostTransport, OutputChunk, RunningCommand, Started, StartedWithInput};
 use super::{HostTarget, route, split_address};
 use crate::kube::{ExecFrame, ExecStream};
@@ -219,7 +219,7 @@ impl RunningCommand for PodCommand {
             match self.shell.next().await? {
                 ExecFrame::Stdout(data) => return Some(OutputChunk::Stdout(data)),
                 ExecFrame::Stderr(data) => return Some(OutputChunk::Stderr(data)),
-                ExecFrame::Exited(status) => self.end = exited(status),
+                ExecFrame::Exited(status) => self.end = CommandEnd::from_status(status),
                 ExecFrame::Failed(_) => {}
             }
             None

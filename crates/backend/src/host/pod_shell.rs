@@ -109,7 +109,7 @@ impl RunningCommand for SharedCommand {
     fn next(&mut self) -> BoxFuture<'_, Option<OutputChunk>> {
         Box::pin(async move {
             if let (Some(status), Some(_)) = (self.stdout.status, self.stderr.status) {
-                self.end = exited(status);
+                self.end = CommandEnd::from_status(status);
                 self.shells.idle.lock().extend(self.shell.take());
             }
             match self.shell.as_mut()?.next().await? {
@@ -123,15 +123,6 @@ impl RunningCommand for SharedCommand {
 
     fn end(&self) -> &CommandEnd {
         &self.end
-    }
-}
-
-/// Container runtimes and shells report a signal as 128 plus its number.
-pub(super) fn exited(status: u32) -> CommandEnd {
-    match status {
-        137 => CommandEnd { signal: Some("KILL".to_owned()), ..CommandEnd::default() },
-        143 => CommandEnd { signal: Some("TERM".to_owned()), ..CommandEnd::default() },
-        _ => CommandEnd { status: Some(status), ..CommandEnd::default() },
     }
 }
 

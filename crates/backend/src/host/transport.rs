@@ -41,6 +41,18 @@ pub(super) struct CommandEnd {
     pub(super) refused: bool,
 }
 
+impl CommandEnd {
+    /// Container runtimes and shells report a signal as 128 plus its number.
+    pub(super) fn from_status(status: u32) -> Self {
+        let signal = match status {
+            137 => "KILL",
+            143 => "TERM",
+            _ => return Self { status: Some(status), ..Self::default() },
+        };
+        Self { signal: Some(signal.to_owned()), ..Self::default() }
+    }
+}
+
 /// A command that is running on a host.
 pub(super) trait RunningCommand: Send {
     /// Returns the next chunk, or `None` once the command has ended or the connection is lost.
