@@ -202,6 +202,9 @@ async fn preserves_arguments_output_and_exit_status() {
     assert_eq!(output.status, Some(127));
     let output = hosts.run(&node, &["sh", "-c", "kill -TERM $$"]).await.expect("ran");
     assert_eq!((output.status, output.signal.as_deref()), (None, Some("TERM")));
+    // A shell that outlives the command reports the signal as a status.
+    let output = hosts.run(&node, &["sh", "-c", "sh -c 'kill -TERM $$'; exit $?"]).await.expect("ran");
+    assert_eq!((output.status, output.signal.as_deref()), (None, Some("TERM")));
     let output = hosts.run(&node, &["head", "-c", "3000000", "/dev/zero"]).await.expect("ran");
     assert_eq!((output.stdout.len(), output.status), (1024 * 1024, Some(0)));
 }
@@ -415,7 +418,8 @@ fn reboot_stub_server(on_reboot: &str) -> Server {
     );
     std::fs::write(&script, text).expect("write");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("mode");
-    Server::start(&format!("ForceCommand {}", script.display()))
+    // `exec` makes the script a child of sshd, whichever login shell the user has.
+    Server::start(&format!("ForceCommand exec {}", script.display()))
 }
 
 async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootResponse, Error>, Vec<String>) {
@@ -428,12 +432,29 @@ async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootRespons
         .await;
     let config = std::fs::read_to_string(server.path("sshd_config")).expect("config");
     let script =
-        config.lines().find_map(|line| line.strip_prefix("ForceCommand ")).expect("script").to_owned();
+        config.lines().find_map(|line| line.strip_prefix("ForceCommand exec ")).expect("script").to_owned();
     let commands =
         std::fs::read_to_string(PathBuf::from(&script).with_file_name("asked")).unwrap_or_default();
     std::fs::remove_dir_all(PathBuf::from(script).parent().expect("dir")).expect("remove");
     let commands = commands.lines().filter(|line| line.contains("systemctl")).map(str::to_owned).collect();
     (result, commands)
+}
+
+/// A shutdown can kill the command that requested it. bash replaces itself with the command, so sshd reports the signal;
+/// dash waits for the command and exits with a status.
+#[tokio::test]
+async fn killed_reboot_command_has_unknown_outcome() {
+    for signal in ["HUP", "TERM", "KILL"] {
+        let kill = format!("sh -c 'kill -{signal} $$'");
+        for on_reboot in [format!("exec {kill}"), format!("{kill}; exit $?")] {
+            let (result, commands) = request_reboot(&on_reboot, BOOT_ID).await;
+            assert_eq!(result.expect_err("killed").kind, FailureKind::Timeout, "{on_reboot}");
+            assert_eq!(commands.len(), 1);
+        }
+    }
+    // A forced command that relays the request with ssh exits with 255 when the host goes down.
+    let (result, _) = request_reboot("exit 255", BOOT_ID).await;
+    assert_eq!(result.expect_err("connection lost").kind, FailureKind::Timeout);
 }
 
 #[tokio::test]

@@ -87,16 +87,19 @@ impl Hosts {
 
 /// Interprets the result of the reboot command.
 ///
-/// Exit status 0 and a dropped connection count as accepted. Any other status is a rejection that carries the host's
-/// message. A signal leaves the outcome unknown, because the request may already have been submitted.
+/// Exit status 0 and a dropped connection count as accepted. A signal leaves the outcome unknown, because the request
+/// may already have been submitted. So does a status above 128, which neither sudo nor systemctl returns: it is that of
+/// a shell that saw a signal, or of a relaying ssh that lost its connection. Any other status is a rejection that carries
+/// the host's message.
 fn interpret_output(output: &CommandOutput, argv: &[&str], target: &HostTarget) -> Result<RebootResponse> {
+    let unknown = |end: String| {
+        Err(Error::new(FailureKind::Timeout, "reboot", target.label(), format!("{} {end}", argv.join(" ")))
+            .hint("the host may still reboot; check its boot ID before retrying"))
+    };
     match (output.status, &output.signal) {
         (Some(0), _) | (None, None) => Ok(RebootResponse::Requested { status: output.status }),
-        (None, Some(signal)) => {
-            let message = format!("{} was killed by signal {signal}", argv.join(" "));
-            Err(Error::new(FailureKind::Timeout, "reboot", target.label(), message)
-                .hint("the host may still reboot; check its boot ID before retrying"))
-        }
+        (None, Some(signal)) => unknown(format!("was killed by signal {signal}")),
+        (Some(status @ 129..), _) => unknown(format!("was interrupted with status {status}")),
         _ => {
             let mut error =
                 Error::new(FailureKind::Refused, "reboot", target.label(), output.failure_reason())

@@ -86,7 +86,7 @@ impl RunningCommand for SshCommand {
                 match message {
                     ChannelMsg::Data { data } => return Some(OutputChunk::Stdout(data)),
                     ChannelMsg::ExtendedData { data, ext: 1 } => return Some(OutputChunk::Stderr(data)),
-                    ChannelMsg::ExitStatus { exit_status } => self.end.status = Some(exit_status),
+                    ChannelMsg::ExitStatus { exit_status } => self.end = CommandEnd::from_status(exit_status),
                     ChannelMsg::ExitSignal { signal_name, .. } => {
                         self.end.signal = Some(format!("{signal_name:?}"));
                     }

@@ -42,9 +42,11 @@ pub(super) struct CommandEnd {
 }
 
 impl CommandEnd {
-    /// Container runtimes and shells report a signal as 128 plus its number.
+    /// Container runtimes report a signal as 128 plus its number, and so does a shell that waits for the command, as
+    /// dash does even for its last one. These are the signals that a shutdown sends.
     pub(super) fn from_status(status: u32) -> Self {
         let signal = match status {
+            129 => "HUP",
             137 => "KILL",
             143 => "TERM",
             _ => return Self { status: Some(status), ..Self::default() },
