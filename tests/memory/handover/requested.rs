@@ -7,7 +7,7 @@ use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
-use pitstop::domain::run::{Outcome, RunCommand, RunState, StepState};
+use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -88,4 +88,38 @@ async fn handover_through_the_lock_ends_a_wait_within_two_seconds() {
     while first.next_event().await.is_some() {}
     assert!(first.view().is_handed_over());
     assert!(requested.elapsed() <= Duration::from_secs(2), "{:?}", requested.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn handover_is_attributed_to_the_user_who_requested_it() {
+    let roll = Request {
+        roll: Some(Box::new(RollOptions { canary: false, ..RollOptions::default() })),
+        ..Request::new(Kind::Roll, vec!["worker-1".into(), "worker-2".into()])
+    };
+    let reboot = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    for (request, step) in [(reboot, StepKind::Drain), (roll, StepKind::NodeRun)] {
+        for via_lock in [false, true] {
+            let env = TestEnv::new("default");
+            let mut first = start_run(&env.backends, &request).await;
+            first.wait_for_step(step).await;
+            let requester = if via_lock {
+                let confirmation = Confirmation::Flag { context: None };
+                let permit = grant(&Policy::default(), &request, GuardInput::default(), confirmation)
+                    .expect("a permit");
+                let bob = bobs_backends(&env);
+                bob.cluster.request_handover(&first.run.id, "bob@laptop", &permit).await.expect("sent");
+                "bob@laptop"
+            } else {
+                first.run.commands.send(RunCommand::HandOver).await.expect("it listens");
+                &env.backends.settings.holder
+            };
+            let mut authors = Vec::new();
+            while let Some(event) = first.next_event().await {
+                if let RunChange::Decided { command: RunCommand::HandOver, by, .. } = event.change {
+                    authors.push(by);
+                }
+            }
+            assert_eq!(authors, [requester], "{:?}", request.kind);
+        }
+    }
 }

@@ -11,7 +11,7 @@ use pitstop_backend::kube::{HeldLease, LeaseError};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LeaseRow, Permit, Stamp};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -60,9 +60,14 @@ impl LeaseRenewer {
         let (step, step_rx) = watch::channel(held.claim.step.clone());
         let (health, _) = watch::channel(LockHealth { renewed_at: (Instant::now(), now()), loss: None });
         let token = CancellationToken::new();
-        let handover_requested = CancellationToken::new();
-        let renewal =
-            Arc::new(Renewal { cluster, permit, held: Mutex::new(held), health, handover_requested });
+        let renewal = Arc::new(Renewal {
+            cluster,
+            permit,
+            held: Mutex::new(held),
+            health,
+            handover_requested: CancellationToken::new(),
+            handover_requester: OnceLock::new(),
+        });
         tokio::spawn(renewal.clone().run(lease_duration / 3, step_rx, token.clone()));
         let guard = token.clone().drop_guard();
         Self { renewal, lease_duration, step, stop: token, _guard: guard }
@@ -94,6 +99,11 @@ impl LeaseRenewer {
     /// Describes the process that has taken over this run, if one is known.
     pub fn new_owner(&self) -> Option<String> {
         self.renewal.new_owner()
+    }
+
+    /// Returns the user who has requested a handover through the lease, by their own claim.
+    pub fn handover_requester(&self) -> Option<String> {
+        self.renewal.handover_requester.get().cloned()
     }
 
     /// Cancels `run` when someone requests a handover through the lease.
@@ -230,6 +240,7 @@ struct Renewal {
     health: watch::Sender<LockHealth>,
     /// Cancelled when someone requests a handover.
     handover_requested: CancellationToken,
+    handover_requester: OnceLock<String>,
 }
 
 impl Renewal {
@@ -295,7 +306,8 @@ impl Renewal {
         let renewed = self.cluster.renew_lease(held, step, &self.permit).await;
         let loss = match &renewed {
             Ok(()) => {
-                if held.handover_requested_by.is_some() {
+                if let Some(requester) = &held.handover_requested_by {
+                    self.handover_requester.get_or_init(|| requester.clone());
                     self.handover_requested.cancel();
                 }
                 self.health.send_replace(LockHealth { renewed_at: sent, loss: None });

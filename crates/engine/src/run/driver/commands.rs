@@ -192,10 +192,6 @@ impl Driver {
 
     /// Records `command` as a decision and returns `decision`.
     pub(crate) async fn record_decision<T>(&self, step: usize, command: RunCommand, decision: T) -> T {
-        // A handover does not arrive as a remote command, so one that is still open is not its cause.
-        if command == RunCommand::HandOver {
-            self.commands.refuse("the run is changing runners");
-        }
         self.shared.events.emit(RunChange::Decided { step, command, by: self.commands.author() }).await;
         self.commands.accept(step);
         decision

@@ -12,9 +12,14 @@ impl Driver {
     /// Records that a handover was requested, unless that is already recorded. A roll does so for its node runs.
     pub(crate) async fn acknowledge_handover(&self, step: usize) {
         let is_recorded = self.shared.events.with_view(RunView::is_handing_over).unwrap_or(true);
-        if !is_recorded && self.shared.plan.parent.is_none() {
-            self.record_decision(step, RunCommand::HandOver, ()).await;
+        if is_recorded || self.shared.plan.parent.is_some() {
+            return;
         }
+        // A handover does not arrive as a remote command, so one that is still open is not its cause.
+        self.commands.refuse("the run is changing runners");
+        let requester = self.shared.renewer().and_then(|renewer| renewer.handover_requester());
+        let by = requester.unwrap_or_else(|| self.commands.author());
+        self.shared.events.emit(RunChange::Decided { step, command: RunCommand::HandOver, by }).await;
     }
 }
 
