@@ -42,7 +42,7 @@ const COMPARED_CASES: usize = 20;
 /// How many months of scheduled Jobs it plays.
 const DEFAULT_MONTHS: u64 = 2;
 /// Months that have found bugs: a stale copy showed an uncordon by another user, and a reboot was only presumed.
-const FIXED_MONTHS: [u64; 2] = [6115, 6387];
+const FIXED_MONTHS: [u64; 3] = [6115, 6387, 12112];
 
 /// Reads an option of `tests/simulate`.
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {

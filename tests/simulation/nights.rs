@@ -65,6 +65,8 @@ struct Chart {
     processes: Mutex<Vec<Arc<Process>>>,
     /// When each notification of a problem was sent.
     notices: Mutex<Vec<Duration>>,
+    /// Held while the watchdog runs.
+    inspection: tokio::sync::Mutex<()>,
 }
 
 struct Month {
@@ -103,8 +105,8 @@ pub fn play(seed: u64) -> Played {
         }
         // Enabling the CronJob confirms all of its runs, so the invariants treat them as one.
         world.history.add(Fact::Confirmed { run: 0, goal: Goal::Reboot, nodes, max_unavailable: Some(1) });
-        let (release, processes, notices) = Default::default();
-        let chart = Arc::new(Chart { world: world.clone(), release, processes, notices });
+        let (release, processes, notices, inspection) = Default::default();
+        let chart = Arc::new(Chart { world: world.clone(), release, processes, notices, inspection });
         tokio::task::spawn_local(chart.clone().watch());
         let (needs, totals, copies, violations) = Default::default();
         let mut month = Month { world, chart, dice, needs, totals, copies, violations };
@@ -139,6 +141,7 @@ impl Chart {
         let mut schedule = tokio::time::interval(WATCHDOG_INTERVAL);
         loop {
             schedule.tick().await;
+            let _inspection = self.inspection.lock().await;
             let (process, policy) = (self.process(Vec::new()), policy());
             let name = format!("watchdog-{}", process.number);
             let identity = RunnerIdentity {
@@ -235,6 +238,8 @@ impl Month {
             self.world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_cuts = false);
         }
         sleep(WATCHDOG_INTERVAL).await;
+        // A calm night can take only seconds, so one inspection could otherwise hold the lock for several of them.
+        drop(self.chart.inspection.lock().await);
     }
 
     /// Removes old Jobs as the CronJob's controller would, and the disks of their pods.
