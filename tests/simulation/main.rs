@@ -41,7 +41,8 @@ const REPEATED_SEEDS: u64 = 20;
 const COMPARED_CASES: usize = 20;
 /// How many months of scheduled Jobs it plays.
 const DEFAULT_MONTHS: u64 = 2;
-/// Months that have found bugs: a stale copy showed an uncordon by another user, and a reboot was only presumed.
+/// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed, and three
+/// nights passed during one inspection by the watchdog.
 const FIXED_MONTHS: [u64; 3] = [6115, 6387, 12112];
 
 /// Reads an option of `tests/simulate`.
