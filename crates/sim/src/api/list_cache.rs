@@ -1,6 +1,7 @@
 //! Keeps the serialized form of listed objects, since most are unchanged from one list to the next.
 
 use crate::Object;
+use crate::store::meta::uid;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -20,6 +21,8 @@ pub(super) struct ListCache {
 struct State {
     /// The entries by the address of their object, which is immutable.
     entries: HashMap<usize, Entry>,
+    /// The address of the version that is kept of each object, by UID.
+    versions: HashMap<String, usize>,
     bytes: usize,
     misses: usize,
 }
@@ -40,14 +43,47 @@ impl ListCache {
         }
         state.misses += 1;
         if state.misses.is_multiple_of(PRUNE_INTERVAL) {
-            state.entries.retain(|_, entry| entry.object.strong_count() > 0);
-            state.bytes = state.entries.values().map(|entry| entry.text.len()).sum();
+            state.prune();
+        }
+        // The watch history keeps old versions alive, so they would fill the cache before they could be pruned.
+        if let Some(old) = state.versions.remove(uid(object)).and_then(|old| state.entries.remove(&old)) {
+            state.bytes -= old.text.len();
         }
         let text: Arc<str> = serialize(object).into();
         if state.bytes + text.len() <= MAX_BYTES {
             state.bytes += text.len();
+            state.versions.insert(uid(object).to_owned(), address);
             state.entries.insert(address, Entry { object: Arc::downgrade(object), text: text.clone() });
         }
         text
+    }
+}
+
+impl State {
+    /// Removes the entries of objects that the store has dropped.
+    fn prune(&mut self) {
+        self.entries.retain(|_, entry| entry.object.strong_count() > 0);
+        self.versions.retain(|_, address| self.entries.contains_key(address));
+        self.bytes = self.entries.values().map(|entry| entry.text.len()).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn old_versions_that_are_still_referenced_leave_room_for_other_objects() {
+        let cache = ListCache::default();
+        let object = |uid: &str| Arc::new(json!({ "metadata": { "uid": uid } }));
+        let history: Vec<Object> = (0..4).map(|_| object("journal")).collect();
+        for version in &history {
+            cache.text_of(version, |_| " ".repeat(MAX_BYTES / 4));
+        }
+
+        let pod = object("pod");
+        cache.text_of(&pod, |_| "kept".to_owned());
+        assert_eq!(&*cache.text_of(&pod, |_| "serialized again".to_owned()), "kept");
     }
 }
