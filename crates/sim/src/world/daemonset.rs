@@ -13,6 +13,7 @@ use super::read::{
 use super::replicaset::enqueue_self_or_owner;
 use super::select::{find_untolerated_taint, matches_node};
 use super::{Change, Controller, pods};
+use crate::store::ChangeKind;
 use crate::store::resources::{DAEMON_SETS, NODES, PODS};
 use crate::{JsonExt, Object};
 
@@ -28,8 +29,9 @@ impl Controller for DaemonSets {
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == NODES {
             if affects_scheduling(change) {
-                for set in context.store.list(&DAEMON_SETS, None) {
-                    context.enqueue(Key::of(&set));
+                let sets = context.store.list(&DAEMON_SETS, None);
+                for set in sets.iter().filter(|set| changes_eligibility(change, set)) {
+                    context.enqueue(Key::of(set));
                 }
             }
         } else {
@@ -41,14 +43,12 @@ impl Controller for DaemonSets {
         let Some(set) = context.get(&DAEMON_SETS, key) else { return };
         let nodes = context.store.list(&NODES, None);
         let spec = pod_spec(&set);
-        let is_eligible =
-            |node: &&Object| matches_node(&spec, node) && find_untolerated_taint(&spec, node).is_none();
         let mut misscheduled = PodsByNode::new();
         for pod in context.index.pods_of(uid(&set)) {
             misscheduled.entry(target_node(pod)).or_default().push(pod.clone());
         }
         // Moving each eligible node's pods out leaves only the misscheduled ones.
-        let names = nodes.iter().filter(is_eligible).map(|node| name(node));
+        let names = nodes.iter().filter(|node| is_eligible(&spec, node)).map(|node| name(node));
         let eligible =
             names.map(|node| (node.to_owned(), misscheduled.remove(node).unwrap_or_default())).collect();
         if !is_deleting(&set) {
@@ -60,6 +60,20 @@ impl Controller for DaemonSets {
         }
         write_status(context, &set, &eligible, misscheduled.len());
     }
+}
+
+/// Returns whether a pod with `spec` should run on `node`.
+fn is_eligible(spec: &Value, node: &Value) -> bool {
+    matches_node(spec, node) && find_untolerated_taint(spec, node).is_none()
+}
+
+/// Returns whether a change to a node may alter the nodes on which `set` runs. A cordon, for example, does not.
+fn changes_eligibility(change: &Change, set: &Value) -> bool {
+    let Some(previous) = change.previous.as_ref().filter(|_| change.kind == ChangeKind::Modified) else {
+        return true;
+    };
+    let spec = pod_spec(set);
+    is_eligible(&spec, previous) != is_eligible(&spec, &change.object)
 }
 
 /// Returns the pod template's spec with the default DaemonSet tolerations added.
