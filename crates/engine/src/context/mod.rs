@@ -29,8 +29,9 @@ use pitstop_domain::change::RecordedChanges;
 use pitstop_domain::run::policy::{Role, WrapUp};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    Attendance, Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome, Permit,
-    Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange, Verdict,
+    Attendance, Baseline, Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome,
+    Permit, Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange,
+    Verdict,
 };
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -234,6 +235,11 @@ impl RunContext {
     /// Returns a copy of the current checkpoint.
     pub fn checkpoint(&self) -> Checkpoint {
         self.checkpoint.lock().clone()
+    }
+
+    /// Returns the checkpoint's baseline, without copying the parts that grow with a roll.
+    pub fn baseline(&self) -> Baseline {
+        self.checkpoint.lock().baseline.clone()
     }
 
     /// Applies `change` to the checkpoint and writes the result durably to the journal.

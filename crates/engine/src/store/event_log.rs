@@ -6,6 +6,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::{
     Failure, OpId, Progress, RollView, RunChange, RunEvent, RunId, RunView, StepKind, StepView,
 };
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The sink for all events of one run.
@@ -13,7 +14,8 @@ pub struct EventLog {
     op: OpId,
     run: RunId,
     events: mpsc::Sender<RunEvent>,
-    view: Mutex<Option<RunView>>,
+    /// Copied only if an event arrives while a snapshot is in use, because the view of a large roll is large.
+    view: Mutex<Option<Arc<RunView>>>,
     journal: Option<Journal>,
 }
 
@@ -26,15 +28,15 @@ impl EventLog {
     /// Creates the event log of a resumed run, starting from the view replayed from its journal.
     pub fn resumed(op: OpId, view: RunView, events: mpsc::Sender<RunEvent>, journal: Journal) -> Self {
         let run = view.id.clone();
-        Self { op, run, events, view: Mutex::new(Some(view)), journal: Some(journal) }
+        Self { op, run, events, view: Mutex::new(Some(Arc::new(view))), journal: Some(journal) }
     }
 
     fn apply_and_persist(&self, change: RunChange) -> RunEvent {
         let event = RunEvent { op: self.op, run: self.run.clone(), at: now(), change };
         let mut view = self.view.lock();
         match view.as_mut() {
-            Some(view) => view.apply(&event),
-            None => *view = RunView::from_first_event(&event),
+            Some(view) => Arc::make_mut(view).apply(&event),
+            None => *view = RunView::from_first_event(&event).map(Arc::new),
         }
         drop(view);
         if let Some(journal) = &self.journal
@@ -83,7 +85,7 @@ impl EventLog {
 
     /// Calls `f` with the current view. Returns `None` if the run has not been planned yet.
     pub fn with_view<T>(&self, f: impl FnOnce(&RunView) -> T) -> Option<T> {
-        self.view.lock().as_ref().map(f)
+        self.view.lock().as_deref().map(f)
     }
 
     /// Calls `f` with the view of the roll. Returns `None` if the run is not a roll.
@@ -102,8 +104,8 @@ impl EventLog {
         self.with_view(|view| view.steps.iter().any(matches)).unwrap_or_default()
     }
 
-    /// Returns a copy of the current view, or `None` if the run has not been planned yet.
-    pub fn view(&self) -> Option<RunView> {
+    /// Returns a snapshot of the current view, or `None` if the run has not been planned yet.
+    pub fn view(&self) -> Option<Arc<RunView>> {
         self.view.lock().clone()
     }
 

@@ -207,7 +207,7 @@ impl Leftovers<'_> {
         }
         let Some(view) = self.shared.events.view() else { return Vec::new() };
         let node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
-        let runs = node_runs.filter_map(|node_run| node_run.child.as_deref()).chain([&view]);
+        let runs = node_runs.filter_map(|node_run| node_run.child.as_deref()).chain([&*view]);
         runs.flat_map(hooks_in_doubt).collect()
     }
 

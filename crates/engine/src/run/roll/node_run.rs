@@ -41,7 +41,7 @@ impl Roll<'_> {
         let attempt = self.shared.events.with_step(step, |view| view.attempts) + 1;
         let Some(node) = self.shared.plan.steps.get(step).and_then(|step| step.node.clone()) else { return };
         self.shared.events.emit(RunChange::StepStarted { step, attempt }).await;
-        self.runs.siblings.set_baseline(self.shared.checkpoint().baseline);
+        self.runs.siblings.set_baseline(self.shared.baseline());
         match self.determine_start(step, &node) {
             Ok(NodeRunStart::Fresh) => {
                 self.runs.prepare(step, node, PlanInput::fetch_with_retry(self.shared.backends.clone()));

@@ -118,7 +118,7 @@ impl Roll<'_> {
             cluster: &cluster,
             etcd_error: etcd_error.as_deref(),
             deferrals: &deferrals,
-            baseline: &shared.checkpoint().baseline,
+            baseline: &shared.baseline(),
             own_node: backends.settings.own_node(),
             accepts_outage: shared.plan.outage,
         };
