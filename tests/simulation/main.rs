@@ -41,9 +41,9 @@ const REPEATED_SEEDS: u64 = 20;
 const COMPARED_CASES: usize = 20;
 /// How many months of scheduled Jobs it plays.
 const DEFAULT_MONTHS: u64 = 2;
-/// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed, and three
-/// nights passed during one inspection by the watchdog.
-const FIXED_MONTHS: [u64; 3] = [6115, 6387, 12112];
+/// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed, three nights
+/// passed during one inspection by the watchdog, and a run was blamed for the host pod that an earlier one had reported.
+const FIXED_MONTHS: [u64; 4] = [6115, 6387, 12112, 13049];
 
 /// Reads an option of `tests/simulate`.
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {

@@ -445,6 +445,9 @@ impl Checker {
             self.completed.insert(process);
         }
         if report.is_final {
+            // All scheduled Jobs count as one run here, but a new run need not repeat the pods that an ended one has named.
+            let is_scheduled = !self.needs.is_empty();
+            self.host_pods.retain(|_| !(is_scheduled && report.has_host_pods));
             let marks = self.nodes.iter().map(|(name, node)| (name.clone(), node.marks.clone())).collect();
             let run = self.runs.get_mut(&number).expect("a run");
             (run.final_report, run.checked_marks) = (Some((process, report)), marks);
