@@ -74,7 +74,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn old_versions_that_are_still_referenced_leave_room_for_other_objects() {
+    fn old_versions_do_not_fill_the_cache() {
         let cache = ListCache::default();
         let object = |uid: &str| Arc::new(json!({ "metadata": { "uid": uid } }));
         let history: Vec<Object> = (0..4).map(|_| object("journal")).collect();
