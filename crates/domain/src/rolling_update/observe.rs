@@ -226,6 +226,8 @@ impl RollingUpdate {
                 "watching {nodes}, no update in progress; manually replace any that do not match the target"
             ),
             (true, _) => format!("rolling update detected: {nodes}"),
+            // pitstop taints the nodes of a roll one at a time, so the first taint does not show how many there are.
+            (false, _) if self.is_listed => "rolling update started".to_owned(),
             (false, _) => format!("rolling update started: {nodes}"),
         };
         self.timeline.push(TimelineEntry::new(began, TimelineEvent::Began, text));

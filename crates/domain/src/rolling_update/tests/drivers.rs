@@ -274,6 +274,16 @@ fn pitstop_roll_counts_only_tainted_nodes() {
 }
 
 #[test]
+fn start_of_pitstop_roll_does_not_report_partial_node_count() {
+    let mut sim = Simulation::new(1, 5);
+    for name in ["worker-1", "worker-2"] {
+        sim.update_node(name, |row| row.taints = vec!["pitstop.dev/scheduled:PreferNoSchedule".into()]);
+    }
+    let starts = sim.rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::Began);
+    assert_eq!(starts.map(|entry| entry.text.as_str()).collect::<Vec<_>>(), ["rolling update started"]);
+}
+
+#[test]
 fn reports_unready_critical_pod_as_delay() {
     let mut sim = Simulation::new(3, 3);
     sim.reboot("worker-1", "kops");
