@@ -1,6 +1,7 @@
 //! Tests for rolls that are interrupted or stopped during a node run, or whose node fails its final check.
 
 use super::*;
+use crate::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::Permit;
@@ -105,6 +106,43 @@ async fn preconfirmed_roll_pauses_when_resumed_outside_window() {
         assert_eq!(watch.reboots("worker-2") + watch.reboots("worker-3"), 0, "no other node is touched");
         assert!(watch.unrestored_nodes().contains(&"worker-1"), "it is not even made schedulable");
     }
+}
+
+/// Interrupts a roll during the final check of its first node, and waits until that node has settled.
+async fn interrupt_near_end_of_first_node(env: &TestEnv) -> Record {
+    let mut roll = RollDriver::start(env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(node_step_started(14)).await;
+    let record = interrupt(env, roll).await;
+    tokio::time::sleep(Duration::from_mins(2)).await;
+    // On a paused clock, the remaining steps would take no time at all.
+    env.sim.faults().add(Rule::always(RequestFilter::default(), Effect::DelayMs(5)));
+    record
+}
+
+#[tokio::test(start_paused = true)]
+async fn remainder_of_resumed_node_is_no_estimate_for_window() {
+    let env = TestEnv::new("default");
+    let record = interrupt_near_end_of_first_node(&env).await;
+    let closes = align_to_minute(Duration::from_mins(1)).await;
+    let mut backends = env.backends.clone();
+    backends.settings.timing.windows = daily_window(Stamp(closes.0 - 3_600_000), closes);
+    let (view, watch) = resume_roll(&env, &backends, &record, true).finish().await;
+    assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)), "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    assert_eq!(watch.reboots("worker-2"), 0, "a whole node does not fit in the window");
+}
+
+#[tokio::test(start_paused = true)]
+async fn remainder_of_resumed_node_is_not_reported_as_its_duration() {
+    let env = TestEnv::new("default");
+    let record = interrupt_near_end_of_first_node(&env).await;
+    let (view, _) = resume_roll(&env, &env.backends, &record, true).finish().await;
+    let message = |node: &str| match node_outcome(&view, node) {
+        Outcome::Done(message) => message.clone(),
+        other => panic!("{node}: {other:?}"),
+    };
+    assert!(message("worker-1").ends_with(" after the resume"), "{}", message("worker-1"));
+    assert!(message("worker-2").starts_with("rebooted in "), "{}", message("worker-2"));
 }
 
 /// A reason not to start another node must not stop the roll from following a kubeadm that is already running.

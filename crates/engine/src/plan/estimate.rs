@@ -123,20 +123,25 @@ pub(crate) fn estimate_by_role(settings: &Settings, roll: &Roll) -> RoleEstimate
 
 /// Returns the expected duration of the next node run for `role`, with a description of its basis.
 ///
-/// Uses the longest such run in this roll, or the historical estimate if none has finished.
+/// Uses the longest such run in this roll, but at least the historical estimate until one has run uninterrupted.
 pub(crate) fn estimate_next_run(
     roll: &RollView,
     view: &RunView,
     role: PauseRole,
     historical: &RoleEstimates,
 ) -> (Duration, String) {
-    let is_done = |step: usize| view.steps.get(step).is_some_and(|step| step.state.is_done());
-    let of_role = roll.node_runs.iter().filter(|node| node.group.role() == role && is_done(node.step));
-    let longest = of_role.filter_map(|node| Some(node.ended?.since(node.began?))).max();
-    if let Some(duration) = longest.filter(|duration| !duration.is_zero()) {
-        return (duration, format!("up to {} in this roll", format_duration(duration)));
+    let (mut longest, mut has_whole_run) = (Duration::ZERO, false);
+    for node in roll.node_runs.iter().filter(|node| node.group.role() == role) {
+        let Some(step) = view.steps.get(node.step).filter(|step| step.state.is_done()) else { continue };
+        let Some((began, ended)) = node.began.zip(node.ended) else { continue };
+        longest = longest.max(ended.since(began));
+        // A later attempt may cover only what was left after a resume, and a step without a run did no work.
+        has_whole_run |= step.attempts == 1 && node.run.is_some() && ended > began;
     }
     let estimate = if role == PauseRole::ControlPlane { historical.control_plane } else { historical.worker };
+    if has_whole_run || longest > estimate.each {
+        return (longest, format!("up to {} in this roll", format_duration(longest)));
+    }
     (estimate.each, format!("about {}", describe_estimate(estimate)))
 }
 

@@ -257,7 +257,12 @@ impl Roll<'_> {
             Some(RollAction::Upgrade(_)) => "upgraded",
             _ => "rebooted",
         };
-        let message = format!("{verb} in {}{}", format_duration(elapsed), self.change_summary(step));
+        let (took, changes) = (format_duration(elapsed), self.change_summary(step));
+        let message = if child.is_resumed {
+            format!("{verb}, finished {took} after the resume{changes}")
+        } else {
+            format!("{verb} in {took}{changes}")
+        };
         let outcome = match &child.view {
             Some(view) => node_run_outcome(view, message),
             None => Outcome::Done(message),

@@ -42,6 +42,8 @@ pub(super) struct NodeRun {
     pub cancel: CancellationToken,
     pub view: Option<RunView>,
     pub started: Instant,
+    /// Whether an earlier process began the run, so that `started` is the time of the resume.
+    pub is_resumed: bool,
     pub disposition: Disposition,
     /// Whether the run has been spawned. Until then, its plan input is being fetched.
     pub is_spawned: bool,
@@ -55,6 +57,7 @@ impl NodeRun {
             cancel: CancellationToken::new(),
             view: None,
             started: Instant::now(),
+            is_resumed: false,
             disposition: Disposition::Complete,
             is_spawned: false,
         }
@@ -252,7 +255,9 @@ impl NodeRuns {
     pub fn attach(&mut self, step: usize, node: &NodeName, run: Run, disposition: Disposition) {
         let Run { commands, mut events, cancel, .. } = run;
         self.siblings.add_active(node);
-        let child = self.active.entry(step).or_insert_with(|| NodeRun::new(node.clone()));
+        // A new run is already registered, because it was prepared.
+        let resumed = || NodeRun { is_resumed: true, ..NodeRun::new(node.clone()) };
+        let child = self.active.entry(step).or_insert_with(resumed);
         (child.commands, child.cancel, child.is_spawned) = (Some(commands), cancel, true);
         child.disposition = disposition;
         let sender = self.sender.clone();
