@@ -19,6 +19,13 @@ ends_with() { # ends_with CODE COMMAND...
   is "exit code of ${*:2}" "$code" "$1"
 }
 
+start_balancer() { # start_balancer FILE: sends requests to shop/web, records each result in FILE and sets $balancer
+  : >"$1"   # the wait below must not see the results of an earlier run
+  ip netns exec "$NS" python3 "$HERE/lib/balancer.py" 30080 $(for m in $(machines); do address "$m"; done) >>"$1" &
+  balancer=$!
+  await 120 grep -q answered "$1"
+}
+
 boots() { on "$1" journalctl --list-boots | grep -c ' ....'; }
 etcd() { # etcd NODE ARGUMENTS...: runs etcdctl in that node's etcd pod
   kube -n kube-system exec "etcd-$1" -- etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt \
