@@ -93,7 +93,7 @@ fn tones(row: &ChartRow) -> (Tone, Tone) {
     }
 }
 
-fn look(style: &FrameStyle, kind: BarKind) -> (&'static str, Tone) {
+fn appearance(style: &FrameStyle, kind: BarKind) -> (&'static str, Tone) {
     let [other, drain, down, verify] = style.glyphs.bars;
     match kind {
         BarKind::Other | BarKind::Drained => (other, Tone::Muted),
@@ -112,7 +112,7 @@ fn bar_spans<'a>(style: &FrameStyle, row: &ChartRow, scale: &Scale, now: Option<
         let (first, last) = (scale.column(bar.from), scale.column(bar.to));
         // A bar within one column does not displace its predecessor, unless it is the one to act on.
         let is_needed = cells[first].0 == " " || bar.kind == BarKind::Blocked;
-        cells[first..last.max(first + usize::from(is_needed))].fill(look(style, bar.kind));
+        cells[first..last.max(first + usize::from(is_needed))].fill(appearance(style, bar.kind));
     }
     if let Some(present) = present {
         cells[present] = (style.glyphs.bar, Tone::Muted);
@@ -133,8 +133,11 @@ fn legend<'a>(
 ) -> Line<'a> {
     let more = if omitted > 0 { format!("{omitted} more") } else { String::new() };
     let is_used = |kind: &BarKind| shown.iter().flat_map(|row| &row.bars).any(|bar| bar.kind == *kind);
-    let mut entries: Vec<_> =
-        BarKind::ALL.into_iter().filter(is_used).map(|kind| (look(style, kind), kind.label())).collect();
+    let mut entries: Vec<_> = BarKind::ALL
+        .into_iter()
+        .filter(is_used)
+        .map(|kind| (appearance(style, kind), kind.label()))
+        .collect();
     if shown.iter().any(|row| row.state == RowState::WillBlock) {
         entries.push(((style.glyphs.warn, Tone::Warn), "will block"));
     }

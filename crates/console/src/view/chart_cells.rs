@@ -41,7 +41,7 @@ pub fn lines<'a>(
         for part in cells.chunks(columns) {
             let mut spans = vec![style.span(Tone::Text, label)];
             for run in part.chunk_by(|a, b| a == b) {
-                let (glyph, tone, _) = look(style, run[0]);
+                let (glyph, tone, _) = appearance(style, run[0]);
                 spans.push(style.span(tone, glyph.repeat(run.len())));
             }
             lines.push(Line::from(spans));
@@ -60,14 +60,14 @@ pub fn lines<'a>(
         RowState::Failed,
     ];
     for state in states.into_iter().filter(|state| nodes.iter().any(|row| row.state == *state)) {
-        let (glyph, tone, label) = look(style, state);
+        let (glyph, tone, label) = appearance(style, state);
         legend.extend([style.span(tone, glyph), style.span(Tone::Muted, format!(" {label}  "))]);
     }
     lines.push(Line::from(legend));
     lines
 }
 
-fn look(style: &FrameStyle, state: RowState) -> (&'static str, Tone, &'static str) {
+fn appearance(style: &FrameStyle, state: RowState) -> (&'static str, Tone, &'static str) {
     let glyphs = style.glyphs;
     match state {
         RowState::Failed => (glyphs.bad, Tone::Bad, "failed"),

@@ -41,7 +41,7 @@ impl PendingNodes {
 impl Analysis {
     /// Makes a surge last until the update has passed the PDB's pods. Unless a drain `is_waiting` for the targets, the other
     /// remedies that pitstop applies are not available yet.
-    pub fn look_ahead(&mut self, pending: PendingNodes, is_waiting: bool) {
+    pub fn adapt_to_pending_nodes(&mut self, pending: PendingNodes, is_waiting: bool) {
         let node =
             self.targets.first().map_or_else(|| "the node".to_owned(), |target| target.node.to_string());
         for offer in &mut self.offers {

@@ -94,7 +94,7 @@ impl RollingUpdate {
     }
 
     /// Updates the expected blocks, and adds a timeline entry for each that appears or clears.
-    pub(super) fn look_ahead(&mut self, now: Stamp, cluster: &ClusterState) {
+    pub(super) fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
         // An update is tentative again between its first nodes, which must not withdraw a forecast.
         let is_premature = self.is_tentative() && self.outlook.blocks.is_empty();
         if !self.is_rolling() || !self.is_roll() || is_premature {

@@ -86,7 +86,7 @@ impl RollingUpdate {
             self.end_if_finished(now);
             self.forget_if_idle(now, cluster);
         }
-        self.look_ahead(now, cluster);
+        self.update_outlook(now, cluster);
         self.count_pods(now, cluster);
     }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns an update of five workers, of which two are done.
-fn under_way() -> Simulation {
+fn roll_in_progress() -> Simulation {
     let mut sim = Simulation::new(0, 5);
     for name in ["worker-1", "worker-2"] {
         sim.reboot(name, "kops");
@@ -19,7 +19,7 @@ fn blocked_nodes(sim: &Simulation) -> Vec<&str> {
 
 #[test]
 fn pdb_that_requires_all_pods_is_forecast_and_qualifies_the_estimate() {
-    let mut sim = under_way();
+    let mut sim = roll_in_progress();
     assert!(sim.rolling_update.estimate(sim.now).unwrap().unless_blocked_by.is_empty());
     sim.set_budget(3, 3, 0);
     sim.advance(1);
@@ -36,7 +36,7 @@ fn pdb_that_requires_all_pods_is_forecast_and_qualifies_the_estimate() {
 
 #[test]
 fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
-    let mut sim = under_way();
+    let mut sim = roll_in_progress();
     sim.set_budget(2, 2, 0);
     sim.advance(30);
     assert!(blocked_nodes(&sim).is_empty());
@@ -49,7 +49,7 @@ fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
 
 #[test]
 fn brief_block_during_a_drain_is_not_forecast() {
-    let mut sim = under_way();
+    let mut sim = roll_in_progress();
     sim.cordon("worker-3", "kops");
     sim.set_budget(3, 3, 0);
     sim.advance(5);
@@ -60,7 +60,7 @@ fn brief_block_during_a_drain_is_not_forecast() {
 
 #[test]
 fn overlapping_pdbs_are_forecast_although_each_allows_a_disruption() {
-    let mut sim = under_way();
+    let mut sim = roll_in_progress();
     let mut second = budget(3, 2, 1);
     second.key.name = "web-too".into();
     sim.cluster.observe(Observation::Budgets(Delta::Upsert(second)));
@@ -94,7 +94,7 @@ fn chart_has_a_bar_per_phase_and_the_expected_rest() {
 #[test]
 fn wait_after_a_drain_is_not_charted_as_draining() {
     use crate::chart::BarKind;
-    let mut sim = under_way();
+    let mut sim = roll_in_progress();
     sim.cordon("worker-3", "kops");
     sim.advance(2);
     sim.drain("worker-3", 10);

@@ -37,7 +37,7 @@ pub async fn diagnose_ahead(
         facts = load_facts(cluster, budget, &names).await?;
     }
     let mut analysis = analyze_for_user(cluster, &facts).await;
-    analysis.look_ahead(pending, is_waiting);
+    analysis.adapt_to_pending_nodes(pending, is_waiting);
     Ok(analysis)
 }
 
