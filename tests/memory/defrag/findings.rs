@@ -58,6 +58,56 @@ async fn check_keeps_problems_that_the_alarm_does_not_explain() {
     );
 }
 
+/// Returns a cluster that marked `node` as Unknown before etcd became full. The machine is still off.
+async fn full_after_losing(node: &str) -> TestEnv {
+    let stage = TestEnv::new("");
+    stage.sim.machine(node).expect("a machine").power_off();
+    tokio::time::sleep(Duration::from_mins(2)).await;
+    stage.sim.ensemble().update_faults("cp-2", |faults| faults.nospace = true);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    stage
+}
+
+async fn power_on(stage: &TestEnv, node: &str) {
+    stage.sim.machine(node).expect("a machine").power_on();
+    tokio::time::sleep(Duration::from_mins(2)).await;
+}
+
+async fn finding_of(stage: &TestEnv, node: &str) -> String {
+    let lines = check(stage).await;
+    let finding = lines.iter().find(|line| line.starts_with(&format!("Node {node} is not reporting")));
+    finding.unwrap_or_else(|| panic!("{lines:#?}")).clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_does_not_advise_replacing_a_node_that_cannot_store_its_status() {
+    for node in ["cp-1", "worker-1"] {
+        let stage = full_after_losing(node).await;
+        power_on(&stage, node).await;
+        let line = finding_of(&stage, node).await;
+        assert!(line.contains("pitstop defrag"), "{line}");
+        assert!(!line.contains("pitstop replace") && !line.contains("restart kubelet"), "{line}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_advises_recovering_a_node_whose_member_is_down_during_the_alarm() {
+    let line = finding_of(&full_after_losing("cp-1").await, "cp-1").await;
+    assert!(line.contains("power on the machine"), "{line}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_drain_does_not_advise_replacing_a_node_that_cannot_store_its_status() {
+    let stage = full_after_losing("cp-1").await;
+    power_on(&stage, "cp-1").await;
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
+    let request = Request::new(Kind::Drain, vec!["cp-3".into()]);
+    let denied = required_level(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster))
+        .expect_err("denied");
+    let hint = denied.hint.expect("a hint");
+    assert!(hint.contains("pitstop defrag") && !hint.contains("pitstop replace"), "{hint}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_refused_worker_reboot_names_the_alarm_first() {
     let stage = full_cluster().await;

@@ -2,7 +2,7 @@
 
 use super::{Alarm, AlarmKind, EtcdView, MemberRow, MemberStatus};
 use crate::text::format_bytes;
-use crate::{Gate, Offender, Verdict};
+use crate::{Gate, NodeName, Offender, Verdict};
 use std::time::Duration;
 
 /// The [`Offender::kind`] of a NOSPACE alarm in the etcd cluster that stores nodes and leases.
@@ -76,6 +76,20 @@ impl EtcdView {
                 status.quota.map_or(self.has_nospace(), |quota| status.db_size >= quota / 5 * 4);
             !is_near_quota && status.db_size.saturating_sub(status.db_in_use) < status.db_size / 10
         })
+    }
+
+    /// Returns the advice for an unhealthy `node` if a NOSPACE alarm may be all that keeps it so.
+    ///
+    /// A node that has recovered cannot store its new status. A member on the node that is not serving shows a problem
+    /// that does not depend on that status, so the usual advice applies.
+    pub fn outdated_status_hint(&self, node: &NodeName) -> Option<String> {
+        if !self.has_nospace() || self.member_on(node).is_some_and(|member| !member.is_serving()) {
+            return None;
+        }
+        Some(format!(
+            "{node} may have recovered, but cannot update its status while etcd is full; first run {}",
+            crate::cmd!("pitstop defrag")
+        ))
     }
 
     /// Describes this cluster's NOSPACE alarms as one offender of the given kind.

@@ -51,7 +51,7 @@ pub fn check_node_run(node: &NodeName, input: GuardInput<'_>, outage: bool) -> R
                 "cannot start the node run for {node}: control-plane node {} is not Ready",
                 down.name
             );
-            Err(Failure::new(FailureKind::Denied, message).with_hint(recovery_hint(&down.name)))
+            Err(Failure::new(FailureKind::Denied, message).with_hint(recovery_hint(&down.name, input)))
         }
     }
 }

@@ -57,12 +57,15 @@ pub(crate) fn deny_if_other_control_plane_down(
             FailureKind::Denied,
             format!("{action} {node} is denied: control-plane node {} is not Ready", down.name),
         )
-        .with_hint(recovery_hint(&down.name))),
+        .with_hint(recovery_hint(&down.name, input))),
     }
 }
 
 /// Returns a hint on how to recover or replace a node that is down.
-pub(super) fn recovery_hint(node: &NodeName) -> String {
+pub(super) fn recovery_hint(node: &NodeName, input: GuardInput<'_>) -> String {
+    if let Some(hint) = input.etcd().and_then(|etcd| etcd.outdated_status_hint(node)) {
+        return hint;
+    }
     format!(
         "recover {node} first (power it on, then run sudo systemctl restart kubelet on it); if it is permanently \
          lost, run {}",

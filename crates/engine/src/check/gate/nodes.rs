@@ -25,7 +25,10 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
     let name = &row.name;
     let is_down = |failure: &Failure| matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout);
     let is_target = input.node.as_ref() == Some(name);
-    let kubelet_hint = if is_target && matches!(&input.host, Some(Err(failure)) if is_down(failure)) {
+    let is_unreachable = is_target && matches!(&input.host, Some(Err(failure)) if is_down(failure));
+    let etcd_hint =
+        input.etcd_view().filter(|_| !is_unreachable).and_then(|etcd| etcd.outdated_status_hint(name));
+    let kubelet_hint = if is_unreachable {
         format!("{name} is unreachable over SSH; check its power and network")
     } else {
         format!(
@@ -33,7 +36,10 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
              sudo systemctl restart kubelet"
         )
     };
-    let offender_for = |problem: String| Offender::new("Node", name.as_str(), problem).hint(&kubelet_hint);
+    let offender_with = |problem: String, hint: &str| {
+        Offender::new("Node", name.as_str(), problem).hint(etcd_hint.as_deref().unwrap_or(hint))
+    };
+    let offender_for = |problem: String| offender_with(problem, &kubelet_hint);
     match row.readiness {
         Readiness::Ready => {}
         Readiness::NotReady => return Some(offender_for("is not Ready".to_owned()).since(row.ready_since)),
@@ -43,7 +49,7 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
                 cmd!("pitstop replace {}", name)
             );
             let problem = "is not reporting status (Ready is Unknown)".to_owned();
-            return Some(offender_for(problem).since(row.ready_since).hint(hint));
+            return Some(offender_with(problem, &hint).since(row.ready_since));
         }
     }
     if row.pressure.iter().any(|kind| kind == "Network") {
