@@ -3,6 +3,7 @@
 mod aborts;
 mod confirmations;
 mod migration;
+mod replacement;
 
 use crate::test_env::TestEnv;
 use pitstop::backend::dial::Dialer;

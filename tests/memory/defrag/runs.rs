@@ -2,8 +2,9 @@
 
 use crate::rows::permit;
 use crate::test_env::TestEnv;
+use pitstop::domain::config::Policy;
 use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::guard::Request;
+use pitstop::domain::guard::{GuardInput, Request, required_level};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::leftover::LeftoverState;
 use pitstop::domain::plan::{Kind, StepKind};
@@ -217,6 +218,70 @@ async fn keeps_the_alarm_while_a_member_is_unreachable() {
     let stage = TestEnv::new(&format!("[size]\ncontrol_planes = 5\n{FULL}"));
     stage.sim.ensemble().update_faults("cp-5", |faults| faults.stopped = true);
     defrag(&stage, &[]).await.assert_denied(StepKind::Disarm, "cp-5 is unreachable");
+}
+
+/// Returns the guard's answer to a request for a run of `kind`.
+async fn ask_guard(stage: &TestEnv, kind: Kind, nodes: &[&str]) -> Result<(), Failure> {
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
+    let request = Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect());
+    required_level(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster)).map(drop)
+}
+
+async fn power_off(stage: &TestEnv, node: &str) {
+    stage.sim.machine(node).expect("a machine").power_off();
+    sleep(Duration::from_mins(2)).await;
+}
+
+async fn fill(stage: &TestEnv) {
+    stage.sim.ensemble().write(512, 768);
+    sleep(Duration::from_secs(5)).await;
+}
+
+/// Follows the steps that both refusals give while etcd is full and `cp-2` is lost.
+async fn assert_recovers_without_cp_2(stage: &TestEnv) {
+    let id = stage.sim.ensemble().member_id("cp-2").expect("a member");
+    let refusals =
+        [ask_guard(stage, Kind::Defrag, &[]).await, ask_guard(stage, Kind::Replace, &["cp-2"]).await];
+
+    stage.sim.ensemble().remove(id).await.expect("a removal");
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(ask_guard(stage, Kind::Defrag, &[]).await, Ok(()));
+    defrag(stage, &[]).await.assert_done();
+    assert!(!has_alarm(stage));
+    sleep(Duration::from_mins(2)).await;
+    assert_eq!(ask_guard(stage, Kind::Replace, &["cp-2"]).await, Ok(()));
+
+    for refusal in refusals {
+        let line = refusal.expect_err("a refusal").to_line();
+        assert!(line.contains(&format!("etcdctl member remove {id:x}")), "{line}");
+        assert!(!line.contains("restore"), "{line}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovers_from_an_alarm_after_the_loss_of_a_node() {
+    let stage = TestEnv::new(ROOMY);
+    power_off(&stage, "cp-2").await;
+    fill(&stage).await;
+    Box::pin(assert_recovers_without_cp_2(&stage)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovers_from_the_loss_of_a_node_during_an_alarm() {
+    let stage = TestEnv::new(ROOMY);
+    fill(&stage).await;
+    power_off(&stage, "cp-2").await;
+    Box::pin(assert_recovers_without_cp_2(&stage)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacing_a_node_without_a_lost_member_waits_for_defrag() {
+    let stage = TestEnv::new(FULL);
+    power_off(&stage, "worker-1").await;
+    for node in ["worker-1", "cp-2"] {
+        let line = ask_guard(&stage, Kind::Replace, &[node]).await.expect_err("a refusal").to_line();
+        assert!(line.contains("pitstop defrag") && !line.contains("member remove"), "{line}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

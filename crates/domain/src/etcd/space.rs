@@ -92,6 +92,28 @@ impl EtcdView {
         ))
     }
 
+    /// Returns the steps that replace `member` if it is down during a NOSPACE alarm.
+    ///
+    /// `replace` needs an etcd that accepts writes, and `defrag` needs the size of every member. etcd still accepts a
+    /// change of membership, so removing the member first unblocks both.
+    pub fn lost_member_hint(&self, member: &MemberRow) -> Option<String> {
+        let node = member.node.as_ref().filter(|_| !member.is_responsive())?;
+        let has_other_alarm = self.alarms().iter().any(|alarm| alarm.kind != AlarmKind::NoSpace);
+        // A member that the others follow is alive, even if pitstop cannot reach it.
+        let has_other_leader = self.leader().is_some_and(|leader| leader.id != member.id);
+        if !self.has_nospace() || has_other_alarm || !has_other_leader {
+            return None;
+        }
+        Some(format!(
+            "if {node} is permanently lost, keep it powered off and run, in this order: {}, etcdctl member remove \
+             {:x}, {}, {}",
+            crate::cmd!("pitstop snapshot"),
+            member.id,
+            crate::cmd!("pitstop defrag"),
+            crate::cmd!("pitstop replace {}", node)
+        ))
+    }
+
     /// Describes this cluster's NOSPACE alarms as one offender of the given kind.
     pub fn nospace_offender(&self, kind: &str) -> Option<Offender> {
         let alarms = self.alarms().into_iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace);

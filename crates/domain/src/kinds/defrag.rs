@@ -15,13 +15,8 @@ pub(super) static RULES: KindRules = KindRules {
     result: |_| "defragmentation is complete".to_owned(),
     permits: |change| matches!(change, Change::Defragment(_) | Change::Around(_) | Change::File(_)),
     denies: |_, world, permit_for| {
-        let clusters =
-            world.etcd().filter(|_| permit_for.is_before_request()).into_iter().flat_map(EtcdView::clusters);
-        clusters.filter_map(EtcdView::blocking_denial).try_for_each(|(why, missed)| {
-            let message = format!("defragmenting etcd is denied: {why}; all members must be serving");
-            let hint = format!("recover {} first", missed.join(" and "));
-            Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
-        })
+        let etcd = world.etcd().filter(|_| permit_for.is_before_request());
+        etcd.into_iter().flat_map(EtcdView::clusters).try_for_each(deny_without_margin)
     },
     lock: LockUse::Takes,
     requires_typed_name: true,
@@ -29,3 +24,14 @@ pub(super) static RULES: KindRules = KindRules {
     uses_hosts: true,
     ..DEFAULT_RULES
 };
+
+/// Denies the run if `cluster` would lose quorum while a member is blocked.
+fn deny_without_margin(cluster: &EtcdView) -> Result<(), Failure> {
+    let Some((why, missed)) = cluster.blocking_denial() else { return Ok(()) };
+    let message = format!("defragmenting etcd is denied: {why}; all members must be serving");
+    let mut hint = format!("recover {} first", missed.join(" and "));
+    if let Some(steps) = cluster.members.iter().find_map(|member| cluster.lost_member_hint(member)) {
+        hint = format!("{hint}; {steps}");
+    }
+    Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
+}

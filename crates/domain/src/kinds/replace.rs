@@ -36,8 +36,8 @@ pub(super) static RULES: KindRules = KindRules {
     ..DEFAULT_RULES
 };
 
-/// Denies the replacement if the node is Ready, its etcd member is healthy, quorum is or would be lost, or another
-/// control-plane node is down. Only known state is considered.
+/// Denies the replacement if etcd is full, the node is Ready, its etcd member is healthy, quorum is or would be lost,
+/// or another control-plane node is down. Only known state is considered.
 fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     let denied = |reason: &str, hint: &str| {
         Err(Failure::new(FailureKind::Denied, format!("replacing {node} is denied: {reason}"))
@@ -52,6 +52,15 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
     if let Some(lost) = clusters().find(|etcd| etcd.has_lost_quorum()) {
         return denied(&lost.describe_quorum_loss(), &RESTORE_HINT.to_string());
     }
+    // A full etcd cannot store the node's status, so the node may be down although it is Ready.
+    let hosting = clusters().filter(|etcd| etcd.member_on(node).is_some());
+    if let Some(full) = input.etcd().into_iter().chain(hosting).find(|etcd| etcd.has_nospace()) {
+        let steps = full.member_on(node).and_then(|member| full.lost_member_hint(member));
+        let hint = steps.unwrap_or_else(|| {
+            format!("first run {}, then retry if {node} is still down", crate::cmd!("pitstop defrag"))
+        });
+        return denied(&format!("{} is full and rejects writes", full.label()), &hint);
+    }
     if input.node(node).is_some_and(NodeRow::is_ready) {
         return denied("it is Ready", &alive_hint);
     }
@@ -61,10 +70,41 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
             return denied(&format!("its {} member is healthy", cluster.label()), &alive_hint);
         }
         if let Some(quorum) = cluster.quorum().filter(|quorum| !quorum.can_remove(member)) {
+            // A member with an alarm counts as unhealthy, although it still votes.
+            if let Some(alarm) = cluster.alarms().first() {
+                let description = alarm.describe(&cluster.member_name(alarm.member));
+                let hint = "list the alarms with etcdctl alarm list, and retry after they are resolved";
+                return denied(&format!("{} reports {description}", cluster.label()), hint);
+            }
             let reason =
                 format!("{} would have no quorum ({})", cluster.label(), quorum.describe_removal(member));
             return denied(&reason, &RESTORE_HINT.to_string());
         }
     }
-    deny_if_other_control_plane_down("replacing", node, input)
+    deny_if_other_control_plane_down("replacing", node, input).map_err(|failure| {
+        match second_loss_hint(node, input) {
+            Some(hint) => failure.with_hint(hint),
+            None => failure,
+        }
+    })
+}
+
+/// Returns the steps that remove another control-plane node if it may be lost too.
+///
+/// The usual advice, to replace that node, would be refused because of `node`.
+fn second_loss_hint(node: &NodeName, input: GuardInput<'_>) -> Option<String> {
+    let other = &input.cluster?.unready_control_plane(node)?.name;
+    let mut steps = vec![crate::cmd!("pitstop snapshot")];
+    for member in input.etcd()?.clusters().filter_map(|etcd| etcd.member_on(other)) {
+        if member.is_responsive() {
+            return None;
+        }
+        steps.push(format!("etcdctl member remove {:x}", member.id));
+    }
+    steps.push(crate::cmd!("kubectl delete node {}", other));
+    Some(format!(
+        "recover {other} first; if it is permanently lost too, keep it powered off and run, in this order: {}. Then \
+         retry, and join the new {other} by hand",
+        steps.join(", ")
+    ))
 }
