@@ -1,10 +1,12 @@
 //! Tests that the advice of a replacement works when a second problem is present.
 
+use super::RunDriver;
 use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{GuardInput, Request, required_level};
 use pitstop::domain::plan::Kind;
+use pitstop::domain::run::RunChange;
 use pitstop::engine::PlanInput;
 use pitstop::sim::store::resources::NODES;
 use std::time::Duration;
@@ -43,4 +45,19 @@ async fn an_alarm_is_not_reported_as_a_lack_of_quorum() {
     sleep(Duration::from_secs(5)).await;
     let line = ask_to_replace(&env, "cp-2").await.expect_err("a refusal").to_line();
     assert!(line.contains("alarm CORRUPT on cp-3") && !line.contains("restore"), "{line}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_control_plane_node_keeps_its_role_after_its_member_was_removed_by_hand() {
+    let env = TestEnv::new("lost-master");
+    let id = env.sim.ensemble().member_id("cp-2").expect("a member");
+    env.sim.ensemble().remove(id).await.expect("a removal");
+    sleep(Duration::from_secs(30)).await;
+
+    let mut driver = RunDriver::start(&env, Kind::Replace, "cp-2", true).await;
+    let is_instruction = |change: &RunChange| matches!(change, RunChange::Noted { text, .. } if text.contains("join it to the cluster"));
+    let RunChange::Noted { text, .. } = driver.wait_until(is_instruction).await.change else {
+        panic!("a note")
+    };
+    assert!(text.contains("as a control-plane node"), "{text}");
 }

@@ -6,7 +6,7 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::text::join;
 use crate::step::command::{ensure_no_interrupted_command, run_journaled};
-use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::{Checkpoint, LostNode};
 use pitstop_backend::local;
 use pitstop_domain::etcd::discovery::Distribution;
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -75,7 +75,7 @@ pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
     }
     let Some(command) = ctx.settings().service.replace.command.clone() else {
         ctx.mark_request_sent().await;
-        let message = manual_instructions(node, !lost.members.is_empty());
+        let message = manual_instructions(node, &lost);
         ctx.warn(message.clone()).await;
         ctx.note(format!("to join it, run: {}", ctx.step.command)).await;
         return Ok(Outcome::Done(message));
@@ -102,8 +102,13 @@ pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
     Ok(Outcome::Done(format!("{program} succeeded after {}", format_duration(started.elapsed()))))
 }
 
-fn manual_instructions(node: &NodeName, had_member: bool) -> String {
-    let join = if had_member { "as a control-plane node with a new etcd member" } else { "as a worker" };
+fn manual_instructions(node: &NodeName, lost: &LostNode) -> String {
+    let join = match (lost.members.is_empty(), lost.row.is_control_plane()) {
+        (false, _) => "as a control-plane node with a new etcd member",
+        // Its member was removed by hand, or etcd runs elsewhere.
+        (true, true) => "as a control-plane node",
+        (true, false) => "as a worker",
+    };
     format!(
         "provision a new machine named {node} with an empty disk, and join it to the cluster {join}; keep the old \
          one powered off"
