@@ -221,7 +221,7 @@ async fn keeps_the_alarm_while_a_member_is_unreachable() {
 }
 
 /// Returns the guard's answer to a request for a run of `kind`.
-async fn ask_guard(stage: &TestEnv, kind: Kind, nodes: &[&str]) -> Result<(), Failure> {
+async fn check_guard(stage: &TestEnv, kind: Kind, nodes: &[&str]) -> Result<(), Failure> {
     let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let request = Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect());
     required_level(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster)).map(drop)
@@ -241,15 +241,15 @@ async fn fill(stage: &TestEnv) {
 async fn assert_recovers_without_cp_2(stage: &TestEnv) {
     let id = stage.sim.ensemble().member_id("cp-2").expect("a member");
     let refusals =
-        [ask_guard(stage, Kind::Defrag, &[]).await, ask_guard(stage, Kind::Replace, &["cp-2"]).await];
+        [check_guard(stage, Kind::Defrag, &[]).await, check_guard(stage, Kind::Replace, &["cp-2"]).await];
 
     stage.sim.ensemble().remove(id).await.expect("a removal");
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(ask_guard(stage, Kind::Defrag, &[]).await, Ok(()));
+    assert_eq!(check_guard(stage, Kind::Defrag, &[]).await, Ok(()));
     defrag(stage, &[]).await.assert_done();
     assert!(!has_alarm(stage));
     sleep(Duration::from_mins(2)).await;
-    assert_eq!(ask_guard(stage, Kind::Replace, &["cp-2"]).await, Ok(()));
+    assert_eq!(check_guard(stage, Kind::Replace, &["cp-2"]).await, Ok(()));
 
     for refusal in refusals {
         let line = refusal.expect_err("a refusal").to_line();
@@ -279,7 +279,7 @@ async fn replacing_a_node_without_a_lost_member_waits_for_defrag() {
     let stage = TestEnv::new(FULL);
     power_off(&stage, "worker-1").await;
     for node in ["worker-1", "cp-2"] {
-        let line = ask_guard(&stage, Kind::Replace, &[node]).await.expect_err("a refusal").to_line();
+        let line = check_guard(&stage, Kind::Replace, &[node]).await.expect_err("a refusal").to_line();
         assert!(line.contains("pitstop defrag") && !line.contains("member remove"), "{line}");
     }
 }

@@ -17,7 +17,7 @@ size = { control_planes = 5 }
 node = [{ name = "cp-4", lost = "7m" }, { name = "cp-5", lost = "7m" }]
 "#;
 
-async fn ask_to_replace(env: &TestEnv, node: &str) -> Result<(), Failure> {
+async fn check_replacement(env: &TestEnv, node: &str) -> Result<(), Failure> {
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = Request::new(Kind::Replace, vec![node.into()]);
     required_level(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster)).map(drop)
@@ -27,12 +27,12 @@ async fn ask_to_replace(env: &TestEnv, node: &str) -> Result<(), Failure> {
 async fn two_lost_nodes_do_not_refer_to_each_other() {
     let env = TestEnv::new(TWO_LOST);
     let id = env.sim.ensemble().member_id("cp-5").expect("a member");
-    let line = ask_to_replace(&env, "cp-4").await.expect_err("a refusal").to_line();
+    let line = check_replacement(&env, "cp-4").await.expect_err("a refusal").to_line();
 
     env.sim.ensemble().remove(id).await.expect("a removal");
     env.sim.store().remove(&NODES, "", "cp-5");
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(ask_to_replace(&env, "cp-4").await, Ok(()));
+    assert_eq!(check_replacement(&env, "cp-4").await, Ok(()));
 
     assert!(line.contains(&format!("etcdctl member remove {id:x}")), "{line}");
     assert!(line.contains("kubectl delete node cp-5") && !line.contains("pitstop replace"), "{line}");
@@ -43,7 +43,7 @@ async fn an_alarm_is_not_reported_as_a_lack_of_quorum() {
     let env = TestEnv::new("lost-master");
     env.sim.ensemble().update_faults("cp-3", |faults| faults.corrupt = true);
     sleep(Duration::from_secs(5)).await;
-    let line = ask_to_replace(&env, "cp-2").await.expect_err("a refusal").to_line();
+    let line = check_replacement(&env, "cp-2").await.expect_err("a refusal").to_line();
     assert!(line.contains("alarm CORRUPT on cp-3") && !line.contains("restore"), "{line}");
 }
 
