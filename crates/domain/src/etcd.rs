@@ -4,6 +4,7 @@ pub mod alarm;
 pub mod discovery;
 mod hash;
 mod quorum;
+mod removal;
 pub mod scheduled;
 mod snapshot;
 pub mod space;

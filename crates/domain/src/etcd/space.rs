@@ -97,18 +97,11 @@ impl EtcdView {
     /// `replace` needs an etcd that accepts writes, and `defrag` needs the size of every member. etcd still accepts a
     /// change of membership, so removing the member first unblocks both.
     pub fn lost_member_hint(&self, member: &MemberRow) -> Option<String> {
-        let node = member.node.as_ref().filter(|_| !member.is_responsive())?;
-        let has_other_alarm = self.alarms().iter().any(|alarm| alarm.kind != AlarmKind::NoSpace);
-        // A member that the others follow is alive, even if pitstop cannot reach it.
-        let has_other_leader = self.leader().is_some_and(|leader| leader.id != member.id);
-        if !self.has_nospace() || has_other_alarm || !has_other_leader {
-            return None;
-        }
+        let node = member.node.as_ref().filter(|_| self.has_nospace())?;
+        let removal = self.removal_command(member)?;
         Some(format!(
-            "if {node} is permanently lost, keep it powered off and run, in this order: {}, etcdctl member remove \
-             {:x}, {}, {}",
+            "if {node} is permanently lost, keep it powered off and run, in this order: {}, {removal}, {}, {}",
             crate::cmd!("pitstop snapshot"),
-            member.id,
             crate::cmd!("pitstop defrag"),
             crate::cmd!("pitstop replace {}", node)
         ))

@@ -95,11 +95,14 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
 fn second_loss_hint(node: &NodeName, input: GuardInput<'_>) -> Option<String> {
     let other = &input.cluster?.unready_control_plane(node)?.name;
     let mut steps = vec![crate::cmd!("pitstop snapshot")];
-    for member in input.etcd()?.clusters().filter_map(|etcd| etcd.member_on(other)) {
-        if member.is_responsive() {
+    for cluster in input.etcd()?.clusters() {
+        // Without the complete member list, the steps could leave the node's member behind.
+        if cluster.unseen.is_some() || cluster.members.is_empty() {
             return None;
         }
-        steps.push(format!("etcdctl member remove {:x}", member.id));
+        if let Some(member) = cluster.member_on(other) {
+            steps.push(cluster.removal_command(member)?);
+        }
     }
     steps.push(crate::cmd!("kubectl delete node {}", other));
     Some(format!(

@@ -1,6 +1,7 @@
 //! Example and property tests for confirmation levels, denials and permits.
 
 mod remedies;
+mod replacement;
 
 use super::*;
 use crate::change::ObjectKey;
