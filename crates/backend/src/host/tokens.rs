@@ -123,7 +123,7 @@ mod tests {
             user: "ann",
             jump: "",
         };
-        for text in ["/none/%C", "/none/%d-%h-%i-%k", "/none/%L-%l", "/none/%n-%p-%r-%u-%%-${HOME}-$x"] {
+        for text in ["/none/%C", "/none/%h-%i-%k", "/none/%L-%l", "/none/%n-%p-%r-%u-%%-${HOME}-$x"] {
             let output = std::process::Command::new("ssh")
                 .args([
                     "-F",
@@ -144,6 +144,15 @@ mod tests {
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             assert!(stderr.contains(&format!("({expanded})")), "{expanded}: {stderr}");
         }
+    }
+
+    /// OpenSSH reads the home directory from the account instead, so the two cannot be compared on every machine.
+    #[test]
+    fn home_directory_comes_from_the_environment() {
+        let tokens = SshTokens::new(&Connection::default());
+        let key = PathBuf::from(var("HOME").expect("set")).join("key");
+        assert_eq!(tokens.expand_path("%d/key"), Ok(key.clone()));
+        assert_eq!(tokens.expand_path("~/key"), Ok(key));
     }
 
     #[test]
