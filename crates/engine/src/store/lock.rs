@@ -3,6 +3,7 @@
 //! The lock is lost if someone else holds it, if it was deleted, if the API server forbids renewing it, or if no
 //! renewal has succeeded within the lease duration, after which others may take it.
 
+use crate::setup::backoff::backoff_delay;
 use crate::setup::cancel::unless_cancelled;
 use crate::store::copier::Copier;
 use futures::FutureExt as _;
@@ -194,6 +195,9 @@ pub(crate) fn refusal_to_error(refused: LeaseError) -> Error {
 /// The longest time that a lease is watched before a takeover.
 const WATCH_LIMIT: Duration = Duration::from_mins(1);
 
+/// How often a watch starts again after a failed read.
+const WATCH_RETRIES: u32 = 3;
+
 /// Returns how long a lease must stay unchanged before its holder counts as stopped. Holders renew after a third of the lease
 /// duration, so half of a long lease is enough.
 pub(crate) fn watch_duration(row: &LeaseRow) -> Duration {
@@ -216,17 +220,28 @@ pub(crate) async fn watch_idle(
     if row.lasts > WATCH_LIMIT && !row.is_expired(now()) {
         return Err(refusal_to_error(LeaseError::Held(Box::new(row.clone()))));
     }
-    let deadline = Instant::now() + watch_duration(row);
+    let mut deadline = Instant::now() + watch_duration(row);
+    let (mut delay, mut tries) = (poll, 0);
     loop {
-        let sleep = tokio::time::sleep_until(deadline.min(Instant::now() + poll));
+        let sleep = tokio::time::sleep_until(deadline.min(Instant::now() + delay));
         if unless_cancelled(cancel, sleep).await.is_none() {
             return Err(failure!(Cancelled, "stopped before acquiring the lock").into());
         }
-        let current = match cluster.fetch_lease(namespace).await? {
-            None => return Ok(None),
-            Some(current) if current.is_unchanged_since(row) => current,
-            Some(current) => return Err(refusal_to_error(LeaseError::Held(Box::new(current)))),
+        let current = match cluster.fetch_lease(namespace).await {
+            Ok(None) => return Ok(None),
+            Ok(Some(current)) if current.is_unchanged_since(row) => current,
+            Ok(Some(current)) => return Err(refusal_to_error(LeaseError::Held(Box::new(current)))),
+            Err(error) if error.kind.is_transient() && tries < WATCH_RETRIES => {
+                tracing::warn!("watching the lock again: {error}");
+                delay = backoff_delay(tries);
+                tries += 1;
+                // The same fault may have kept a live holder from renewing, so the time so far proves nothing.
+                deadline = Instant::now() + delay + watch_duration(row);
+                continue;
+            }
+            Err(error) => return Err(error),
         };
+        delay = poll;
         if Instant::now() >= deadline {
             return Ok(Some(current));
         }

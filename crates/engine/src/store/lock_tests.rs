@@ -15,6 +15,8 @@ struct FakeServer {
     lease: Value,
     /// If set, writes are rejected with this status code.
     write_error: Option<u16>,
+    /// The number of reads that fail before one succeeds.
+    failing_reads: u32,
 }
 
 type SharedLease = Arc<std::sync::Mutex<FakeServer>>;
@@ -31,6 +33,10 @@ fn error_response(code: u16) -> Response {
 
 fn serve(server: &mut FakeServer, method: &str, body: &Value) -> Response {
     match method {
+        "GET" if server.failing_reads > 0 => {
+            server.failing_reads -= 1;
+            return error_response(500);
+        }
         "GET" if server.lease.is_null() => return error_response(404),
         "GET" => return respond(200, &server.lease),
         _ => {}
@@ -160,4 +166,34 @@ async fn does_not_take_lease_that_only_appears_expired() {
     cancel.cancel();
     let error = watch_idle(&api, &row, "kube-system", poll, &cancel).await.unwrap_err();
     assert_eq!(error.kind, FailureKind::Cancelled);
+}
+
+/// Watches a 30-second lease that is not renewed. After 20 seconds, the next `failing_reads` reads fail.
+async fn watch_during_outage(failing_reads: u32) -> (Result<Option<LeaseRow>, Error>, Duration) {
+    let (api, server) = cluster();
+    acquire_lease(&api).await;
+    let row = api.fetch_lease("kube-system").await.unwrap().unwrap();
+    let (poll, cancel, started) = (Duration::from_secs(1), CancellationToken::new(), Instant::now());
+    let outage = async {
+        sleep_secs(20).await;
+        server.lock().unwrap().failing_reads = failing_reads;
+    };
+    let (watched, ()) = tokio::join!(watch_idle(&api, &row, "kube-system", poll, &cancel), outage);
+    (watched, started.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn brief_outage_restarts_the_watch() {
+    for failing_reads in 1..=3 {
+        let (watched, elapsed) = watch_during_outage(failing_reads).await;
+        assert!(watched.expect("the read is retried").is_some());
+        assert!(elapsed >= Duration::from_secs(50), "the holder had no full period to renew: {elapsed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lasting_outage_fails_the_watch() {
+    let (watched, elapsed) = watch_during_outage(u32::MAX).await;
+    assert!(watched.unwrap_err().kind.is_transient());
+    assert!(elapsed < Duration::from_mins(1), "{elapsed:?}");
 }

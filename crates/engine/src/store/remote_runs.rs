@@ -5,6 +5,7 @@ use crate::store::change_status::is_same_cluster;
 use crate::store::copier::{decode_copies, decode_copy, entry_name};
 use crate::store::journal::Record;
 use crate::store::lock::{watch_duration, watch_idle};
+use futures::TryFutureExt as _;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
@@ -158,10 +159,10 @@ pub async fn prepare_takeover(
     Ok(record)
 }
 
-/// Like [`find`], but one failed read does not hide that someone else has continued the run.
-async fn find_with_retry(backends: &Backends, id: &str) -> Result<Option<Record>, Failure> {
+/// Repeats a read after a brief fault, which would otherwise end a takeover or hide that someone else has continued the run.
+async fn with_retry<T, F: Future<Output = Result<T, Failure>>>(read: impl Fn() -> F) -> Result<T, Failure> {
     for tries in 0..2 {
-        match find(backends, id).await {
+        match read().await {
             // Repeating a request that timed out would keep the user waiting during an outage.
             Err(failure) if failure.kind.is_transient() && failure.kind != FailureKind::Timeout => {
                 tokio::time::sleep(crate::setup::backoff::backoff_delay(tries)).await;
@@ -169,7 +170,7 @@ async fn find_with_retry(backends: &Backends, id: &str) -> Result<Option<Record>
             result => return result,
         }
     }
-    find(backends, id).await
+    read().await
 }
 
 async fn find_stopped(
@@ -181,7 +182,7 @@ async fn find_stopped(
     if local.as_ref().is_ok_and(|local| local.is_alive) {
         return local;
     }
-    let remote = match find_with_retry(backends, id).await {
+    let remote = match with_retry(|| find(backends, id)).await {
         Ok(remote) => remote,
         // Fall back to the local record.
         Err(failure) if local.is_ok() => {
@@ -237,7 +238,8 @@ async fn wait_until_idle(
     on_wait: impl FnOnce(String),
 ) -> Result<Record, Failure> {
     let namespace = &backends.settings.lease_namespace;
-    let lock = backends.cluster.fetch_lease(namespace).await?.filter(|lock| is_held(lock, &record));
+    let lock = with_retry(|| backends.cluster.fetch_lease(namespace).map_err(Failure::from)).await?;
+    let lock = lock.filter(|lock| is_held(lock, &record));
     record.is_alive = false;
     let Some(lock) = lock else { return Ok(record) };
     let duration = format_duration(watch_duration(&lock));
@@ -256,7 +258,7 @@ async fn wait_until_idle(
         _ => error.into(),
     })?;
     // Fetch the copy again to get the last thing that its process wrote.
-    let mut last = find(backends, record.header.run.as_str()).await?.unwrap_or(record);
+    let mut last = with_retry(|| find(backends, record.header.run.as_str())).await?.unwrap_or(record);
     last.is_alive = false;
     last.lock = watched.map(Box::new);
     last.is_lock_idle = true;
