@@ -12,6 +12,8 @@ use pitstop_backend::kube::JournalCopies;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LeaseRow, RunId, RunState};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The number of unreadable copies that are reported individually.
@@ -162,15 +164,24 @@ pub async fn prepare_takeover(
 /// Repeats a read after a brief fault, which would otherwise end a takeover or hide that someone else has continued the run.
 async fn with_retry<T, F: Future<Output = Result<T, Failure>>>(read: impl Fn() -> F) -> Result<T, Failure> {
     for tries in 0..2 {
+        let started = Instant::now();
         match read().await {
-            // Repeating a request that timed out would keep the user waiting during an outage.
-            Err(failure) if failure.kind.is_transient() && failure.kind != FailureKind::Timeout => {
+            Err(failure) if is_brief(&failure, started.elapsed()) => {
                 tokio::time::sleep(crate::setup::backoff::backoff_delay(tries)).await;
             }
             result => return result,
         }
     }
     read().await
+}
+
+/// Repeating a request that ran out of time would keep the user waiting during an outage. An etcd election has the same
+/// kind of failure, but the API server reports it sooner.
+fn is_brief(failure: &Failure, elapsed: Duration) -> bool {
+    match failure.kind {
+        FailureKind::Timeout => elapsed < Duration::from_secs(5),
+        kind => kind.is_transient(),
+    }
 }
 
 async fn find_stopped(
@@ -263,4 +274,30 @@ async fn wait_until_idle(
     last.lock = watched.map(Box::new);
     last.is_lock_idle = true;
     Ok(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// Returns how often a read is tried that always fails with `kind` after `seconds`.
+    async fn count_tries(kind: FailureKind, seconds: u64) -> u32 {
+        let tries = Cell::new(0);
+        let read = || async {
+            tries.set(tries.get() + 1);
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            Err::<(), _>(Failure::new(kind, "no"))
+        };
+        with_retry(read).await.expect_err("every try fails");
+        tries.get()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeats_only_brief_transient_failures() {
+        assert_eq!(count_tries(FailureKind::Timeout, 0).await, 3);
+        assert_eq!(count_tries(FailureKind::Unreachable, 0).await, 3);
+        assert_eq!(count_tries(FailureKind::Timeout, 10).await, 1);
+        assert_eq!(count_tries(FailureKind::Forbidden, 0).await, 1);
+    }
 }
