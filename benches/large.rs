@@ -24,16 +24,13 @@ mod link;
 mod runner;
 #[path = "large/slow_link.rs"]
 mod slow_link;
-#[expect(dead_code, reason = "some helpers are only used by the tests")]
-#[path = "../tests/support/terminal.rs"]
-mod terminal;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use pitstop_testkit::terminal::Terminal;
 use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use terminal::Terminal;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";

@@ -10,17 +10,9 @@
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
-#[path = "../tests/support/large_roll.rs"]
-mod large_roll;
-#[path = "../tests/support/test_case.rs"]
-mod test_case;
-#[expect(dead_code, clippy::panic, reason = "most of it is only used by the tests")]
-#[path = "../tests/support/test_env.rs"]
-mod test_env;
-
-use large_roll::{LargeRoll, completed};
 use pitstop::domain::RunState;
 use pitstop::engine::journal;
+use pitstop_testkit::large_roll::{LargeRoll, completed};
 use std::time::Duration;
 
 const DEFAULT_ROLLS: [&str; 2] = ["50/500", "500/500"];

@@ -5,16 +5,8 @@
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
 
-#[expect(dead_code, reason = "some helpers are only used by the tests")]
-#[path = "../tests/servers/etcd/members.rs"]
-mod members;
-#[path = "../tests/support/permits.rs"]
-mod permits;
-#[path = "../tests/support/ports.rs"]
-mod ports;
-
-use members::{EtcdCluster, healthy_count};
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
 use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -8,7 +8,5 @@
 mod command_line;
 mod output;
 mod samples;
-#[path = "../support/served.rs"]
-mod served;
 mod shape;
 mod stored;

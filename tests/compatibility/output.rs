@@ -1,8 +1,8 @@
 //! JSON output of the binary: every pinned key path must still be printed, with the same type.
 
 use crate::samples::{RELEASES, assert_compatible, json, pinned, samples};
-use crate::served::{ServedCluster, pitstop};
 use crate::shape::describe;
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Output;

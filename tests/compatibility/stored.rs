@@ -3,7 +3,6 @@
 //! Parsing alone would not catch a renamed field that has a serde default. The field would silently lose its value.
 
 use crate::samples::{Sample, assert_compatible, files, gunzip, json, pinned, samples};
-use crate::served::ServedCluster;
 use crate::shape::lost;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,6 +19,7 @@ use pitstop::engine::probe::Baselines;
 use pitstop::engine::rolling_updates;
 use pitstop::sim::Scenario;
 use pitstop::sim::scenario::captured::Line;
+use pitstop_testkit::served::ServedCluster;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -4,8 +4,8 @@
 //! with `$ ` are shell commands, and the lines after each are its stdout and stderr.
 
 use crate::markdown::{Block, blocks};
-use crate::served::ServedCluster;
 use crate::{assert_no_problems, files, is_updating, output, read, root};
+use pitstop_testkit::served::ServedCluster;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

@@ -1,8 +1,8 @@
 //! Tests `pitstop explain` and the hints that point to it.
 
-use crate::served::{ServedCluster, pitstop};
 use pitstop::cli::Cli;
 use pitstop::commands::explain::entries;
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use std::path::Path;
 use std::process::Command;
 

@@ -10,8 +10,6 @@ mod links;
 mod markdown;
 mod output;
 mod reference;
-#[path = "../support/served.rs"]
-mod served;
 
 use std::path::{Path, PathBuf};
 

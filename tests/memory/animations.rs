@@ -3,9 +3,9 @@
 //! Frames contain the time of day and generated names, so an animation is not compared byte by byte. It is stale if it
 //! lacks the text that identifies one of its frames.
 
-use crate::driver::{ConsoleDriver, with_console_sized};
 use crate::screens::{frame_text, svg::render_animation};
-use crate::steps::REBOOT_ACTIONS;
+use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
+use pitstop_testkit::steps::REBOOT_ACTIONS;
 use ratatui::buffer::Buffer;
 use std::time::Duration;
 

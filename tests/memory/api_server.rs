@@ -1,6 +1,5 @@
 //! Tests for an API server that hangs or has just started, behind a load balancer that only checks the port.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::kube::{Cluster, LeaseClaim, observe};
 use pitstop::domain::config::Policy;
 use pitstop::domain::feed::{Delta, Observation};
@@ -10,6 +9,7 @@ use pitstop::domain::plan::Kind;
 use pitstop::engine::lock::LeaseRenewer;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,6 +1,5 @@
 //! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if they do not.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::finding::Severity;
@@ -13,6 +12,7 @@ use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, St
 use pitstop::engine::gate::{CheckPurpose, GateInput, current_findings, evaluate_checks};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// Simulates a registry outage, in which running pods are unaffected but new ones take hours to start.

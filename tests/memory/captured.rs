@@ -1,10 +1,10 @@
 //! Tests that a capture reproduces the state of its source cluster and contains no secrets.
 
-use crate::test_env::TestEnv;
 use pitstop::commands::capture::read_cluster;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS, Resource};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

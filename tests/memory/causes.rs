@@ -1,11 +1,11 @@
 //! Tests for the way from a blocked drain to the pod that causes it.
 
-use crate::driver;
 use crossterm::event::{KeyCode, KeyModifiers};
+use pitstop_testkit::console;
 
 #[test]
 fn blocked_drain_leads_to_the_log_of_the_crashing_pod() {
-    driver::with_console("tight-budgets", async |console, _| {
+    console::with_console("tight-budgets", async |console, _| {
         console.wait_for("worker-2").await;
         console.type_line(":drain worker-2").await;
         console.wait_for_dialog("Drain worker-2?").await;

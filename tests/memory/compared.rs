@@ -1,9 +1,9 @@
 //! Tests that comparing two clusters reports exactly the differences between them.
 
 use crate::captured::capture_to_string;
-use crate::test_env::TestEnv;
 use pitstop::commands::compare::Side;
 use pitstop::domain::comparison::compare;
+use pitstop_testkit::env::TestEnv;
 
 const BASE_SCENARIO: &str = r#"
 [cluster]

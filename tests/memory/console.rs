@@ -7,9 +7,6 @@ mod needs;
 mod remedies;
 mod ssh;
 
-use crate::driver::{self, ConsoleDriver, with_console};
-use crate::steps::REBOOT_ACTIONS;
-use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
 use pitstop::domain::command::CommandTarget;
@@ -20,6 +17,9 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::console::{self, ConsoleDriver, with_console};
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::steps::REBOOT_ACTIONS;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -50,7 +50,7 @@ async fn confirm_actions(driver: &mut ConsoleDriver, actions: std::ops::Range<us
 
 #[test]
 fn reboot_of_the_etcd_leader_takes_five_keys() {
-    let model = driver::with_console_sized((80, 24), "default", async |driver, env| {
+    let model = console::with_console_sized((80, 24), "default", async |driver, env| {
         start_reboot(driver, "cp-1").await;
         let source = driver.wait_for("etcd on cp-").await;
         confirm_actions(driver, 0..1).await;
@@ -161,7 +161,7 @@ fn terminal_hangup_interrupts_run() {
 
 #[test]
 fn shows_kubeconfig_error_and_retries() {
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let env = TestEnv::new("default");
         let (backends, attempts) = (env.backends.clone(), Arc::new(AtomicUsize::new(0)));
         let connect: ConnectBackends = Arc::new(move |_| {
@@ -170,7 +170,7 @@ fn shows_kubeconfig_error_and_retries() {
                 Failure::new(FailureKind::Local, "could not read the kubeconfig /nonexistent: no such file");
             async move { if attempt < 2 { Err(missing) } else { Ok(backends) } }.boxed()
         });
-        driver::run_console(connect, env.dir.path(), async |driver: &mut ConsoleDriver| {
+        console::run_console(connect, env.dir.path(), async |driver: &mut ConsoleDriver| {
             driver.wait_for("could not read the kubeconfig /nonexistent: no such file").await;
             driver.wait_for("not connected to a cluster").await;
             driver.wait_for("worker-3").await;
@@ -281,7 +281,7 @@ fn shows_other_users_run_and_denies_a_second_one() {
 
 #[test]
 fn dialog_plan_and_run_use_the_context_of_their_cluster() {
-    let model = driver::block_on_paused(async {
+    let model = console::block_on_paused(async {
         let env = {
             let current_context = Some("blue".to_owned());
             let green =
@@ -291,7 +291,7 @@ fn dialog_plan_and_run_use_the_context_of_their_cluster() {
         };
         let backends = env.backends.clone();
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
-        driver::run_console(connect, env.dir.path(), async |driver| {
+        console::run_console(connect, env.dir.path(), async |driver| {
             driver.wait_for("can lose 1").await;
             driver.wait_for("cp-1").await;
             driver.type_line(":reboot cp-1").await;

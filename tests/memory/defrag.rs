@@ -3,12 +3,12 @@
 mod findings;
 mod runs;
 
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{GuardInput, Request, required_level};
 use pitstop::domain::plan::{Kind, Plan, StepKind};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::env::TestEnv;
 
 async fn plan_defrag(env: &TestEnv) -> (Plan, Result<(), Failure>) {
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");

@@ -1,6 +1,5 @@
 //! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an earlier boot.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
@@ -10,6 +9,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::store::resources::{NODES, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;

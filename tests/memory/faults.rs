@@ -3,7 +3,6 @@
 //! The run must wait or fail with a reason, never treat a missing response as success, and finish once the server
 //! recovers. The tests run in memory with a paused clock.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::failure::FailureKind;
@@ -16,6 +15,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, Run, plan};
 use pitstop::sim::api::faults::{Connection, Effect, Faults, RequestFilter, Rule};
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Tests that an 80x24 screen shows a problem without any key press, and its cause after one.
 
-use crate::driver::{ConsoleDriver, with_console_sized};
 use crossterm::event::{KeyCode, KeyModifiers};
+use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
 
 const SMALL: (u16, u16) = (80, 24);
 

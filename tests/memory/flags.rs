@@ -1,6 +1,5 @@
 //! Every flag, with every kind of run, in every form: it changes the plan, or is refused or warned about.
 
-use crate::test_env::TestEnv;
 use clap::{CommandFactory, ValueEnum};
 use pitstop::cli::{Action, Cli, CliCommand, ExecutionFlags, GlobalFlags, RunArgs, RunTarget};
 use pitstop::commands::RunFlags;
@@ -8,6 +7,7 @@ use pitstop::config::ClusterConfig;
 use pitstop::domain::{Kind, LockChoice, Request};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::setup::Environment;
+use pitstop_testkit::env::TestEnv;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 

@@ -15,7 +15,6 @@ mod requested;
 mod spec;
 mod tampering;
 
-use crate::test_env::TestEnv;
 use network::Network;
 use pitstop::backend::kube::Cluster;
 use pitstop::domain::change::Change;
@@ -32,6 +31,7 @@ use pitstop::engine::reservations::Reservations;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, Run, plan};
 use pitstop::sim::store::resources::CONFIG_MAPS;
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;

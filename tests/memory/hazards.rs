@@ -3,7 +3,6 @@
 mod replicas;
 
 use crate::captured::capture_to_string;
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, Request, grant};
 use pitstop::domain::ids::OpId;
@@ -19,6 +18,7 @@ use pitstop::sim::api::webhook::Webhook;
 use pitstop::sim::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, STATEFUL_SETS,
 };
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 

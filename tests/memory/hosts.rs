@@ -3,7 +3,6 @@
 
 mod etcd_access;
 
-use crate::rows;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::error::Error;
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia};
@@ -18,6 +17,7 @@ use pitstop::sim::Cluster;
 use pitstop::sim::host::Sudo;
 use pitstop::sim::pace::Pace;
 use pitstop::sim::scenario::Scenario;
+use pitstop_testkit::rows;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;

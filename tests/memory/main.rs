@@ -13,7 +13,6 @@ mod console;
 mod contract;
 mod defrag;
 mod detach;
-mod driver;
 mod evidence;
 mod faults;
 mod first_screen;
@@ -21,8 +20,6 @@ mod flags;
 mod handover;
 mod hazards;
 mod hosts;
-#[path = "../support/large_roll.rs"]
-mod large_roll;
 mod late_arrival;
 mod node_state;
 mod overdue_lock;
@@ -37,21 +34,12 @@ mod resolve;
 mod resume;
 mod roll;
 mod rolling_update;
-#[path = "../support/rows.rs"]
-mod rows;
 mod run_screen;
 mod runner;
 mod runs;
 mod scenarios;
 mod screens;
 mod service;
-#[path = "../support/steps.rs"]
-mod steps;
 mod stop_reason;
-#[path = "../support/test_case.rs"]
-mod test_case;
-#[path = "../support/test_env.rs"]
-#[expect(dead_code, reason = "only the simulation records users and processes")]
-mod test_env;
 mod timing;
 mod window;

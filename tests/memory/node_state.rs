@@ -7,7 +7,6 @@ mod marks;
 mod restored;
 mod status;
 
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::gate::Gate;
 use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
@@ -20,6 +19,7 @@ use pitstop::engine::remote_runs::prepare_takeover;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! A lock whose renewal is only overdue is renewed before an irreversible change, instead of being reported as lost.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
@@ -10,6 +9,7 @@ use pitstop::engine::service::CommandSpec;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// Runs a reboot step by step. Renewals fail from step `from` on, and succeed slowly once step `until` is confirmed.

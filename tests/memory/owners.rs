@@ -1,7 +1,6 @@
 //! Tests for pods that run to completion, the desired sizes of workloads, and volumes that stay attached.
 
 use crate::stop_reason::{follow, other_machine, resume_to_end};
-use crate::test_env::TestEnv;
 use pitstop::domain::apps::Application;
 use pitstop::domain::pod_wait::PodWait;
 use pitstop::domain::{
@@ -15,6 +14,7 @@ use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{
     JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS,
 };
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

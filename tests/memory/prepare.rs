@@ -4,8 +4,6 @@ mod agreement;
 mod platforms;
 mod setup;
 
-use crate::driver::with_console_sized;
-use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
@@ -20,6 +18,8 @@ use pitstop::engine::service::CommandSpec;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, Caller, Prepared, prepare};
 use pitstop::sim::store::resources::CONFIG_MAPS;
+use pitstop_testkit::console::with_console_sized;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,7 +1,6 @@
 //! Tests for runs with an application probe. A degraded probe ends automatic mode, and a healthy run ends with its
 //! statistics.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::probe::Prober;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
@@ -13,6 +12,7 @@ use pitstop::engine::probe::ProbeRunner;
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
+use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

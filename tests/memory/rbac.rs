@@ -3,7 +3,6 @@
 mod oncall;
 
 use crate::resolve::fixture::{Fixture, SCENARIO};
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{Confirmation, Request, grant};
@@ -16,6 +15,7 @@ use pitstop::domain::upgrade::Upgrade;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Caller, prepare};
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;

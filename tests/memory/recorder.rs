@@ -1,8 +1,8 @@
 //! Tests for recording a console session against the simulated cluster and replaying it.
 
-use crate::driver::{self, ConsoleDriver, with_console};
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
 use pitstop::tui::replay::{Playback, ReplayOptions, read, run_event_loop};
+use pitstop_testkit::console::{self, ConsoleDriver, with_console};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;
@@ -74,7 +74,7 @@ fn replay_reproduces_recorded_screen() {
 fn assert_player_reaches_end(text: &str) {
     let (_, recording) = pitstop::console::record::Recording::parse(text).expect("a recording");
     let count = recording.events.len();
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let (keys, input) = tokio::sync::mpsc::channel(8);
         let mut screen = Terminal::new(TestBackend::new(100, 30)).expect("a terminal");
         for code in [KeyCode::Char('G'), KeyCode::Char('q')] {
@@ -101,7 +101,7 @@ fn replay_runs_to_end_without_input() {
     });
     let (_, recording) = pitstop::console::record::Recording::parse(&text).expect("a recording");
     let count = recording.events.len();
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let (keys, input) = tokio::sync::mpsc::channel(8);
         let mut screen = Terminal::new(TestBackend::new(140, 46)).expect("a terminal");
         let wait = async {

@@ -1,7 +1,6 @@
 //! Tests that a rehearsal predicts the real run, with the same PDB blocks and a similar duration.
 
 use crate::captured::capture_to_string;
-use crate::test_env::TestEnv;
 use pitstop::cli::{Action, DrainFlags, Intervals, RollFlags, RunTarget};
 use pitstop::commands::RunFlags;
 use pitstop::commands::rehearse::{Simulation, run_trials};
@@ -17,6 +16,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, journal, plan, simulations};
 use pitstop::sim::Scenario;
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 fn run_flags(kind: Action, nodes: &[String]) -> RunFlags {

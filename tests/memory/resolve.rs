@@ -6,7 +6,6 @@ mod leftovers;
 mod recheck;
 mod safety;
 
-use crate::test_env::TestEnv;
 use fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::config::DrainOptions;
 use pitstop::domain::guard::Request;
@@ -17,6 +16,7 @@ use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::engine::plan;
 use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 

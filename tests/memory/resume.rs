@@ -1,6 +1,5 @@
 //! Tests for resuming and aborting interrupted runs, in memory with a paused clock.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::failure::Failure;
@@ -15,6 +14,7 @@ use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, Run, change_status, plan, remote_runs};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

@@ -6,8 +6,6 @@ mod node_runs;
 mod upgrade;
 mod watch;
 
-use crate::test_env::TestEnv;
-use crate::test_env::witness::EvictionChecker;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
 use pitstop::domain::ids::{NodeName, OpId};
@@ -16,6 +14,8 @@ use pitstop::domain::roll::{PauseRole, RollAction, RollOptions};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, Run, journal, plan};
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::witness::EvictionChecker;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use watch::NodeWatcher;

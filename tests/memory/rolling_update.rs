@@ -1,8 +1,7 @@
 //! Tests for observing rolling updates that other tools drive on the simulated cluster, and for how the console shows
 //! them.
 
-use crate::test_env::TestEnv;
-use crate::{driver, screens};
+use crate::screens;
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
@@ -14,6 +13,8 @@ use pitstop::domain::rolling_update::{
 };
 use pitstop::domain::time::Stamp;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::console;
+use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -78,7 +79,7 @@ fn first_event_time(rolling_update: &RollingUpdate, event: TimelineEvent, node: 
 
 #[test]
 fn tracks_kops_update_to_completion() {
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let mut estimates = Vec::new();
         let rolling_update = track_update(
             "foreign-roll",
@@ -129,7 +130,7 @@ fn tracks_kops_update_to_completion() {
 #[test]
 fn tracks_kured_and_manual_updates_to_completion() {
     for (scenario, driver) in [("kured-roll", "kured"), ("hand-roll", "kubectl-cordon")] {
-        let rolling_update = driver::block_on_paused(track_update(scenario, HOUR * 2, |_, _| {}, has_ended));
+        let rolling_update = console::block_on_paused(track_update(scenario, HOUR * 2, |_, _| {}, has_ended));
         assert_eq!(
             end_reason(&rolling_update),
             Some(RollEnd::Complete),
@@ -153,7 +154,7 @@ fn keeps_reporting_unresolved_blocking_pdb() {
         RollPace::Stuck(stall) => now.since(stall.since) > Duration::from_mins(14),
         _ => false,
     };
-    let rolling_update = driver::block_on_paused(track_update("roll-stuck", HOUR, |_, _| {}, is_long_stall));
+    let rolling_update = console::block_on_paused(track_update("roll-stuck", HOUR, |_, _| {}, is_long_stall));
     let RollPace::Stuck(stall) = rolling_update.pace(now()) else {
         panic!("{:?}", rolling_update.pace(now()))
     };
@@ -164,7 +165,7 @@ fn keeps_reporting_unresolved_blocking_pdb() {
 
 #[test]
 fn lost_node_fails_and_stops_update() {
-    let rolling_update = driver::block_on_paused(track_update("roll-lost", HOUR * 3, |_, _| {}, has_ended));
+    let rolling_update = console::block_on_paused(track_update("roll-lost", HOUR * 3, |_, _| {}, has_ended));
     assert_eq!(end_reason(&rolling_update), Some(RollEnd::Stopped), "{}", rolling_update.describe_outcome());
     let failed = rolling_update.in_phase(NodePhase::Failed);
     assert_eq!(failed.iter().map(|track| track.name.as_str()).collect::<Vec<_>>(), ["worker-5"]);
@@ -178,21 +179,21 @@ fn lost_node_fails_and_stops_update() {
 #[test]
 fn detects_flapping_node() {
     let rolling_update =
-        driver::block_on_paused(track_update("roll-flapping", HOUR * 2, |_, _| {}, has_ended));
+        console::block_on_paused(track_update("roll-flapping", HOUR * 2, |_, _| {}, has_ended));
     assert_eq!(end_reason(&rolling_update), Some(RollEnd::Complete), "{}", rolling_update.describe_outcome());
     assert!(rolling_update.members().iter().any(|track| track.flaps > 1));
 }
 
 #[test]
 fn timeline_survives_console_restart() {
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let env = TestEnv::new("hand-roll");
         let backends = env.backends.clone();
         let connect: ConnectBackends = Arc::new(move |_| {
             let backends = backends.clone();
             async move { Ok(backends) }.boxed()
         });
-        driver::run_console(connect.clone(), env.dir.path(), async |console| {
+        console::run_console(connect.clone(), env.dir.path(), async |console| {
             console.wait_for("rolling update by kubectl-cordon").await;
             console.type_text("6").await;
             console.wait_for("6 Rolling update  1 of 9").await;
@@ -200,7 +201,7 @@ fn timeline_survives_console_restart() {
             console.type_text("q").await;
         })
         .await;
-        let model = driver::run_console(connect, env.dir.path(), async |console| {
+        let model = console::run_console(connect, env.dir.path(), async |console| {
             console.wait_for(": 2/9").await;
             console.type_text("6").await;
             console.wait_for("6 Rolling update  3 of 9").await;
@@ -219,7 +220,7 @@ fn timeline_survives_console_restart() {
 fn tracks_cluster_api_surge_to_completion() {
     let scenario = "[size]\ncontrol_planes = 1\nworkers = 3\n[[actor]]\nkind = \"cluster-api\"\n\
                     nodes = [\"worker-1\", \"worker-2\", \"worker-3\"]\nversion = \"v1.35.1\"\n";
-    let rolling_update = driver::block_on_paused(track_update(scenario, HOUR, |_, _| {}, has_ended));
+    let rolling_update = console::block_on_paused(track_update(scenario, HOUR, |_, _| {}, has_ended));
     assert_eq!(end_reason(&rolling_update), Some(RollEnd::Complete), "{}", rolling_update.describe_outcome());
     assert_eq!(rolling_update.describe_counts(), "workers 3/3");
 }
@@ -236,7 +237,7 @@ fn update_of_one_pool_completes_without_the_other() {
         "[size]\ncontrol_planes = 1\nworkers = 4\n{nodes}[[actor]]\nkind = \"hand\"\n\
          nodes = [\"worker-1\", \"worker-2\"]\nwork = \"upgrade\"\nversion = \"v1.35.1\"\n"
     );
-    let rolling_update = driver::block_on_paused(track_update(&scenario, HOUR / 6, |_, _| {}, has_ended));
+    let rolling_update = console::block_on_paused(track_update(&scenario, HOUR / 6, |_, _| {}, has_ended));
     let outcome = rolling_update.describe_outcome();
     assert!(outcome.starts_with("complete: 2 of 2 nodes"), "{outcome}");
     assert!(outcome.ends_with("skipped 2 nodes in pool batch"), "{outcome}");
@@ -251,7 +252,7 @@ fn console_shows_cordons_as_cordons() {
 
 #[test]
 fn block_that_is_resolved_ahead_never_stalls_the_update() {
-    let model = driver::with_console("roll-stuck", async |console, _| {
+    let model = console::with_console("roll-stuck", async |console, _| {
         console.wait_for("will block").await;
         console.type_text("B").await;
         console.wait_for("Adds pods until the update has passed").await;

@@ -1,6 +1,5 @@
 //! Tests of what the screen shows during a run: the current action, the other panes, the banners and the colors.
 
-use crate::driver::with_console_sized;
 use crate::screens::cluster::{self, FIRST_GENERATION};
 use crate::screens::{
     NOW, ago, frame_styles, frame_text, press, render_frame, rolling_update, runs, send, type_text,
@@ -14,6 +13,7 @@ use pitstop::domain::{
 use pitstop::domain::{
     Failure, FailureKind, Liveness, MemberHealth, Offender, RunChange, RunState, Severity, Source,
 };
+use pitstop_testkit::console::with_console_sized;
 use std::time::Duration;
 
 fn screen(model: &Model) -> String {

@@ -13,7 +13,6 @@ mod snapshots;
 mod watchdog;
 mod wrap_up;
 
-use crate::test_env::TestEnv;
 use job::{TestJob, WAIT};
 use pitstop::commands::headless::Exit;
 use pitstop::domain::guard::grant_for;
@@ -26,6 +25,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Record, journal};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,6 @@ mod confirmations;
 mod migration;
 mod replacement;
 
-use crate::test_env::TestEnv;
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, SshOptions};
 use pitstop::domain::config::Policy;
@@ -18,6 +17,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{LEASES, NODES};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

@@ -11,9 +11,8 @@ mod races;
 mod roles;
 mod unlabelled;
 
-use crate::test_case::TestCase;
-use crate::test_env;
 use pitstop::backend::host::Via;
+use pitstop_testkit::test_case::TestCase;
 use std::path::{Path, PathBuf};
 
 fn scenario_dir() -> PathBuf {
@@ -31,10 +30,10 @@ fn run_scenario(name: &str, via: Via) {
         .expect("a runtime");
     runtime.block_on(async {
         let env = match via {
-            Via::Ssh => test_env::TestEnv::for_case(&case),
-            Via::Pod => test_env::TestEnv::for_case(&case).via_pod(),
+            Via::Ssh => pitstop_testkit::env::TestEnv::for_case(&case),
+            Via::Pod => pitstop_testkit::env::TestEnv::for_case(&case).via_pod(),
         };
-        test_env::run_case_in(env, name, &case).await;
+        pitstop_testkit::scenario::run_case_in(env, name, &case).await;
     });
 }
 

@@ -1,7 +1,6 @@
 //! Tests for reboot methods, the patch command, hooks, timeout extensions and nodes that do not return. They run on the
 //! simulated cluster, mostly with a paused clock.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
@@ -12,6 +11,7 @@ use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, R
 use pitstop::engine::service::{CommandSpec, RebootMethod};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 const SMALL_CLUSTER: &str = "

@@ -1,6 +1,5 @@
 //! A resumed run checks again whatever stopped it, and never takes its own damage as the baseline.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::change::Change;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
@@ -13,6 +12,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{NODES, PODS, STATEFUL_SETS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! A run waits only for its stability windows, those windows still catch late failures, and a roll's estimate is accurate.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::host::{Hosts, SshOptions};
 use pitstop::domain::config::Policy;
@@ -12,6 +11,7 @@ use pitstop::domain::run::{RunChange, RunState, RunView};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Caller, CheckPurpose, GateInput, prepare};
 use pitstop::sim::store::resources::{NODES, SERVICES};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

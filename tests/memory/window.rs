@@ -1,6 +1,5 @@
 //! Tests for automatic runs that reach the end of their maintenance window, on a paused clock.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
@@ -11,6 +10,7 @@ use pitstop::domain::time::Stamp;
 use pitstop::domain::window::{Window, WindowState, Windows};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, Run, plan};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_hours(1);

@@ -1,10 +1,10 @@
 //! What pitstop stores in its ConfigMaps, and how it copes with what others have stored there.
 
 use crate::runner::pod;
-use crate::served::ServedCluster;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::process::Output;

@@ -1,9 +1,9 @@
 //! Tests the non-interactive commands of the real binary against a simulated cluster that a second process serves on
 //! loopback.
 
-use crate::served::{ServedCluster, pitstop};
 use k8s_openapi::api::core::v1::Node;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};

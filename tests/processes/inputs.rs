@@ -1,6 +1,6 @@
 //! What the binary reports about mistakes in its arguments, configuration and files.
 
-use crate::served::{ServedCluster, pitstop};
+use pitstop_testkit::served::{ServedCluster, pitstop};
 
 #[test]
 fn usage_error_is_json_if_requested() {

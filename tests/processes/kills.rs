@@ -5,8 +5,8 @@
 mod loopback;
 mod replace;
 
-use crate::served::ServedCluster;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

@@ -1,8 +1,8 @@
 //! Differential tests against kubectl, if it is installed. Given the same arguments and files, both tools must reject
 //! the same input and otherwise select the same nodes and server.
 
-use crate::served::{ServedCluster, pitstop};
 use pitstop::domain::selector;
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::{Command, Output};

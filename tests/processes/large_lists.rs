@@ -1,7 +1,7 @@
 //! Tests that commands fetch only what they need, and that a plan prints early output while the pods are listed.
 
-use crate::served::ServedCluster;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 
 fn stdout(served: &ServedCluster, args: &[&str]) -> String {

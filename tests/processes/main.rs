@@ -21,11 +21,5 @@ mod roll_kills;
 mod runner;
 mod runner_outputs;
 mod safeguards;
-#[path = "../support/served.rs"]
-mod served;
-#[path = "../support/steps.rs"]
-mod steps;
-#[path = "../support/terminal.rs"]
-mod terminal;
 mod upgrade_kills;
 mod watch;

@@ -1,7 +1,7 @@
 //! The default text output of runs, plans and `check`, in a pipe and on a terminal.
 
-use crate::served::ServedCluster;
-use crate::terminal::Terminal;
+use pitstop_testkit::served::ServedCluster;
+use pitstop_testkit::terminal::Terminal;
 
 const BLOCKED: &str = "[[workload]]\nkind = 'Deployment'\nnamespace = 'lab'\nname = 'held'\nreplicas = 3\n\
                        budget = { max_unavailable = 0 }\n";

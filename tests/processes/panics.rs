@@ -1,8 +1,8 @@
 //! The panic hook restores the terminal, logs the location, and prints the version and how to resume.
 
-use crate::terminal::Terminal;
 use pitstop::console::model::Setup;
 use pitstop::tui::terminal::TerminalGuard;
+use pitstop_testkit::terminal::Terminal;
 use std::path::Path;
 
 const TEST: &str = "panics::panic_is_reported_wherever_it_happens";

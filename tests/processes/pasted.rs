@@ -1,6 +1,6 @@
 //! Pastes commands that the binary prints into a real shell, against simulated clusters.
 
-use crate::served::{ServedCluster, pitstop};
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

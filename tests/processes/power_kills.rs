@@ -1,6 +1,6 @@
 //! Resumes and aborts power runs whose process was killed while it held the lock.
 
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use std::os::unix::fs::PermissionsExt;
 
 /// A fake `ipmitool` that kills its caller after the first power change.

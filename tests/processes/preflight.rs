@@ -1,6 +1,6 @@
 //! The exit codes and output of `check`, `plan` and `--dry-run` when a run would be refused.
 
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 
 /// Returns the exit code and the standard output.

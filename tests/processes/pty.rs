@@ -1,7 +1,7 @@
 //! Tests the real binary in a pseudoterminal.
 
-use crate::steps::REBOOT_ACTIONS;
-use crate::terminal::Terminal;
+use pitstop_testkit::steps::REBOOT_ACTIONS;
+use pitstop_testkit::terminal::Terminal;
 use portable_pty::{CommandBuilder, PtySize, native_pty_system};
 use std::cell::Cell;
 use std::io::Read;
@@ -39,7 +39,7 @@ fn reboots_control_plane_node_from_keyboard() {
 
 #[test]
 fn command_line_reboot_takes_five_confirmations() {
-    let served = crate::served::ServedCluster::start("default");
+    let served = pitstop_testkit::served::ServedCluster::start("default");
     let [kubeconfig, config] =
         ["kubeconfig", "config.toml"].map(|name| served.sim_dir().join(name).display().to_string());
     let args = ["--kubeconfig", &kubeconfig, "--config", &config, "reboot", "cp-2"];

@@ -2,7 +2,7 @@
 //! be listed, resumed and aborted correctly.
 
 use crate::roll_kills::kube_client;
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

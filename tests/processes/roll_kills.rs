@@ -2,7 +2,7 @@
 //! must reboot exactly once, within the unavailability limits. Another process serves the cluster and records its
 //! history.
 
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::ExitStatusExt;

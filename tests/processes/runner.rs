@@ -1,6 +1,6 @@
 //! Runs `pitstop runner` as the pods of a Job would.
 
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 

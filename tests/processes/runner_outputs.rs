@@ -1,7 +1,7 @@
 //! Tests what `pitstop runner` reports: its log, termination message, notifications and metrics.
 
 use crate::headless::start_webhook_server;
-use crate::served::{ServedCluster, pitstop};
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;

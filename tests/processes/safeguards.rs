@@ -8,9 +8,9 @@ mod previews;
 mod read_only;
 mod tickets;
 
-use crate::served::ServedCluster;
 use pitstop::backend::{Cluster, KubeOptions};
 use pitstop::domain::NodeRow;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 use std::path::PathBuf;
 

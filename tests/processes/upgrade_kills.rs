@@ -2,7 +2,7 @@
 //! each package installation must run only once.
 
 use crate::roll_kills::{get_json, roll_id};
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;

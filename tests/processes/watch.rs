@@ -1,6 +1,6 @@
 //! Tests for `pitstop watch --selector`.
 
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 
 const TWO_POOLS: &str = r#"
 [size]

@@ -4,14 +4,14 @@ mod recipes;
 mod replicas;
 mod silences;
 
-use crate::ports::free_port;
-use crate::recipes::recipe;
-use crate::test_env::TestEnv;
 use pitstop::backend::{Cluster, KubeOptions};
 use pitstop::domain::{ClusterState, Gate, NodeRow, Verdict};
 use pitstop::engine::Backends;
 use pitstop::engine::health::{check_alerts, check_cluster};
 use pitstop::engine::setup::health_options::HealthOptions;
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::ports::free_port;
+use pitstop_testkit::recipes::recipe;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -4,7 +4,6 @@
 mod ipmi;
 pub mod redfish;
 
-use crate::rows;
 use pitstop::backend::Clearance;
 use pitstop::backend::error::Error;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
@@ -13,6 +12,7 @@ use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::power::{NextBoot, PowerState};
+use pitstop_testkit::rows;
 use redfish::{Quirks, ResetTypeListing};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -3,8 +3,8 @@
 
 mod fixture;
 
-use crate::terminal::Terminal;
 use fixture::{PASSPHRASE, SecretsFixture, WRONG_KEY, list_files};
+use pitstop_testkit::terminal::Terminal;
 use std::process::{Child, Output, Stdio};
 
 /// Captured output, as pairs of a source description and its bytes.

@@ -14,7 +14,6 @@ mod sudo;
 mod systems;
 mod upgrades;
 
-use crate::rows;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{ArchiveContents, Hosts, SshOptions};
@@ -22,6 +21,7 @@ use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::Privilege;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::rows;
 use server::{Agent, Server, generate_key, read_public_key, run_checked, run_program};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -347,7 +347,7 @@ async fn tunnel_forwards_bytes_and_classifies_errors() {
         stream.shutdown().await.expect("end");
     };
     tokio::join!(echo, client);
-    let closed = format!("127.0.0.1:{}", crate::ports::free_port());
+    let closed = format!("127.0.0.1:{}", pitstop_testkit::ports::free_port());
     let error = hosts.tunnel(&node, &closed).await.err().expect("closed port");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
     let no_forwarding = Server::start("AllowTcpForwarding no");
@@ -406,7 +406,7 @@ async fn archive_is_complete_private_and_has_metadata() {
 #[tokio::test]
 async fn classifies_closed_port_and_unresponsive_peer() {
     let server = Server::start("");
-    let options = SshOptions { port: Some(crate::ports::free_port()), ..server.options() };
+    let options = SshOptions { port: Some(pitstop_testkit::ports::free_port()), ..server.options() };
     let error = whoami(options).await.expect_err("closed port");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
     let mut no_address = test_node();

@@ -7,13 +7,13 @@ mod encryption;
 pub mod proxy;
 pub mod server;
 
-use crate::rows;
 use pitstop::backend::error::Error;
 use pitstop::backend::store::remote::VerifiedCopy;
 use pitstop::backend::store::{S3Options, Upload};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Permit;
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::rows;
 use server::{BUCKET, KEY_ID, NetworkFault, SECRET, serve, start_faulty_proxy};
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
@@ -192,7 +192,7 @@ async fn persistent_connection_loss_fails_and_leaves_no_objects() {
 #[tokio::test]
 async fn reports_refused_connection() {
     let fixture = Fixture::new().await;
-    let closed_endpoint = format!("http://127.0.0.1:{}", crate::ports::free_port());
+    let closed_endpoint = format!("http://127.0.0.1:{}", pitstop_testkit::ports::free_port());
     let error = fixture.copy(&closed_endpoint).await.expect_err("connection refused");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error:?}");
     assert!(error.to_string().contains("refused"), "{error}");

@@ -1,8 +1,8 @@
 //! Plays one case through `--yes` and through a Job, and requires the same result unless a documented rule differs.
 
 use crate::case::{Case, Fault, FrontEnd, ScheduledFault, Trigger};
-use crate::history::Fact;
 use crate::play::{Played, play};
+use pitstop_testkit::history::Fact;
 
 /// How the first process of a case ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

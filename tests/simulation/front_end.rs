@@ -2,7 +2,6 @@
 
 use crate::case::FrontEnd;
 use crate::generate::Dice;
-use crate::history::Fact;
 use crate::job;
 use crate::process::Process;
 use pitstop::backend::notifier::Notifier;
@@ -21,6 +20,7 @@ use pitstop::domain::{
 use pitstop::engine::session::{self, Launch, Proposal};
 use pitstop::engine::{Backends, Caller, Run, journal, prepare, remote_runs};
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::history::Fact;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;

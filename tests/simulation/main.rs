@@ -17,21 +17,16 @@ mod play;
 mod process;
 mod programs;
 mod shrink;
-#[path = "../support/test_case.rs"]
-mod test_case;
-#[path = "../support/test_env.rs"]
-#[expect(dead_code, reason = "scenarios only run in the in-memory tests")]
-mod test_env;
 mod world;
 
 use case::Case;
 use generate::generate;
-use history::Fact;
+use pitstop_testkit::history;
+use pitstop_testkit::history::Fact;
 use play::{Played, play};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use test_env::{history, invariants};
 
 /// The number of seeds that `cargo test` plays.
 const DEFAULT_SEEDS: u64 = 150;

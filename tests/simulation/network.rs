@@ -1,7 +1,6 @@
 //! The network of one process. It carries the API requests, SSH and etcd, injects faults, and records the writes.
 
 use crate::case::{Effect, Target, Trigger};
-use crate::history::{Fact, Write};
 use crate::process::Process;
 use axum::response::Response;
 use http::{Method, Request};
@@ -10,6 +9,7 @@ use parking_lot::Mutex;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::kube::Cluster;
 use pitstop::sim::api::Endpoint;
+use pitstop_testkit::history::{Fact, Write};
 use serde_json::{Value, json};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

@@ -2,12 +2,12 @@
 
 use crate::case::{Case, FrontEnd, Invocation, Trigger, User};
 use crate::front_end::{self, job_run_id};
-use crate::history::{Entry, Fact, Goal, RunNumber, Write};
-use crate::invariants::{self, Violation};
 use crate::process::Process;
 use crate::world::World;
 use pitstop::domain::{RunId, Stamp};
 use pitstop::{backend, sim};
+use pitstop_testkit::history::{Entry, Fact, Goal, RunNumber, Write};
+use pitstop_testkit::invariants::{self, Violation};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Once};

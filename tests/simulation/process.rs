@@ -1,9 +1,7 @@
 //! One simulated process of pitstop: what it has done so far, and the faults that wait for it.
 
 use crate::case::{Distribution, Fault, FrontEnd, Invocation, ScheduledFault, Trigger};
-use crate::history::{Fact, ProcessNumber, Report, RunNumber};
 use crate::network::{Link, Network};
-use crate::test_env::{TestEnv, build_backends};
 use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
@@ -13,6 +11,8 @@ use pitstop::domain::{
 };
 use pitstop::engine::CommandSpec;
 use pitstop::sim::api::faults::Connection;
+use pitstop_testkit::env::{TestEnv, build_backends};
+use pitstop_testkit::history::{Fact, ProcessNumber, Report, RunNumber};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

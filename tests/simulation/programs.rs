@@ -1,6 +1,5 @@
 //! The hooks, commands, provisioner and BMCs that users have configured, played in virtual time.
 
-use crate::history::{Fact, Program};
 use crate::world::World;
 use futures::FutureExt as _;
 use pitstop::backend::Bmc;
@@ -9,6 +8,7 @@ use pitstop::backend::substitute::substitute_on_thread;
 use pitstop::engine::CommandSpec;
 use pitstop::engine::service::ServiceOptions;
 use pitstop::engine::setup::health_options::HealthCheck;
+use pitstop_testkit::history::{Fact, Program};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Output};
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! The cluster of a case, the machines of its users, and the faults that affect all of them.
 
 use crate::case::{Cluster, Distribution, User};
-use crate::history::{Fact, History};
 use parking_lot::Mutex;
 use pitstop::sim::machine::Disruption;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, SERVICES};
 use pitstop::sim::{self, Action, Credentials, Pace, Scenario};
+use pitstop_testkit::history::{Fact, History};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -190,13 +190,13 @@ pub fn find_overlaps<'a>(
 }
 
 /// Builds a test PDB that covers pods labeled `app=web` in the `shop` namespace.
-#[cfg(any(test, feature = "samples"))]
+#[doc(hidden)]
 pub fn sample(demand: BudgetConstraint, healthy: i32, desired: i32, expected: i32) -> BudgetRow {
     sample_of("shop", "web", demand, [healthy, desired, expected])
 }
 
 /// Builds a test PDB that covers pods labeled `app=NAME`. `pods` holds the healthy, desired and expected counts.
-#[cfg(any(test, feature = "samples"))]
+#[doc(hidden)]
 pub fn sample_of(namespace: &str, name: &str, demand: BudgetConstraint, pods: [i32; 3]) -> BudgetRow {
     let [healthy, desired, expected] = pods;
     let labels = [("app", name)].into();

@@ -230,7 +230,7 @@ impl NodeRow {
 impl_row!(NodeRow, name, NodeName);
 
 /// Builds a Ready node called `worker-1` for tests.
-#[cfg(any(test, feature = "samples"))]
+#[doc(hidden)]
 pub fn sample() -> NodeRow {
     NodeRow {
         uid: "uid-worker-1".into(),

@@ -285,7 +285,7 @@ impl PodRow {
 
 impl_row!(PodRow, key, PodKey);
 
-#[cfg(any(test, feature = "samples"))]
+#[doc(hidden)]
 impl PodRow {
     /// Returns this pod with `edit` applied to its spec, for tests.
     #[must_use]
@@ -296,7 +296,7 @@ impl PodRow {
 }
 
 /// Builds a running, Ready ReplicaSet pod on `worker-1` for tests.
-#[cfg(any(test, feature = "samples"))]
+#[doc(hidden)]
 pub fn sample(namespace: &str, name: &str) -> PodRow {
     let uid = format!("uid-{namespace}-{name}").into();
     let owner = Owner {
@@ -317,7 +317,7 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
 }
 
 /// Builds a test pod whose owner and `app` label are named `app`.
-#[cfg(any(test, feature = "samples"))]
+#[doc(hidden)]
 pub fn sample_of(namespace: &str, app: &str, name: &str) -> PodRow {
     let mut pod = sample(namespace, name);
     if let Some(owner) = &mut pod.owner {

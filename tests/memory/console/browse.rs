@@ -1,7 +1,5 @@
 //! End-to-end tests of the console's read-only views: usage, descriptions, YAML, checks and run reports.
 
-use crate::driver::{self, ConsoleDriver, with_console, with_console_sized};
-use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
 use pitstop::commands::headless::check;
@@ -9,6 +7,8 @@ use pitstop::domain::Verdict;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::PODS;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::console::{self, ConsoleDriver, with_console, with_console_sized};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -50,11 +50,11 @@ fn description_explains_missing_metrics_api() {
 
 #[test]
 fn viewer_role_can_read_usage_descriptions_and_yaml() {
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let env = TestEnv::with_user("default", Some("viewer"));
         let backends = env.backends.clone();
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
-        driver::run_console(connect, env.dir.path(), async |driver| {
+        console::run_console(connect, env.dir.path(), async |driver| {
             driver.wait_for("CPU USE").await;
             driver.wait_for("shop/cart").await;
             for (keys, condition, kind) in [

@@ -8,8 +8,8 @@ use pitstop::tui::ConnectBackends;
 use tokio::time::{Duration, Instant};
 
 use super::{confirm_actions, is_cordoned, start_reboot};
-use crate::driver::{block_on_paused, run_console_sized};
-use crate::test_env::TestEnv;
+use pitstop_testkit::console::{block_on_paused, run_console_sized};
+use pitstop_testkit::env::TestEnv;
 
 fn connect(backends: Backends) -> ConnectBackends {
     Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed())

@@ -1,9 +1,9 @@
 //! Tests for the REBOOT column with host pods, and for rolling the nodes that it marks.
 
-use crate::driver::{block_on_paused, run_console};
-use crate::test_env::TestEnv;
 use futures::FutureExt as _;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::console::{block_on_paused, run_console};
+use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
 
 #[test]

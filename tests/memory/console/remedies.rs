@@ -3,7 +3,7 @@
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::sim::store::resources::NODES;
 
-use crate::driver::with_console_sized;
+use pitstop_testkit::console::with_console_sized;
 
 const DEAD_WORKER: &str = "[[node]]\nname = \"worker-2\"\nlost = \"2m\"\n\
     [[workload]]\nkind = \"StatefulSet\"\nnamespace = \"data\"\nname = \"db\"\nreplicas = 3\n";

@@ -1,8 +1,8 @@
 //! Tests for SSH in the console, including the passphrase and unknown host prompts. The passphrase must never be shown
 //! or stored.
 
-use crate::driver::with_console;
 use crossterm::event::{Event, KeyCode, KeyModifiers};
+use pitstop_testkit::console::with_console;
 use std::path::Path;
 
 const PASSPHRASE: &str = "correct-horse-PLANTED";

@@ -1,8 +1,6 @@
 //! How `check` and refused runs report a full etcd.
 
 use super::runs::FULL;
-use crate::rows::permit;
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::finding::collect_findings;
 use pitstop::domain::guard::{GuardInput, Request, required_level};
@@ -12,6 +10,8 @@ use pitstop::domain::run::{Outcome, RunChange};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::rows::permit;
 use std::time::Duration;
 
 const ALARM: &str = "etcd is full and rejects writes (alarm NOSPACE on cp-1, cp-2, cp-3)";

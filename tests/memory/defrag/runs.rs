@@ -1,7 +1,5 @@
 //! Defragmentation runs against the simulator: full databases, disk space and the control plane.
 
-use crate::rows::permit;
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::guard::{GuardInput, Request, required_level};
@@ -14,6 +12,8 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, Run, leftovers, plan};
 use pitstop::proto::AlarmType;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::rows::permit;
 use std::time::Duration;
 use tokio::time::sleep;
 

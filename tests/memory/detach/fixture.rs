@@ -1,6 +1,5 @@
 //! A simulated cluster with the chart's CronJob, in which a test executes the pods of its Jobs.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::notifier::Notifier;
 use pitstop::cli::{Cli, CliCommand, GlobalFlags, RunArgs};
 use pitstop::commands::RunFlags;
@@ -12,6 +11,7 @@ use pitstop::domain::guard::{Confirmation, grant};
 use pitstop::domain::lock::LockChoice;
 use pitstop::engine::Backends;
 use pitstop::sim::store::resources::{CRON_JOBS, JOBS, LEASES, NAMESPACES, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::OsString;

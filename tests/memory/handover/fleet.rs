@@ -2,7 +2,6 @@
 
 use super::network::Network;
 use super::{RunDriver, bobs_backends, find_record};
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::{NodeName, OpId};
@@ -12,6 +11,7 @@ use pitstop::domain::run::RunState;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::CONFIG_MAPS;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]

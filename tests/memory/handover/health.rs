@@ -2,12 +2,12 @@
 
 use super::spec::{approved, command, follow, interrupted, request, roll, unconfigured};
 use super::{bobs_backends, find_record, start_run, take_over};
-use crate::test_env::TestEnv;
 use pitstop::domain::{Kind, Policy, Request, RollAction, RunChange, RunCommand, RunState, StepKind};
 use pitstop::engine::plan::restore::review;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::setup::health_options::HealthCheck;
 use pitstop::engine::{Backends, Caller, PlanInput, plan, prepare};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 const CLUSTER: &str = "[size]\ncontrol_planes = 1\nworkers = 3\n";

@@ -2,7 +2,6 @@
 
 use super::spec::{follow, roll};
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
-use crate::test_env::TestEnv;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::backend::host::Via;
 use pitstop::backend::{Dialer, Hosts};
@@ -16,6 +15,7 @@ use pitstop::engine::setup::hosts::HostAccess;
 use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 
@@ -313,7 +313,7 @@ async fn the_command_itself_refuses_to_reboot_another_boot() {
     let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     let machine = env.sim.machine("worker-1").expect("a machine").clone();
     // The boot ID changes between the last read and the command.
-    let permit = crate::rows::permit(Kind::Reboot, &["worker-1"]);
+    let permit = pitstop_testkit::rows::permit(Kind::Reboot, &["worker-1"]);
     let restart = async {
         machine.power_off();
         machine.power_on();
@@ -338,7 +338,7 @@ async fn a_deleted_pod_is_replaced_and_other_pods_are_never_deleted() {
         namespace: "kube-system".into(),
         name: "etcd-cp-1".into(),
     };
-    let permit = crate::rows::permit(Kind::Reboot, &["cp-1"]);
+    let permit = pitstop_testkit::rows::permit(Kind::Reboot, &["cp-1"]);
     env.backends.cluster.delete_host_pod(&claimed, &permit).await.expect("nothing to delete");
     assert!(env.sim.store().audit_log().iter().all(|entry| !entry.path.ends_with("/etcd-cp-1")));
 }

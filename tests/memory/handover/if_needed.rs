@@ -3,8 +3,6 @@
 use super::network::Network;
 use super::spec::SMALL;
 use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
-use crate::driver::block_on_paused;
-use crate::test_env::TestEnv;
 use pitstop::domain::node::annotation::REBOOT_INEFFECTIVE;
 use pitstop::domain::run::RunResult;
 use pitstop::domain::{
@@ -18,6 +16,8 @@ use pitstop::engine::remote_runs::list_runs;
 use pitstop::engine::{Backends, Caller, CommandSpec, Prepared};
 use pitstop::sim::host::HostFaults;
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::console::block_on_paused;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Tests that the in-cluster copy of a roll of 500 nodes stays small, and has everything that a successor needs.
 
-use crate::large_roll::{LargeRoll, completed};
 use pitstop::domain::{RunId, RunState};
 use pitstop::engine::journal::{self, JournalCopy, JournalPacker};
+use pitstop_testkit::large_roll::{LargeRoll, completed};
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::path::Path;

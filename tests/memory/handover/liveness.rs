@@ -3,7 +3,6 @@
 use super::network::Network;
 use super::spec::{SMALL, request};
 use super::{assert_final_state, bobs_backends, find_record, modify_journal_copies, start_run, take_over};
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{Confirmation, GuardInput, grant};
@@ -12,6 +11,7 @@ use pitstop::domain::run::RunState;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::{Backends, handover, remote_runs};
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

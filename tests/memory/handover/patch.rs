@@ -2,7 +2,6 @@
 
 use super::spec::approved;
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
-use crate::test_env::TestEnv;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
@@ -12,6 +11,7 @@ use pitstop::engine::journal::{self, Record};
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::service::CommandSpec;
 use pitstop::sim::host::{Host, Sudo};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::sleep;
 

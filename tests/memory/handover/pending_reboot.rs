@@ -2,11 +2,11 @@
 
 use super::network::Network;
 use super::{bobs_backends, find_record, start_run, take_over};
-use crate::test_env::TestEnv;
 use pitstop::domain::node::annotation::REBOOT_REQUESTED;
 use pitstop::domain::{GateId, Kind, Request, RunState, RunView, StepKind};
 use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::Value;
 use std::time::Duration;
 

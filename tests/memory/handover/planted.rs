@@ -3,9 +3,9 @@
 use super::spec::{SMALL, approved, command, follow, interrupted, request, unconfigured};
 use super::tampering::{read_copy, write_copy};
 use super::{bobs_backends, find_record, take_over};
-use crate::test_env::TestEnv;
 use pitstop::domain::{Kind, RunState, StepKind};
 use pitstop::engine::plan::restore::review;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 

@@ -1,7 +1,6 @@
 //! A resumed run uses the settings that it was started with, even on a machine with an empty configuration.
 
 use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
-use crate::test_env::TestEnv;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::backend::store::{Location, S3Options, Upload};
 use pitstop::domain::change::Change;
@@ -17,6 +16,7 @@ use pitstop::engine::plan::restore::review;
 use pitstop::engine::service::{CommandSpec, ServiceOptions};
 use pitstop::engine::settings::BackupOptions;
 use pitstop::engine::{Backends, Settings};
+use pitstop_testkit::env::TestEnv;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,8 +2,6 @@
 
 use super::spec::{SMALL, approved, configured, effects, follow, interrupted, request, roll, unconfigured};
 use super::{bobs_backends, find_record, modify_journal_copies, take_over};
-use crate::driver;
-use crate::test_env::TestEnv;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
@@ -20,6 +18,8 @@ use pitstop::engine::plan::restore::review;
 use pitstop::engine::{Backends, PlanInput};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::console;
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -351,14 +351,14 @@ async fn copies_of_the_released_version_pass_verification() {
 
 #[test]
 fn console_shows_the_commands_of_a_copy_before_resuming() {
-    driver::block_on_paused(async {
+    console::block_on_paused(async {
         let mut stage = TestEnv::new(SMALL);
         stage.backends.settings.service.patch = Some(super::spec::command(&["uname", "-r"]));
         interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
         let mut colleague = unconfigured(stage.backends.clone());
         colleague.settings.state_dir = stage.dir.path().join("bob");
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(colleague.clone())).boxed());
-        let script = async |desk: &mut driver::ConsoleDriver| {
+        let script = async |desk: &mut console::ConsoleDriver| {
             desk.wait_for("interrupted").await;
             desk.type_line(":orphans").await;
             desk.wait_for("resume; completed steps are not repeated").await;
@@ -369,7 +369,7 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
             desk.wait_for("5 Reboot worker-1").await;
             desk.hang_up();
         };
-        Box::pin(driver::run_console(connect, stage.dir.path(), script)).await;
+        Box::pin(console::run_console(connect, stage.dir.path(), script)).await;
         let record = journal::find(&stage.dir.path().join("bob"), None).expect("the copy is installed");
         assert_eq!(record.last_header().origin.approved().count(), 1);
     });

@@ -1,12 +1,12 @@
 //! Tests that an application whose replicas are all on the drained nodes stays available.
 
 use super::{accepting, cluster_as, drain, plan, pods_on, run};
-use crate::test_env::TestEnv;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::roll::{MaxUnavailable, RollOptions};
 use pitstop::engine::Caller;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,7 +1,6 @@
 //! Tests that etcd access falls back to the next method when one fails, and reports each failure.
 
 use super::{Fixture, dialer};
-use crate::rows;
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
 use pitstop::backend::kube::{Cluster, KubeOptions};
 use pitstop::domain::etcd::MemberHealth;
@@ -10,6 +9,7 @@ use pitstop::domain::failure::FailureKind;
 use pitstop::domain::plan::Kind;
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::host::Sudo;
+use pitstop_testkit::rows;
 use tokio_util::sync::CancellationToken;
 
 const CONTROL_PLANE_NODES: [&str; 3] = ["cp-1", "cp-2", "cp-3"];

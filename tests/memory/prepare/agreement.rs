@@ -1,7 +1,6 @@
 //! Property: on a cluster with random faults, the plan predicts how the run starts.
 
 use super::{Start, forget_host_key, plan, request, roll, run, upgrade};
-use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::Kind;
@@ -10,6 +9,7 @@ use pitstop::domain::window::{Window, Windows};
 use pitstop::engine::Backends;
 use pitstop::engine::prepare::Readiness;
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::env::TestEnv;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -152,7 +152,9 @@ async fn check_case(seed: u64) -> Readiness {
 fn plan_predicts_whether_and_why_a_run_is_refused() {
     let mut results = BTreeMap::<String, u64>::new();
     for seed in 0..CASES {
-        *results.entry(format!("{:?}", crate::driver::block_on_paused(check_case(seed)))).or_default() += 1;
+        *results
+            .entry(format!("{:?}", pitstop_testkit::console::block_on_paused(check_case(seed))))
+            .or_default() += 1;
     }
     for (result, least) in [("Ready", 25), ("Refused", 25), ("Stops", 3)] {
         assert!(results.get(result).is_some_and(|cases| *cases >= least), "{results:?}");

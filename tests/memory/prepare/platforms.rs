@@ -1,8 +1,6 @@
 //! Platforms without a shell or a machine are recognized before a run acts, and DaemonSets count only where they should run.
 
 use super::{assert_refused, plan, request, roll, upgrade};
-use crate::driver::{block_on_paused, run_console, with_console_sized};
-use crate::test_env::TestEnv;
 use futures::FutureExt as _;
 use pitstop::backend::etcd::EtcdOptions;
 use pitstop::backend::{Dialer, Etcd, Stream};
@@ -20,6 +18,8 @@ use pitstop::engine::{
     Backends, Caller, CommandSpec, GateInput, PlanInput, RebootMethod, checklist, prepare,
 };
 use pitstop::sim::store::resources::{DAEMON_SETS, NODES};
+use pitstop_testkit::console::{block_on_paused, run_console, with_console_sized};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! A run is refused before the lock if sudo or the local setup would make a later step fail.
 
 use super::{assert_refused, plan, request, roll};
-use crate::test_env::TestEnv;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::Kind;
@@ -9,6 +8,7 @@ use pitstop::domain::roll::RollAction;
 use pitstop::engine::Backends;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::service::CommandSpec;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 const NARROW_SUDO: &str = "[[node]]\nname = 'worker-2'\nhost = { sudo = 'reboot-only' }\n";

@@ -2,7 +2,6 @@
 
 use super::Audit;
 use crate::resolve::fixture::{Fixture, SCENARIO, assert_done, run_to_end};
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
@@ -11,6 +10,7 @@ use pitstop::domain::remedy::{Analysis, Remedy};
 use pitstop::domain::run::{RunChange, RunState};
 use pitstop::engine::{Caller, prepare};
 use pitstop::sim::store::resources::{CONFIG_MAPS, DEPLOYMENTS, LEASES};
+use pitstop_testkit::env::TestEnv;
 
 fn fixture_for(user: &str) -> Fixture {
     Fixture { env: TestEnv::with_user(SCENARIO, Some(user)) }

@@ -1,6 +1,5 @@
 //! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI does.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
 use pitstop::domain::ids::{BudgetKey, NodeName, OpId};
@@ -12,6 +11,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, Run, plan};
 use pitstop::sim::store::Resource;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -232,7 +232,7 @@ async fn resumed_remedy_completes_and_reverts_temporary_changes() {
 async fn resumed_surge_continues_while_its_extra_pod_is_not_ready() {
     let scenario = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'one'\nreplicas = 1\n\
                     port = 8080\nready = '50s'\nbudget = { min_available = 1 }\n";
-    let fixture = Fixture { env: crate::test_env::TestEnv::new(scenario) };
+    let fixture = Fixture { env: pitstop_testkit::env::TestEnv::new(scenario) };
     let node = fixture.cordon_node_of("shop", "one");
     let stall = Some(Span(Duration::from_millis(1)));
     let record = interrupt_remedy_with_stall(&fixture, "shop/one", Remedy::Surge, stall).await;

@@ -1,7 +1,6 @@
 //! Tests that remedies recheck the cluster before acting, handle timeouts and pass skip requests to the right drain.
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
-use crate::test_env::TestEnv;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
@@ -9,6 +8,7 @@ use pitstop::domain::remedy::Remedy;
 use pitstop::domain::run::{Outcome, RunState};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Run, plan};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Remedies against the simulated cluster: data, foreign cordons, missing replacements, and the verdict on waiting.
 
 use super::fixture::{Fixture, assert_done, outcome, parse_key, run_to_end};
-use crate::test_env::TestEnv;
 use pitstop::domain::config::DrainOptions;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::forecast::Expectation;
@@ -15,6 +14,7 @@ use pitstop::engine::plan;
 use pitstop::engine::resolve::preview_diagnosis;
 use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::{NODES, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

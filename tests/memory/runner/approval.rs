@@ -2,10 +2,10 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, assert_cluster_is_free, reboots};
-use crate::test_env::TestEnv;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{Brake, RunChange, RunEvent};
 use pitstop::sim::store::resources::{LEASES, NODES};
+use pitstop_testkit::env::TestEnv;
 use serde_json::Value;
 
 fn requests_approval(event: &RunEvent) -> bool {

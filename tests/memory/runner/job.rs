@@ -1,7 +1,6 @@
 //! A Job whose pods the test starts one by one, each with an empty disk and its own connection.
 
 use crate::handover::network::Network;
-use crate::test_env::TestEnv;
 use pitstop::backend::notifier::Notifier;
 use pitstop::cli::{Cli, CliCommand};
 use pitstop::commands::RunFlags;
@@ -10,6 +9,7 @@ use pitstop::commands::runner::{Ending, Job, Runner};
 use pitstop::domain::{Policy, RunEvent, RunId};
 use pitstop::engine::{Reservations, RunnerIdentity};
 use pitstop::sim::store::resources::{JOBS, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use super::CLUSTER;
 use super::job::TestJob;
-use crate::test_env::TestEnv;
 use pitstop::commands::runner::load_job_config;
 use pitstop::sim::api::faults::RequestFilter;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// Starts the Job's next pod with `text` as its mounted file, and returns the `runner.wait` that it uses.

@@ -2,11 +2,11 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, is_reboot_accepted, reboots};
-use crate::test_env::TestEnv;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{Kind, Policy, Request};
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Caller, CommandSpec, prepare};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

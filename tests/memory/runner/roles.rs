@@ -2,9 +2,9 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, reboots};
-use crate::test_env::TestEnv;
 use pitstop::commands::headless::Exit;
 use pitstop::sim::store::resources::{CONFIG_MAPS, NAMESPACES};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -5,7 +5,6 @@ use super::{
     CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, fetch_lock, is_reboot_accepted, reboots,
     stored_runs, take_over_as_person, terminate_after_first_reboot,
 };
-use crate::test_env::TestEnv;
 use crate::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
 use pitstop::commands::headless::Exit;
@@ -16,6 +15,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{CommandSpec, PlanInput, plan};
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NAMESPACES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::sleep;

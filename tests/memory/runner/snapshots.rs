@@ -4,11 +4,11 @@
 
 use super::job::{Pod, TestJob};
 use super::{CLUSTER, assert_cluster_is_free, change_of, reboots};
-use crate::test_env::TestEnv;
 use pitstop::backend::host::BACKUP_DIRECTORY;
 use pitstop::backend::store;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{RunChange, RunEvent};
+use pitstop_testkit::env::TestEnv;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

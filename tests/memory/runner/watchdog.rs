@@ -5,7 +5,6 @@ use super::{
     CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, change_of, fetch_lock, is_reboot_accepted,
     reboots,
 };
-use crate::test_env::TestEnv;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::notice::Cause;
 use pitstop::domain::{FailureKind, Notice, Policy, RunChange, RunEvent};
@@ -13,6 +12,7 @@ use pitstop::engine::Backends;
 use pitstop::engine::session::job::watchdog::Watchdog;
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{LEASES, PODS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::sleep;

@@ -2,12 +2,12 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, WORKERS, assert_cluster_is_free, change_of, is_reboot_accepted, reboots, stored_runs};
-use crate::test_env::TestEnv;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{Change, RunChange, RunEvent, RunState};
 use pitstop::engine::CommandSpec;
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -1,11 +1,11 @@
 //! Tests that aborting a drain accounts for evictions in flight and for pods that are already evicted.
 
 use super::RunDriver;
-use crate::test_env::TestEnv;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunCommand, RunState};
 use pitstop::engine::journal;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// A cluster whose pods all start on the first worker and terminate slowly. The second worker is uncordoned after they

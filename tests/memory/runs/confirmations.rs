@@ -10,7 +10,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 
 use super::RunDriver;
-use crate::test_env::TestEnv;
+use pitstop_testkit::env::TestEnv;
 
 async fn start_interactive(env: &TestEnv, kind: Kind, node: Option<&str>) -> RunDriver {
     let input = PlanInput::fetch(&env.backends).await.expect("a plan input");

@@ -1,7 +1,6 @@
 //! Tests for migrating to another cluster. Automated checks run on their own, manual steps need confirmation even in
 //! automatic mode, and removing the old cluster requires its name and the end of the retention period.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
 use pitstop::backend::dial::Dialer;
 use pitstop::domain::config::Policy;
@@ -14,6 +13,7 @@ use pitstop::engine::probe::ProbeRunner;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{CommandSpec, PlanInput, journal, plan};
 use pitstop::sim::api::faults::ServiceFault;
+use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
 use std::time::Duration;
 

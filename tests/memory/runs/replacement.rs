@@ -1,7 +1,6 @@
 //! Tests that the advice of a replacement works when a second problem is present.
 
 use super::RunDriver;
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{GuardInput, Request, required_level};
@@ -9,6 +8,7 @@ use pitstop::domain::plan::Kind;
 use pitstop::domain::run::RunChange;
 use pitstop::engine::PlanInput;
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::sleep;
 

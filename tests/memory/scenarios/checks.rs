@@ -1,9 +1,9 @@
 //! Tests that `pitstop check` reports exactly the objects that a scenario makes unhealthy.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::finding::collect_findings;
 use pitstop::domain::gate::{Gate, Verdict};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// Lets the cluster run for `after`, then returns the sorted findings as `Kind title` and all evaluated checks.

@@ -3,8 +3,6 @@
 //! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its own
 //! implementation of PDB accounting and scheduling.
 
-use crate::test_case::TestCase;
-use crate::test_env::{self, TestEnv, drive_run};
 use pitstop::domain::config::Policy;
 use pitstop::domain::forecast::{DrainVerdict, Expectation, Forecast, Replacement};
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
@@ -14,6 +12,9 @@ use pitstop::engine::forecast::{DrainForecast, forecast};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::scenario::drive_run;
+use pitstop_testkit::test_case::TestCase;
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError, TestRunner};
 use serde_json::Value;
@@ -154,7 +155,7 @@ fn app_label(pod: &Value) -> String {
 async fn check_drain(spec: &ClusterSpec) -> Result<(), TestCaseError> {
     let case = spec.to_test_case();
     let env = TestEnv::new(&spec.to_scenario_toml());
-    let request = test_env::build_request(&case);
+    let request = pitstop_testkit::scenario::build_request(&case);
     let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let prediction =
         forecast(&env.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");

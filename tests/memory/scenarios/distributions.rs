@@ -1,13 +1,13 @@
 //! Tests that `pitstop check` has no findings on healthy sample clusters of ten distributions
 //! (`tests/memory/distributions`).
 
-use crate::test_env::TestEnv;
 use axum::body::Body;
 use axum::response::Response;
 use pitstop::backend::kube::Cluster;
 use pitstop::domain::finding::collect_findings;
 use pitstop::domain::gate::Verdict;
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::sync::Arc;
 

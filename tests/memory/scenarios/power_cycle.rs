@@ -1,6 +1,5 @@
 //! Tests the lock and the final check of a power cycle. The real steps run on the simulated cluster, without a BMC.
 
-use crate::test_env::{HOLDER, TestEnv};
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
@@ -11,6 +10,7 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::env::{HOLDER, TestEnv};
 use serde_json::json;
 
 async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {

@@ -1,6 +1,5 @@
 //! Tests for contention on the maintenance lock, with real clients and one in-memory API server.
 
-use crate::test_env::TestEnv;
 use pitstop::backend::kube::{Cluster, HeldLease, LeaseClaim, LeaseError};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
@@ -10,6 +9,7 @@ use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, St
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, plan};
 use pitstop::sim::{self, Pace, Scenario};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 const NAMESPACE: &str = "kube-system";

@@ -1,6 +1,5 @@
 //! Tests the shipped RBAC roles against the requests that pitstop makes. The simulated API server enforces the roles.
 
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::gate::Verdict;
@@ -12,6 +11,7 @@ use pitstop::domain::run::{RunChange, RunState};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// Runs `future` on a single-threaded runtime with a paused clock.

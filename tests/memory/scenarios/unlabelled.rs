@@ -1,13 +1,13 @@
 //! Tests for clusters whose control-plane nodes have no role label, as in some custom distributions.
 
 use super::roles::{block_on_paused, new_request};
-use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{GuardInput, required_level};
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 

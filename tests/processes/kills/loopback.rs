@@ -1,7 +1,7 @@
 //! Tests that using a simulated cluster never contacts another host. In an isolated network namespace, neither a full
 //! reboot nor commands run without the cluster's own config file send a packet over the default route.
 
-use crate::served::pitstop;
+use pitstop_testkit::served::pitstop;
 use std::process::Command;
 
 /// Runs both processes in one network namespace. A final packet to the other end of the namespace's veth pair proves

@@ -2,7 +2,7 @@
 //! creation. Nothing may be removed twice, and the run must complete.
 
 use super::{TestEnv, is_killed};
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 use std::time::Duration;
 

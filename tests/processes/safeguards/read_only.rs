@@ -1,7 +1,7 @@
 //! A context that the configuration makes read-only refuses changes, and other contexts do not.
 
 use super::{SMALL, Site, WORKER};
-use crate::terminal::Terminal;
+use pitstop_testkit::terminal::Terminal;
 
 /// Starts a cluster with a second context, `prod`, which is read-only.
 fn site() -> Site {

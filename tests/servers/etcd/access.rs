@@ -1,8 +1,6 @@
 //! Tests other access methods with real etcd members: a proxy command, health ports without a client certificate, and
 //! two clusters at once.
 
-use super::members::{EtcdCluster, healthy_count};
-use crate::rows;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia};
 use pitstop::domain::etcd::MemberHealth;
@@ -11,6 +9,8 @@ use pitstop::domain::failure::FailureKind;
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::rows;
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio_util::sync::CancellationToken;

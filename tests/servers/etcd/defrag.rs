@@ -1,9 +1,7 @@
 //! Defragmentation of real etcd members that have reached their quota.
 
-use super::members::{EtcdCluster, healthy_count};
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use crate::rows;
 use pitstop::domain::etcd::EtcdView;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
@@ -12,6 +10,8 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::rows;
 
 /// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised NOSPACE.
 async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {

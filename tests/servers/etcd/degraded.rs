@@ -1,8 +1,6 @@
 //! Tests for degraded etcd clusters and the operations that are denied on them.
 
-use super::members::{EtcdCluster, healthy_count};
 use super::reboot::env_with_real_etcd;
-use crate::rows;
 use pitstop::backend::etcd::Etcd;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::Policy;
@@ -13,6 +11,8 @@ use pitstop::domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::Kind;
 use pitstop::engine::plan_upgrade;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::rows;
 use std::time::Duration;
 
 /// Returns the confirmation that rebooting `node` requires, or the reason why it is denied.

@@ -1,10 +1,10 @@
 //! Tests a production-sized snapshot against etcd's own tools and a real restore.
 
-use super::members::{EtcdCluster, healthy_count};
-use crate::ports::free_port;
-use crate::rows;
 use pitstop::backend::store;
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::ports::free_port;
+use pitstop_testkit::rows;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;

@@ -1,10 +1,7 @@
 //! Tests complete control-plane reboots in real time, with real etcd members that stop and start with their simulated
 //! machines. Covers the checks before the reboot, the leadership transfer and the checks afterwards.
 
-use super::members::{EtcdCluster, healthy_count};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use crate::rows;
-use crate::test_env::TestEnv;
 use pitstop::backend::etcd::Etcd;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
@@ -14,6 +11,9 @@ use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, Timing, plan};
 use pitstop::sim::machine::Machine;
 use pitstop::sim::pace::Pace;
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::rows;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -1,10 +1,8 @@
 //! Tests replacing a permanently lost member of a real etcd cluster. It is removed by ID through another member, but
 //! never while it responds or is needed for quorum, and a new member takes its place.
 
-use super::members::{EtcdCluster, healthy_count};
 use super::reboot::{env_with_real_etcd, gate_evidence};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use crate::rows;
 use pitstop::backend::etcd::Etcd;
 use pitstop::backend::{Clearance, Error};
 use pitstop::domain::failure::FailureKind;
@@ -15,6 +13,8 @@ use pitstop::domain::run::RunState;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::rows;
 use std::future::{Ready, ready};
 use std::time::Duration;
 

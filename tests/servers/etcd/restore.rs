@@ -1,10 +1,8 @@
 //! Disaster recovery test in which two of three etcd members are lost, and the API server with them. It snapshots the
 //! surviving member and runs the printed restore procedure verbatim.
 
-use super::members::{EtcdCluster, healthy_count};
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, run_to_completion};
-use crate::rows;
 use pitstop::commands::headless::restore::{RestorePlan, RestoreRequest, plan_restore, require_quorum_lost};
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::etcd::discovery::{Discovery, Distribution, EtcdLocation};
@@ -16,6 +14,8 @@ use pitstop::engine::node_cache::diagnose_api_failure;
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, PlanInput, plan};
 use pitstop::sim::api::faults::Connection;
+use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::rows;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Runs the documented commands for Ceph, Longhorn and CloudNativePG against a kubectl that prints sample data.
 
 use super::check;
-use crate::recipes::recipe;
-use crate::test_env::TestEnv;
 use pitstop::domain::Verdict;
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::recipes::recipe;
 use serde_json::{Value, json};
 
 /// Asserts that the recipe passes on `healthy`, and fails with the given text after each edit or if kubectl fails.

@@ -1,12 +1,12 @@
 //! Tests incomplete evidence with a mock address behind which the responses differ from request to request.
 
 use super::{check, options};
-use crate::test_env::TestEnv;
 use pitstop::backend::clock::{ago, now, rfc3339};
 use pitstop::domain::guard::grant;
 use pitstop::domain::{Confirmation, GuardInput, Kind, OpId, Policy, Request, RunChange, RunState, Verdict};
 use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

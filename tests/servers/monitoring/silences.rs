@@ -1,15 +1,15 @@
 //! Tests silences and the alerts that they cover against a real Alertmanager.
 
 use super::{Server, options, wait_until};
-use crate::served::ServedCluster;
-use crate::terminal::Terminal;
-use crate::test_env::TestEnv;
 use pitstop::backend::clock::{ago, now, rfc3339};
 use pitstop::backend::monitoring::Silence;
 use pitstop::domain::guard::grant;
 use pitstop::domain::{Confirmation, GuardInput, Kind, Policy, Request, RunId, Verdict};
 use pitstop::engine::PlanInput;
 use pitstop::engine::health::check_alerts;
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::served::ServedCluster;
+use pitstop_testkit::terminal::Terminal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::{Child, Stdio};
@@ -184,7 +184,7 @@ fn listed_silences_cover_ceph_spare_other_clusters_and_end_with_an_abort() {
 
 #[tokio::test]
 async fn a_persons_silence_excuses_an_alert_that_is_pending_since_a_restart() {
-    let (alertmanager, port) = (Server::alertmanager(), crate::ports::free_port());
+    let (alertmanager, port) = (Server::alertmanager(), pitstop_testkit::ports::free_port());
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\n\
          rule_files: [rules.yml]\nscrape_configs: [{{job_name: self, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}]"

@@ -1,6 +1,6 @@
 //! Runs OpenIPMI's `ipmi_sim` as a BMC for one machine that is initially off.
 
-use crate::ports::free_port;
+use pitstop_testkit::ports::free_port;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! A test environment in which every credential is a known value, so that output can be searched for it.
 
 use crate::power::{TYPICAL_VENDOR, redfish};
-use crate::served::{ServedCluster, pitstop};
 use crate::stores::proxy::Proxy;
 use crate::stores::server::{BUCKET, KEY_ID, SECRET, serve};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use memchr::memmem;
+use pitstop_testkit::served::{ServedCluster, pitstop};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};

@@ -14,7 +14,7 @@ const UNUSED_ADDRESS: &str = "127.0.0.9";
 
 fn node_with_addresses(name: &str, addresses: &[&str]) -> NodeRow {
     let addresses: Vec<String> = addresses.iter().map(|address| (*address).to_owned()).collect();
-    NodeRow { addresses: addresses.clone(), ..crate::rows::node(name, &addresses[0]) }
+    NodeRow { addresses: addresses.clone(), ..pitstop_testkit::rows::node(name, &addresses[0]) }
 }
 
 fn options_with_config(server: &Server, entry: &str) -> SshOptions {

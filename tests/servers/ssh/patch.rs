@@ -2,10 +2,10 @@
 
 use super::systems::StubHost;
 use super::test_node;
-use crate::rows::permit;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{PatchLaunch, PatchProcess, patch_directory};
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::rows::permit;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 

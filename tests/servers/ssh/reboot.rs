@@ -2,12 +2,12 @@
 
 use super::server::Server;
 use super::test_node;
-use crate::rows;
 use pitstop::backend::Clearance;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::RebootResponse;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::rows;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 

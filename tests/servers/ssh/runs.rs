@@ -3,8 +3,6 @@
 
 use super::machine::{RebootBehavior, SshHost};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use crate::rows::permit;
-use crate::test_env::TestEnv;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Permit, PermitPurpose, Request, grant_for};
@@ -17,6 +15,8 @@ use pitstop::engine::{PlanInput, Timing, plan};
 use pitstop::sim::machine::{Machine, RebootOutcome};
 use pitstop::sim::pace::Pace;
 use pitstop::sim::store::resources::{LEASES, NODES};
+use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::rows::permit;
 use serde_json::json;
 use std::time::Duration;
 

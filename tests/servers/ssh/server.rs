@@ -1,8 +1,8 @@
 //! Runs a real OpenSSH server on loopback with generated keys. The process is killed on drop.
 
-use crate::ports::free_port;
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, SshOptions};
+use pitstop_testkit::ports::free_port;
 use std::fmt::Write as _;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

@@ -3,9 +3,9 @@
 
 use super::systems::StubHost;
 use super::test_node;
-use crate::rows::permit;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::upgrade::{HostSoftware, PackageManager};
+use pitstop_testkit::rows::permit;
 
 /// Returns the software inventory of a host with the given package manager, query stub and repository source.
 async fn query_software(program: &str, query: (&str, &str), source: &str) -> HostSoftware {

@@ -4,7 +4,7 @@
 use super::blobs::{AZURE_STORAGE_NAME, MockBlobStore};
 use super::proxy::{Proxy, start_tls_terminator};
 use super::server::{BUCKET, KEY_ID, SECRET, serve};
-use crate::served::ServedCluster;
+use pitstop_testkit::served::ServedCluster;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;

@@ -3,14 +3,14 @@
 use super::{
     BLOCKED, BOB, CLUSTER, ID, ROLL_WORKERS, TestJob, WORKERS, decisions, laptop, reboots, set_min_available,
 };
-use crate::driver::{ConsoleDriver, block_on_paused, run_console_sized};
-use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
 use pitstop::commands::headless::Exit;
 use pitstop::domain::{Outcome, RunChange, RunEvent};
 use pitstop::sim::store::resources::DEPLOYMENTS;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized};
+use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the invariants.
 
-#[path = "program_invariants.rs"]
 mod programs;
 
-use super::history::{
+use crate::history::{
     Entry, Fact, Goal, MachineState, Mark, NodeState, ProcessNumber, Report, RunNumber, Write,
 };
 use pitstop::sim::machine::Disruption;

@@ -48,7 +48,7 @@ impl Terminal {
         args: &[&str],
         environment: &[(String, String)],
     ) -> Self {
-        Self::start_program(Path::new(env!("CARGO_BIN_EXE_pitstop")), home, columns, rows, args, environment)
+        Self::start_program(&crate::served::binary(), home, columns, rows, args, environment)
     }
 
     /// Like `start_with`, but starts another build of the program.

@@ -1,6 +1,6 @@
 //! A test driver that sends keys to the console and reads its screen.
 
-use crate::test_env::TestEnv;
+use crate::env::TestEnv;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
 use futures::FutureExt;
 use pitstop::backend::clock::now;

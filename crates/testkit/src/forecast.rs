@@ -1,6 +1,6 @@
 //! Compares the drain prediction for a run with the actual outcome.
 
-use super::TestEnv;
+use crate::env::TestEnv;
 use pitstop::domain::forecast::DrainVerdict;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};

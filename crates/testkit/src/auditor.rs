@@ -1,7 +1,7 @@
 //! Checks the safety invariants at the end of every test that uses a simulated cluster.
 
-use super::history::History;
-use super::invariants;
+use crate::history::History;
+use crate::invariants;
 use parking_lot::Mutex;
 use pitstop::sim;
 

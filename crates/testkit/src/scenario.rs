@@ -1,23 +1,8 @@
-//! The in-memory test environment and the scenario runner, which builds a cluster, starts a run, injects actions and
-//! checks the final state.
+//! Plays a scenario file: starts its run, injects its actions and checks the final state.
 
-#[path = "auditor.rs"]
-mod auditor;
-#[path = "forecast.rs"]
-mod forecast;
-#[path = "history.rs"]
-pub mod history;
-#[path = "invariants.rs"]
-pub mod invariants;
-#[path = "witness.rs"]
-pub mod witness;
-
+use crate::env::{HOLDER, TestEnv};
 use crate::test_case::{ExpectedState as Expected, TestAction, TestCase};
-use auditor::Auditor;
-use pitstop::backend::dial::{Dialer, Stream};
-use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
-use pitstop::backend::host::{Hosts, SshOptions, Via};
-use pitstop::backend::kube::Cluster;
+use crate::witness::EvictionChecker;
 use pitstop::domain::config::{DrainOptions, Policy};
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::NodeName;
@@ -25,157 +10,16 @@ use pitstop::domain::plan::StepKind;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
 use pitstop::domain::time::parse_duration;
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::reservations::Reservations;
 use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, Settings, Timing, plan};
+use pitstop::engine::{PlanInput, Run, plan};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::event::is_match;
 use pitstop::sim::store::resources::{LEASES, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS};
-use pitstop::sim::{self, Pace, Scenario};
+use pitstop::sim::{self};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use witness::EvictionChecker;
-
-/// The identity under which test runs hold the maintenance lock.
-pub const HOLDER: &str = "ann@desk";
-
-/// A simulated cluster and the backends connected to it.
-pub struct TestEnv {
-    pub sim: Arc<sim::Cluster>,
-    pub backends: Backends,
-    pub dir: tempfile::TempDir,
-    /// `None` if the test checks the cluster's history itself.
-    pub auditor: Option<Auditor>,
-}
-
-impl TestEnv {
-    /// Starts a cluster from the name of a built-in scenario or from scenario TOML.
-    pub fn new(scenario: &str) -> Self {
-        Self::with_user(scenario, None)
-    }
-
-    /// Starts the cluster of a test case.
-    pub fn for_case(case: &TestCase) -> Self {
-        Self::new(&case.sim)
-    }
-
-    /// Starts a cluster whose API requests are made as `user`, if given.
-    pub fn with_user(scenario: &str, user: Option<&str>) -> Self {
-        Self::with_pace(scenario, user, Pace::default())
-    }
-
-    /// Starts a cluster that runs at the given pace, with API requests made as `user`, if given.
-    pub fn with_pace(scenario: &str, user: Option<&str>, pace: Pace) -> Self {
-        let scenario = if scenario.contains('\n') || scenario.is_empty() {
-            Scenario::parse(scenario).expect("a scenario")
-        } else {
-            Scenario::load(scenario).expect("a built-in scenario")
-        };
-        let sim = Arc::new(sim::Cluster::start(scenario, pace).expect("a cluster"));
-        let dir = tempfile::tempdir().expect("a directory");
-        let backends = build_backends(&sim, dir.path(), user, sim_dialer(sim.clone()));
-        Self { auditor: Some(Auditor::start(&sim)), sim, backends, dir }
-    }
-
-    /// Allows one class of violation of the safety invariants, because the test's user gives up that guarantee.
-    pub fn excuse(&self, class: &'static str) {
-        self.auditor.as_ref().expect("an auditor").excuse(class);
-    }
-
-    /// Switches to host pods, with SSH disabled and with no etcd certificates or direct route to etcd.
-    pub fn via_pod(mut self) -> Self {
-        let unreachable =
-            Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::HostUnreachable.into()) }));
-        self.backends.hosts = None;
-        self.backends.etcd = Some(Etcd::new(EtcdOptions::default(), unreachable, None));
-        self.backends.settings.service.hosts.via = Via::Pod;
-        self.backends.apply_host_access();
-        self
-    }
-
-    /// Returns all host pods.
-    pub fn host_pods(&self) -> Vec<Arc<Value>> {
-        let mut pods = self.sim.store().list(&PODS, None);
-        pods.retain(|pod| pod["metadata"]["labels"]["pitstop.dev/host-pod"].is_string());
-        pods
-    }
-
-    /// Returns all Node objects.
-    pub fn nodes(&self) -> Vec<Arc<Value>> {
-        self.sim.store().list(&NODES, None)
-    }
-}
-
-fn sim_dialer(sim: Arc<sim::Cluster>) -> Dialer {
-    Dialer::new(move |address| {
-        let sim = sim.clone();
-        Box::pin(async move { Ok(Box::new(sim.dial(&address).await?) as Stream) })
-    })
-}
-
-/// Builds backends that keep their files in `dir`, and reach hosts and etcd through `dialer`.
-pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, dialer: Dialer) -> Backends {
-    let connect = {
-        let (sim, user) = (sim.clone(), user.map(str::to_owned));
-        move || {
-            let endpoint = sim.endpoint();
-            let endpoint = if let Some(user) = &user { endpoint.as_user(user) } else { endpoint };
-            kube::Client::new(endpoint, "default")
-        }
-    };
-    let credentials = sim.credentials();
-    let write = |name: &str, text: &str| {
-        let path = dir.join(name);
-        std::fs::write(&path, text).expect("a file");
-        let private = std::os::unix::fs::PermissionsExt::from_mode(0o600);
-        std::fs::set_permissions(&path, private).expect("private");
-        path
-    };
-    let hosts = sim.machines().iter().map(|machine| (machine.name(), machine.address().to_owned()));
-    let known_hosts = credentials.known_hosts(hosts).expect("host keys");
-    let ssh = SshOptions {
-        user: Some("ops".into()),
-        identity_files: vec![write("id_ed25519", &credentials.ssh_key)],
-        known_hosts: vec![write("known_hosts", &known_hosts)],
-        use_agent: false,
-        accepted_keys_file: Some(dir.join("state/known_hosts")),
-        ..SshOptions::default()
-    };
-    let hosts = Hosts::new(ssh, dialer.clone());
-    let etcd = EtcdOptions {
-        access: Access::Direct,
-        ca: Some(write("ca.crt", credentials.etcd_ca())),
-        cert: Some(write("client.crt", &credentials.etcd_client.cert)),
-        key: Some(write("client.key", &credentials.etcd_client.key)),
-        server_name: Some("127.0.0.1".into()),
-        ..EtcdOptions::default()
-    };
-    let settings = Settings {
-        context: "sim".into(),
-        holder: HOLDER.into(),
-        lease_namespace: "kube-system".into(),
-        snapshot_dir: dir.join("snapshots"),
-        backup: pitstop::engine::settings::BackupOptions::default(),
-        state_dir: dir.join("state"),
-        timing: Timing::default(),
-        service: pitstop::engine::service::ServiceOptions::default(),
-        components: Vec::new(),
-        confirm: pitstop::domain::config::ConfirmMode::default(),
-        runner: None,
-    };
-    Backends {
-        cluster: Cluster::from_client_factory(connect, "sim"),
-        etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
-        hosts: Some(hosts),
-        reserved: Reservations::default(),
-        probes: pitstop::engine::probe::ProbeRunner::default(),
-        settings,
-    }
-}
 
 /// Builds the run request that a test case describes.
 pub fn build_request(case: &TestCase) -> Request {
@@ -224,14 +68,14 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     }
     let stop = CancellationToken::new();
     let checker = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
-    let prediction = forecast::predict(&env, &request).await;
+    let prediction = crate::forecast::predict(&env, &request).await;
     let launch = Launch::default().automatic(!case.step_by_step);
     let run = session::begin(env.backends.clone(), plan(&request, &plan_input), permit, launch);
     let view = drive_run(name, case, &env, run).await;
     stop.cancel();
     checker.await.expect("the checker").verify(name, &case.nodes, false);
     assert_run(name, case, &view);
-    forecast::assert_matches_run(name, prediction.as_ref(), &view, !case.during.is_empty());
+    crate::forecast::assert_matches_run(name, prediction.as_ref(), &view, !case.during.is_empty());
     assert_final_state(name, case, &env);
 }
 

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TestCase {
-    #[expect(dead_code, reason = "documents the scenario file")]
     pub about: String,
     /// The name of a built-in simulator scenario, or inline scenario TOML.
     pub sim: String,

@@ -1,6 +1,6 @@
 //! A roll of many workers that successive pods of a Job drive in virtual time, with a meter on its in-cluster journal.
 
-use crate::test_env::TestEnv;
+use crate::env::TestEnv;
 use http::{Method, Request as HttpRequest};
 use kube::client::Body;
 use pitstop::backend::kube::Cluster;

@@ -55,8 +55,17 @@ impl ServedCluster {
 
 /// Returns a pitstop command with a clean environment and the given home directory.
 pub fn pitstop(home: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_pitstop"));
+    let mut command = Command::new(binary());
     command.env_clear().env("HOME", home).env("XDG_STATE_HOME", home.join("state"));
     command.env("USER", "ann").stdin(Stdio::null());
     command
+}
+
+/// Returns the path of the pitstop binary that Cargo has built beside the running test or benchmark.
+pub fn binary() -> PathBuf {
+    if let Some(path) = std::env::var_os("CARGO_BIN_EXE_pitstop") {
+        return path.into();
+    }
+    let test = std::env::current_exe().expect("the path of this test");
+    test.ancestors().nth(2).expect("the profile's directory").join("pitstop")
 }

@@ -1,7 +1,7 @@
 //! The invariants of hooks, a roll's own command, power cycles and replacements.
 
-use super::super::history::{Goal, MachineState, Program, Report};
 use super::{Checker, Run, Since};
+use crate::history::{Goal, MachineState, Program, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

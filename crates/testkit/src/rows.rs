@@ -1,9 +1,6 @@
 //! Node rows and permits for backend tests.
 
-#[path = "permits.rs"]
-mod permits;
-
-pub use permits::permit;
+pub use crate::permits::permit;
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::node::{NodeRow, Readiness};
 

@@ -1,0 +1,27 @@
+//! What the test suites and the benchmarks share: clusters to test against, drivers, and the safety invariants.
+
+#![expect(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::missing_panics_doc,
+    reason = "a test fails by panicking"
+)]
+
+pub mod auditor;
+pub mod console;
+pub mod env;
+pub mod etcd;
+mod forecast;
+pub mod history;
+pub mod invariants;
+pub mod large_roll;
+pub mod permits;
+pub mod ports;
+pub mod recipes;
+pub mod rows;
+pub mod scenario;
+pub mod served;
+pub mod steps;
+pub mod terminal;
+pub mod test_case;
+pub mod witness;
