@@ -1,19 +1,16 @@
 //! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if they do not.
 
 use pitstop::domain::cluster::ClusterState;
-use pitstop::domain::config::{DrainOptions, Policy};
+use pitstop::domain::config::DrainOptions;
 use pitstop::domain::finding::Severity;
 use pitstop::domain::gate::GateId;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
 use pitstop::engine::gate::{CheckPurpose, GateInput, current_findings, evaluate_checks};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use std::time::Duration;
 
 /// Simulates a registry outage, in which running pods are unaffected but new ones take hours to start.
 const REGISTRY_OUTAGE: &str = r#"
@@ -60,38 +57,22 @@ fn build_request(kind: Kind, nodes: &[&str]) -> Request {
 
 /// Runs `request` as `--yes` would, with no user to respond if the run pauses on a warning or fails.
 async fn run_unattended(env: &TestEnv, request: &Request) -> RunView {
-    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-    let confirmation = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), confirmation)
-        .expect("a permit");
     let is_roll = request.kind == Kind::Roll;
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(is_roll),
-    );
-    let mut view: Option<RunView> = None;
-    while let Some(event) =
-        tokio::time::timeout(Duration::from_hours(12), run.events.recv()).await.expect("it hangs")
-    {
-        match &mut view {
-            Some(view) => view.apply(&event),
-            None => view = RunView::from_first_event(&event),
-        }
+    let mut run = User::new(&env.backends).automatic(is_roll).begin(request).await;
+    while let Some(event) = run.next_event().await {
         let RunChange::State { state: state @ (RunState::Waiting | RunState::Failed), .. } = event.change
         else {
             continue;
         };
-        let view = view.as_ref().expect("a plan");
+        let view = run.view();
         let is_warned = |step: &StepView| matches!(step.state, StepState::Ended(Outcome::Warned(_), _));
         let should_confirm = state == RunState::Waiting && !is_roll && !view.steps.iter().any(is_warned);
         match view.current().filter(|_| should_confirm) {
-            Some(step) => run.commands.send(RunCommand::Confirm(step)).await.expect("it listens"),
-            None => run.commands = tokio::sync::mpsc::channel(1).0,
+            Some(step) => run.send(RunCommand::Confirm(step)).await,
+            None => run.abandon(),
         }
     }
-    view.expect("a plan")
+    run.view.expect("a plan")
 }
 
 fn outcomes(view: &RunView, kind: StepKind) -> Vec<Outcome> {

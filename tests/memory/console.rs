@@ -13,10 +13,10 @@ use pitstop::domain::command::CommandTarget;
 use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::run::{RunState, StepState};
-use pitstop::engine::session::{self, Launch};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;
 use pitstop::tui::ConnectBackends;
+use pitstop_testkit::User;
 use pitstop_testkit::console::{self, ConsoleDriver, with_console};
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::steps::REBOOT_ACTIONS;
@@ -237,22 +237,17 @@ fn rings_bell_after_long_wait_and_immediately_on_failure() {
 
 /// Starts a reboot of `node` as another user would from a separate process.
 async fn start_other_users_run(env: &TestEnv, node: &str) -> pitstop::engine::Run {
-    use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-    use pitstop::engine::{PlanInput, plan};
+    use pitstop::domain::guard::{Confirmation, Request};
+
     let mut backends = env.backends.clone();
     backends.settings.holder = "bob@there".to_owned();
     backends.settings.state_dir = env.dir.path().join("bob");
-    let facts = PlanInput::fetch(&backends).await.expect("facts");
     let request = Request {
         drain: pitstop::domain::config::DrainOptions::default(),
         lock: pitstop::domain::lock::LockChoice::Take,
         ..Request::new(pitstop::domain::plan::Kind::Reboot, vec![node.into()])
     };
-    let guard_input = GuardInput::from_cluster(&facts.cluster);
-    let policy = pitstop::domain::config::Policy::default();
-    let permit =
-        grant(&policy, &request, guard_input, Confirmation::Typed(node.to_owned())).expect("a permit");
-    session::begin(backends, plan(&request, &facts), permit, Launch::new(OpId(1)).automatic(true))
+    User::new(&backends).confirming(Confirmation::Typed(node.to_owned())).begin(&request).await.run
 }
 
 #[test]

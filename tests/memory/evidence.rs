@@ -1,14 +1,11 @@
 //! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an earlier boot.
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunState, RunView};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::store::resources::{NODES, PODS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -20,17 +17,7 @@ const SLOW_TO_STOP: &str = "[[workload]]\nkind = \"Deployment\"\nnamespace = \"a
 /// Runs `kind` on worker-1 until it ends or needs a decision, and passes each event to `on_event`.
 async fn run(stage: &TestEnv, kind: Kind, mut on_event: impl FnMut(&RunChange, &RunView)) -> RunView {
     let request = Request::new(kind, vec!["worker-1".into()]);
-    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
-    let given = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), given)
-        .expect("a permit");
-    let mut events = session::begin(
-        stage.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    )
-    .events;
+    let mut events = User::new(&stage.backends).begin(&request).await.run.events;
     let mut view = RunView::from_first_event(&events.recv().await.expect("a plan")).expect("a plan");
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(1), events.recv()).await.expect("no hang")

@@ -4,17 +4,17 @@
 //! recovers. The tests run in memory with a paused clock.
 
 use pitstop::backend::clock::now;
-use pitstop::domain::config::{DrainOptions, Policy};
+use pitstop::domain::config::DrainOptions;
 use pitstop::domain::failure::FailureKind;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::{Confirmation, Request};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::domain::time::Stamp;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Run, plan};
+use pitstop::engine::Run;
 use pitstop::sim::api::faults::{Connection, Effect, Faults, RequestFilter, Rule};
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -110,14 +110,11 @@ async fn start_reboot(env: &TestEnv) -> Run {
     let mut backends = env.backends.clone();
     // A fault is injected while each step is waiting.
     backends.settings.confirm = pitstop::domain::config::ConfirmMode::Steps;
-    let facts = PlanInput::fetch(&backends).await.expect("facts");
     let nodes = vec![NodeName::from(NODE)];
     let drain = DrainOptions::default();
     let request = Request { drain, ..Request::new(Kind::Reboot, nodes) };
-    let guard_input = GuardInput::from_cluster(&facts.cluster);
     let confirmation = Confirmation::Typed(NODE.to_owned());
-    let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    session::begin(backends, plan(&request, &facts), permit, Launch::new(OpId(1)).automatic(false))
+    User::new(&backends).confirming(confirmation).automatic(false).begin(&request).await.run
 }
 
 /// Returns whether a step of this kind needs a response from the API server to succeed.

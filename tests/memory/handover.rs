@@ -18,25 +18,22 @@ mod tampering;
 use network::Network;
 use pitstop::backend::kube::Cluster;
 use pitstop::domain::change::Change;
-use pitstop::domain::config::Policy;
 use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunChange, RunEvent, RunState, RunView};
+use pitstop::domain::run::RunState;
+use pitstop::engine::Backends;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::remote_runs::{list_runs, prepare_takeover};
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::reservations::Reservations;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, plan};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::sweep;
+use pitstop_testkit::{RunDriver, User};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-const EVENT_TIMEOUT: Duration = Duration::from_hours(3);
 
 /// Returns the backends of a second user, with a separate state directory and a different context name for the same
 /// cluster.
@@ -52,66 +49,8 @@ fn bobs_backends(env: &TestEnv) -> Backends {
     backends
 }
 
-/// A run with the view and warnings collected from its events.
-struct RunDriver {
-    run: Run,
-    view: Option<RunView>,
-    warnings: Vec<String>,
-}
-
-impl RunDriver {
-    fn new(run: Run) -> Self {
-        Self { run, view: None, warnings: Vec::new() }
-    }
-
-    fn view(&self) -> &RunView {
-        self.view.as_ref().expect("a plan")
-    }
-
-    async fn next_event(&mut self) -> Option<RunEvent> {
-        let event =
-            tokio::time::timeout(EVENT_TIMEOUT, self.run.events.recv()).await.expect("the run hangs")?;
-        match &mut self.view {
-            Some(view) => view.apply(&event),
-            None => self.view = RunView::from_first_event(&event),
-        }
-        if let RunChange::Noted { text, warn: true, .. } = &event.change {
-            self.warnings.push(text.clone());
-        }
-        Some(event)
-    }
-
-    /// Consumes events until a step of this kind starts.
-    async fn wait_for_step(&mut self, kind: StepKind) {
-        while let Some(event) = self.next_event().await {
-            if let RunChange::StepStarted { step, .. } = event.change
-                && self.view().steps[step].step.kind == kind
-            {
-                return;
-            }
-        }
-        panic!("{kind:?} did not begin: {:?}", self.view());
-    }
-
-    /// Consumes the remaining events with the command channel closed, so that a failure ends the run.
-    async fn finish(mut self) -> (RunView, Vec<String>) {
-        self.run.commands = tokio::sync::mpsc::channel(1).0;
-        while self.next_event().await.is_some() {}
-        (self.view.expect("a plan"), self.warnings)
-    }
-}
-
 async fn start_run(backends: &Backends, request: &Request) -> RunDriver {
-    let facts = PlanInput::fetch(backends).await.expect("facts");
-    let confirmation = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), confirmation)
-        .expect("a permit");
-    RunDriver::new(session::begin(
-        backends.clone(),
-        plan(request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    ))
+    User::new(backends).begin(request).await
 }
 
 async fn find_record(backends: &Backends, id: &str) -> Result<Record, Failure> {
@@ -120,19 +59,7 @@ async fn find_record(backends: &Backends, id: &str) -> Result<Record, Failure> {
 }
 
 async fn take_over(backends: &Backends, record: &Record, aborts: bool) -> Result<RunDriver, Failure> {
-    let request = record.request();
-    let facts = PlanInput::fetch(backends).await.expect("facts");
-    let guard_input = if aborts { GuardInput::default() } else { GuardInput::from_cluster(&facts.cluster) };
-    let permit_for = if aborts {
-        PermitPurpose::Undo
-    } else {
-        PermitPurpose::Resume { request_sent: record.may_have_sent_request() }
-    };
-    let confirmation = Confirmation::Flag { context: None };
-    let permit =
-        grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    let continue_run = if aborts { session::abort } else { session::resume };
-    Ok(RunDriver::new(continue_run(backends.clone(), record, permit, Launch::new(OpId(2)).automatic(true))?))
+    User::new(backends).take_over(record, aborts).await
 }
 
 /// Returns the successful evictions. Each includes the pod's UID, because StatefulSet pods reuse their names.
@@ -178,7 +105,7 @@ const SUSPEND_POINTS: [(StepKind, bool); 13] = [
 
 #[tokio::test(start_paused = true)]
 async fn resumes_reboot_elsewhere_from_every_step_and_fences_original_process() {
-    for (index, (kind, wakes_early)) in SUSPEND_POINTS.into_iter().enumerate() {
+    for (index, (kind, wakes_early)) in sweep(3, SUSPEND_POINTS.into_iter().enumerate()) {
         let node = if index % 2 == 0 { "cp-2" } else { "worker-1" };
         let name = format!("{node} lost at {kind:?}");
         let mut env = TestEnv::new("default");

@@ -4,20 +4,19 @@ mod replicas;
 
 use crate::captured::capture_to_string;
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::domain::{ClusterState, GateId};
 use pitstop::engine::gate::{GateInput, evaluate_checks};
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Caller, Prepared, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::api::webhook::Webhook;
 use pitstop::sim::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, STATEFUL_SETS,
 };
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -102,11 +101,8 @@ async fn dialog(env: &TestEnv) -> Prepared {
 async fn run_with(env: &TestEnv, request: &Request, after_forecast: impl Fn()) -> Result<(), String> {
     let policy = Policy::default();
     let prepared = prepare(&env.backends, &policy, request, &Caller::Unattended).await.expect("a plan");
-    let flag = Confirmation::Flag { context: None };
-    let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
     let steps = prepared.plan.steps.clone();
-    let mut run =
-        session::begin(env.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
+    let mut run = User::new(&env.backends).begin_prepared(&prepared).await.expect("a run").run;
     let mut result = Ok(());
     while let Some(event) = run.events.recv().await {
         match event.change {

@@ -9,22 +9,20 @@ mod status;
 
 use pitstop::domain::config::Policy;
 use pitstop::domain::gate::Gate;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop::engine::remote_runs::prepare_takeover;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
+use pitstop::engine::{Backends, Run, journal};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-const YES: Confirmation = Confirmation::Flag { context: None };
 const NODE: &str = "worker-1";
 const CLUSTER: &str = r#"
 [size]
@@ -85,30 +83,15 @@ fn request(kind: Kind, nodes: &[&str]) -> Request {
 }
 
 async fn begin(env: &TestEnv, request: &Request) -> Run {
-    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-    let permit =
-        grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), YES).expect("a permit");
-    session::begin(env.backends.clone(), plan(request, &facts), permit, Launch::new(OpId(1)).automatic(true))
+    User::new(&env.backends).begin(request).await.run
 }
 
 /// Resumes a run with the checks in `accept`, or aborts it if that is `None`.
 async fn take_over(backends: &Backends, view: &RunView, accept: Option<&[&str]>) -> RunView {
     let local = journal::find(&backends.settings.state_dir, Some(view.id.as_str()));
     let record = prepare_takeover(backends, view.id.as_str(), local, drop).await.expect("a journal");
-    let mut request = record.request();
-    request.accept.extend(accept.into_iter().flatten().map(|name| ((*name).to_owned(), "known".to_owned())));
-    let facts = PlanInput::fetch(backends).await.expect("facts");
-    let resuming = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-    let purpose = if accept.is_some() { resuming } else { PermitPurpose::Undo };
-    let world = GuardInput::from_cluster(&facts.cluster);
-    let permit = grant_for(purpose, &Policy::default(), &request, world, YES).expect("a permit");
-    let continue_run = if accept.is_some() { session::resume } else { session::abort };
-    follow(
-        continue_run(backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true)).expect("a run"),
-        |_| false,
-    )
-    .await
-    .0
+    let user = User::new(backends).accepting(accept.unwrap_or_default());
+    follow(user.take_over(&record, accept.is_none()).await.expect("a run").run, |_| false).await.0
 }
 
 /// Follows a run until it ends or needs a decision, and returns it with its warnings. Calls `on_step` when a step of the

@@ -1,30 +1,18 @@
 //! A lock whose renewal is only overdue is renewed before an irreversible change, instead of being reported as lost.
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::service::CommandSpec;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
 /// Runs a reboot step by step. Renewals fail from step `from` on, and succeed slowly once step `until` is confirmed.
 async fn outcome_with_overdue_lock(stage: &TestEnv, from: StepKind, until: StepKind) -> Outcome {
     let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
-    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
-    let given = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), given)
-        .expect("a permit");
-    let mut run = session::begin(
-        stage.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(false),
-    );
+    let mut run = User::new(&stage.backends).automatic(false).begin(&request).await.run;
     let mut view = RunView::from_first_event(&run.events.recv().await.expect("an event")).expect("the plan");
     let renewals = |effect| {
         let verbs = vec!["update".to_owned(), "patch".to_owned()];

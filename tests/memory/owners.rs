@@ -4,16 +4,16 @@ use crate::stop_reason::{follow, other_machine, resume_to_end};
 use pitstop::domain::apps::Application;
 use pitstop::domain::pod_wait::PodWait;
 use pitstop::domain::{
-    Confirmation, DrainOptions, GuardInput, Kind, OpId, Outcome, PodClass, Policy, Replacement, Request,
-    RollOptions, RunChange, RunState, RunView, StepKind, StepState, guard,
+    DrainOptions, Kind, Outcome, PodClass, Replacement, Request, RollOptions, RunChange, RunState, RunView,
+    StepKind, StepState,
 };
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{DrainForecast, PlanInput, Run, plan};
+use pitstop::engine::{DrainForecast, Run};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{
     JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS,
 };
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -103,15 +103,7 @@ async fn begin(env: &TestEnv, kind: Kind, drain: DrainOptions) -> Run {
     let roll =
         (kind == Kind::Roll).then(|| Box::new(RollOptions { canary: false, ..RollOptions::default() }));
     let request = Request { roll, drain, ..Request::new(kind, vec![NODE.into()]) };
-    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-    let (input, yes) = (GuardInput::from_cluster(&facts.cluster), Confirmation::Flag { context: None });
-    let permit = guard::grant(&Policy::default(), &request, input, yes).expect("a permit");
-    session::begin(
-        env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(kind == Kind::Roll),
-    )
+    User::new(&env.backends).automatic(kind == Kind::Roll).begin(&request).await.run
 }
 
 async fn run(env: &TestEnv, kind: Kind, drain: DrainOptions) -> RunView {

@@ -7,17 +7,17 @@ mod setup;
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::{Confirmation, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::Request;
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::{RollAction, RollGroup, RollOptions};
 use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::domain::upgrade::Upgrade;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::service::CommandSpec;
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Backends, Caller, Prepared, prepare};
 use pitstop::sim::store::resources::CONFIG_MAPS;
+use pitstop_testkit::User;
 use pitstop_testkit::console::with_console_sized;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
@@ -58,11 +58,8 @@ async fn run(backends: &Backends, request: &Request) -> Start {
     if let Some(failure) = prepared.refusals.first() {
         return Start::Refused(failure.clone());
     }
-    let flag = Confirmation::Flag { context: None };
-    let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
     let steps = prepared.plan.steps.clone();
-    let mut run =
-        session::begin(backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
+    let mut run = User::new(backends).begin_prepared(&prepared).await.expect("a run").run;
     let is_preparation =
         |kind: StepKind| !kind.is_mutating() || matches!(kind, StepKind::Lock | StepKind::Backup);
     let result = loop {
@@ -202,6 +199,8 @@ async fn upgrade_ignores_a_node_that_has_the_version() {
     let stage = TestEnv::new(
         "[size]\ncontrol_planes = 1\nworkers = 3\n[[node]]\nname = \"worker-1\"\nversion = \"v1.34.3\"\n",
     );
+    // worker-1 needs no upgrade.
+    stage.excuse("success/not-serviced");
     forget_host_key(&stage, "worker-1");
     let request = Request { outage: true, ..upgrade(&["cp-1", "worker-1", "worker-2", "worker-3"]) };
     let prepared = plan(&stage.backends, &request).await;
@@ -211,10 +210,7 @@ async fn upgrade_ignores_a_node_that_has_the_version() {
     assert_eq!(prepared.forecast.as_ref().unwrap().nodes.len(), 3);
     assert!(prepared.estimate.as_ref().unwrap().summary.contains("2 workers"));
 
-    let flag = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &request, prepared.guard_input(), flag).unwrap();
-    let mut run =
-        session::begin(stage.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
+    let mut run = User::new(&stage.backends).begin_prepared(&prepared).await.expect("a run").run;
     drop(run.commands);
     let mut end = None;
     while let Some(event) = run.events.recv().await {

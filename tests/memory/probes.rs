@@ -2,22 +2,19 @@
 //! statistics.
 
 use pitstop::backend::probe::Prober;
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::{Confirmation, Request};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ProbeVerdict, ReportTrigger};
-use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView};
+use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState};
 use pitstop::engine::probe::ProbeRunner;
 use pitstop::engine::report::{RunReport, render_markdown};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
+use pitstop::engine::{Backends, journal};
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::{RunDriver, User};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-
-const HOUR: Duration = Duration::from_hours(1);
 
 /// A fake application that responds in 20ms. While failing, it takes 400ms and fails every other request.
 #[derive(Clone, Default)]
@@ -51,72 +48,15 @@ impl FakeApp {
     }
 }
 
-struct RunDriver {
-    run: Run,
-    view: Option<RunView>,
-    events: Vec<RunEvent>,
-}
-
-impl RunDriver {
-    async fn start(
-        env: &TestEnv,
-        app: &FakeApp,
-        node: &str,
-        confirmation: Confirmation,
-        is_automatic: bool,
-    ) -> Self {
-        let mut backends = env.backends.clone();
-        backends.probes = app.probes();
-        let facts = PlanInput::fetch(&backends).await.expect("facts");
-        let request = Request::new(Kind::Reboot, vec![NodeName::from(node)]);
-        let guard_input = GuardInput::from_cluster(&facts.cluster);
-        let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-        let run = session::begin(
-            backends,
-            plan(&request, &facts),
-            permit,
-            Launch::new(OpId(1)).automatic(is_automatic),
-        );
-        Self { run, view: None, events: Vec::new() }
-    }
-
-    async fn next_event(&mut self) -> Option<RunEvent> {
-        let event = tokio::time::timeout(HOUR, self.run.events.recv()).await.expect("the run hangs")?;
-        match &mut self.view {
-            Some(view) => view.apply(&event),
-            None => self.view = RunView::from_first_event(&event),
-        }
-        self.events.push(event.clone());
-        Some(event)
-    }
-
-    async fn wait_until(&mut self, predicate: impl Fn(&RunChange, &RunView) -> bool) -> RunEvent {
-        loop {
-            let event = self.next_event().await.expect("the expected event");
-            if predicate(&event.change, self.view()) {
-                return event;
-            }
-        }
-    }
-
-    fn view(&self) -> &RunView {
-        self.view.as_ref().expect("the plan is sent first")
-    }
-
-    async fn send(&self, command: RunCommand) {
-        self.run.commands.send(command).await.expect("the run listens");
-    }
-}
-
-fn step_started(kind: StepKind) -> impl Fn(&RunChange, &RunView) -> bool {
-    move |change, view| match change {
-        RunChange::StepStarted { step, .. } => view.steps[*step].step.kind == kind,
-        _ => false,
-    }
-}
-
-fn is_state(expected: RunState) -> impl Fn(&RunChange, &RunView) -> bool {
-    move |change, _| matches!(change, RunChange::State { state, .. } if *state == expected)
+async fn start_reboot(
+    env: &TestEnv,
+    app: &FakeApp,
+    confirmation: Confirmation,
+    is_automatic: bool,
+) -> RunDriver {
+    let backends = Backends { probes: app.probes(), ..env.backends.clone() };
+    let request = Request::new(Kind::Reboot, vec![NodeName::from("worker-1")]);
+    User::new(&backends).confirming(confirmation).automatic(is_automatic).begin(&request).await
 }
 
 fn typed_confirmation() -> Confirmation {
@@ -126,22 +66,18 @@ fn typed_confirmation() -> Confirmation {
 #[tokio::test(start_paused = true)]
 async fn resumed_run_samples_its_probes_before_the_next_step() {
     let (env, app) = (TestEnv::new("default"), FakeApp::default());
-    let mut first = RunDriver::start(&env, &app, "worker-1", typed_confirmation(), true).await;
-    first.wait_until(step_started(StepKind::Reboot)).await;
+    let mut first = start_reboot(&env, &app, typed_confirmation(), true).await;
+    first.wait_for_step(StepKind::Reboot).await;
     app.set_failing(true);
-    first.wait_until(is_state(RunState::Waiting)).await;
+    first.wait_for_state(RunState::Waiting).await;
     first.run.cancel.cancel();
     while first.next_event().await.is_some() {}
 
     let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
-    let (purpose, guard_input) = (PermitPurpose::Resume { request_sent: true }, GuardInput::default());
-    let permit = grant_for(purpose, &Policy::default(), &record.request(), guard_input, typed_confirmation())
-        .expect("a permit");
     let backends = Backends { probes: app.probes(), ..env.backends.clone() };
-    let run =
-        session::resume(backends, &record, permit, Launch::new(OpId(2)).automatic(true)).expect("resumable");
-    let mut second = RunDriver { run, view: None, events: Vec::new() };
-    second.wait_until(is_state(RunState::Waiting)).await;
+    let mut second =
+        User::new(&backends).confirming(typed_confirmation()).resume(&record).await.expect("resumable");
+    second.wait_for_state(RunState::Waiting).await;
     let step = &second.view().steps[second.view().current().expect("a step")];
     assert_eq!((step.step.kind, step.attempts), (StepKind::Verify, 0));
 }
@@ -149,29 +85,29 @@ async fn resumed_run_samples_its_probes_before_the_next_step() {
 #[tokio::test(start_paused = true)]
 async fn failing_probe_ends_automatic_mode_with_reason() {
     let (env, app) = (TestEnv::new("default"), FakeApp::default());
-    let mut run = RunDriver::start(&env, &app, "worker-1", typed_confirmation(), true).await;
-    run.wait_until(step_started(StepKind::Reboot)).await;
+    let mut run = start_reboot(&env, &app, typed_confirmation(), true).await;
+    run.wait_for_step(StepKind::Reboot).await;
     app.set_failing(true);
-    let held = run.wait_until(|change, _| matches!(change, RunChange::Held { .. })).await;
+    let held = run.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
     let mentions_probe =
         |reason: &str| reason.starts_with("probe web.example.org: ") && reason.contains(" in the last 10s");
     assert!(mentions_probe(reason), "{reason}");
     // The steps that wait for the reboot continue. The next one pauses and still shows the reason.
-    run.wait_until(is_state(RunState::Waiting)).await;
+    run.wait_for_state(RunState::Waiting).await;
     assert!(!run.view().automatic);
     let index = run.view().current().expect("a step");
     assert_eq!(run.view().steps[index].step.kind, StepKind::Verify);
     assert!(run.view().held.as_deref().is_some_and(mentions_probe), "{:?}", run.view().held);
     // While the probe fails, automatic mode is refused but steps can be confirmed manually.
     run.send(RunCommand::Automatic).await;
-    let refusal = run.wait_until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
+    let refusal = run.wait_until(|change| matches!(change, RunChange::Noted { warn: true, .. })).await;
     assert!(matches!(&refusal.change, RunChange::Noted { text, .. } if mentions_probe(text)), "{refusal:?}");
     run.send(RunCommand::Confirm(index)).await;
-    run.wait_until(step_started(StepKind::Verify)).await;
+    run.wait_for_step(StepKind::Verify).await;
     app.set_failing(false);
     tokio::time::sleep(Duration::from_secs(15)).await;
-    run.wait_until(is_state(RunState::Waiting)).await;
+    run.wait_for_state(RunState::Waiting).await;
     run.send(RunCommand::Automatic).await;
     while run.next_event().await.is_some() {}
     assert_eq!(run.view().state, RunState::Done);
@@ -184,7 +120,7 @@ async fn failing_probe_ends_automatic_mode_with_reason() {
 #[tokio::test(start_paused = true)]
 async fn healthy_run_reports_statistics_matching_baseline() {
     let (env, app) = (TestEnv::new("default"), FakeApp::default());
-    let mut run = RunDriver::start(&env, &app, "worker-1", typed_confirmation(), true).await;
+    let mut run = start_reboot(&env, &app, typed_confirmation(), true).await;
     while run.next_event().await.is_some() {}
     let view = run.view();
     assert_eq!((view.state, view.held.as_deref()), (RunState::Done, None));
@@ -219,13 +155,13 @@ async fn healthy_run_reports_statistics_matching_baseline() {
 async fn unattended_run_does_not_start_if_probe_already_fails() {
     let (env, app) = (TestEnv::new("default"), FakeApp::default());
     app.set_failing(true);
-    let mut run = RunDriver::start(&env, &app, "worker-1", Confirmation::Flag { context: None }, false).await;
-    let held = run.wait_until(|change, _| matches!(change, RunChange::Held { .. })).await;
+    let mut run = start_reboot(&env, &app, Confirmation::Flag { context: None }, false).await;
+    let held = run.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { step: 0, why: reason, is_repeat: false, .. } = &held.change else {
         panic!("{held:?}")
     };
     assert!(reason.starts_with("probe web.example.org is already failing: "), "{reason}");
-    run.wait_until(is_state(RunState::Waiting)).await;
+    run.wait_for_state(RunState::Waiting).await;
     run.run.cancel.cancel();
     while run.next_event().await.is_some() {}
     assert!(!run.events.iter().any(|event| matches!(event.change, RunChange::StepStarted { .. })));
@@ -234,10 +170,10 @@ async fn unattended_run_does_not_start_if_probe_already_fails() {
 #[tokio::test(start_paused = true)]
 async fn unattended_run_waits_while_application_is_slow() {
     let (env, app) = (TestEnv::new("default"), FakeApp::default());
-    let mut run = RunDriver::start(&env, &app, "worker-1", Confirmation::Flag { context: None }, true).await;
-    run.wait_until(step_started(StepKind::Predict)).await;
+    let mut run = start_reboot(&env, &app, Confirmation::Flag { context: None }, true).await;
+    run.wait_for_step(StepKind::Predict).await;
     app.slow.store(true, Ordering::Relaxed);
-    let warning = run.wait_until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
+    let warning = run.wait_until(|change| matches!(change, RunChange::Noted { warn: true, .. })).await;
     let RunChange::Noted { step, text, .. } = &warning.change else { panic!("{warning:?}") };
     assert!(
         text.contains(" were slow in the last 10s (over 500ms, ")
@@ -250,8 +186,7 @@ async fn unattended_run_waits_while_application_is_slow() {
         tokio::time::sleep(Duration::from_mins(1)).await;
         is_slow.store(false, Ordering::Relaxed);
     });
-    run.wait_until(|change, _| matches!(change, RunChange::StepStarted { step, .. } if *step == waiting))
-        .await;
+    run.wait_until(|change| matches!(change, RunChange::StepStarted { step, .. } if *step == waiting)).await;
     assert!(waited_from.elapsed() > Duration::from_mins(1));
     while run.next_event().await.is_some() {}
     assert_eq!((run.view().state, run.view().held.as_deref()), (RunState::Done, None));

@@ -5,16 +5,16 @@ mod oncall;
 use crate::resolve::fixture::{Fixture, SCENARIO};
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::{Confirmation, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::Request;
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::Remedy;
 use pitstop::domain::roll::{RollAction, RollOptions};
-use pitstop::domain::run::{RunChange, RunState, RunView};
+use pitstop::domain::run::{RunChange, RunState};
 use pitstop::domain::upgrade::Upgrade;
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Caller, prepare};
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -65,30 +65,22 @@ impl Audit {
         let needs_bmc = kind.rules().cuts_power;
         assert_eq!(prepared.refusals.len(), usize::from(needs_bmc), "{kind}: {:?}", prepared.refusals);
         self.warnings.extend(prepared.warnings.iter().map(|warning| format!("plan: {warning}")));
-        let flag = Confirmation::Flag { context: None };
-        let permit = grant(&policy, &request, prepared.guard_input(), flag).expect("a permit");
-        let mut run =
-            session::begin(env.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true));
-        let mut view: Option<RunView> = None;
-        while let Some(event) = run.events.recv().await {
-            match &mut view {
-                Some(view) => view.apply(&event),
-                None => view = RunView::from_first_event(&event),
-            }
-            let current = view.as_ref().expect("a plan");
+        let mut run = User::new(&env.backends).begin_despite_refusals(&request).await;
+        while let Some(event) = run.next_event().await {
+            let current = run.view();
             match event.change {
                 RunChange::StepStarted { step, .. } if current.steps[step].step.kind == StepKind::Join => {
                     env.sim.replace(request.nodes[0].as_str()).expect("a new machine");
                 }
                 RunChange::Noted { text, .. } => self.warnings.push(format!("run: {text}")),
                 RunChange::State { state: RunState::Failed | RunState::Waiting, .. } => {
-                    run.commands = tokio::sync::mpsc::channel(1).0;
+                    run.abandon();
                 }
                 _ => {}
             }
         }
         self.collect(env);
-        let view = view.expect("a run");
+        let view = run.view.expect("a run");
         let states: Vec<_> = view.steps.iter().map(|step| &step.state).collect();
         assert!(needs_bmc || view.state == RunState::Done, "{kind}: {:?} {states:#?}", self.denied);
     }

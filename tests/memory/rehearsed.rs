@@ -4,18 +4,15 @@ use crate::captured::capture_to_string;
 use pitstop::cli::{Action, DrainFlags, Intervals, RollFlags, RunTarget};
 use pitstop::commands::RunFlags;
 use pitstop::commands::rehearse::{Simulation, run_trials};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, grant};
-use pitstop::domain::ids::OpId;
 use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::rehearsal::{Listener, Rehearsal, RehearsedBlock};
 use pitstop::domain::run::RunState;
 use pitstop::engine::report::{RunReport, render_markdown};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, journal, plan, simulations};
+use pitstop::engine::{journal, simulations};
 use pitstop::sim::Scenario;
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
@@ -55,16 +52,7 @@ async fn talos_node_is_rebooted_in_a_rehearsal() {
 /// Performs the real run and returns its duration, final state and PDB blocks.
 async fn run_for_real(env: &TestEnv, flags: &RunFlags) -> (Duration, RunState, Vec<RehearsedBlock>) {
     let request = flags.to_request(&env.backends, LockChoice::Take).await.expect("a request");
-    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-    let confirmation = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), confirmation)
-        .expect("a permit");
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run = User::new(&env.backends).begin(&request).await.run;
     let mut listener = Listener::default();
     while let Some(event) = run.events.recv().await {
         listener.handle_event(&event);

@@ -9,13 +9,12 @@ mod safety;
 use fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::config::DrainOptions;
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{BlockClass, Remedy};
 use pitstop::domain::run::{Outcome, RunChange, RunState};
-use pitstop::engine::plan;
-use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -84,6 +83,8 @@ async fn surge_adds_two_replicas_when_percentage_rounds_up() {
 #[tokio::test(start_paused = true)]
 async fn surge_raises_and_restores_hpa_min_replicas() {
     let fixture = Fixture::new();
+    // The autoscaler scales the Deployment, in its own time.
+    fixture.env.excuse("report/setting");
     let name = "ingress-nginx/ingress-nginx-controller";
     fixture.cordon_node_of("ingress-nginx", "ingress-nginx-controller");
     let view = fixture.run_remedy(name, Remedy::Surge).await;
@@ -287,13 +288,7 @@ async fn concurrent_drain_does_not_use_relaxed_disruption() {
         blocked: true,
         ..Request::new(Kind::Drain, vec![NodeName::from(node.as_str())])
     };
-    let (facts, permit) = fixture.permit(&drain).await;
-    let drain = session::begin(
-        fixture.env.backends.clone(),
-        plan(&drain, &facts),
-        permit,
-        Launch::new(OpId(2)).automatic(true),
-    );
+    let drain = User::new(&fixture.env.backends).op(2).begin(&drain).await.run;
     let cancel = drain.cancel.clone();
     let drained = tokio::spawn(run_to_end(drain, |_| {}));
     tokio::time::sleep(Duration::from_secs(20)).await;

@@ -1,19 +1,17 @@
 //! Tests for resuming and aborting interrupted runs, in memory with a paused clock.
 
-use pitstop::domain::cluster::ClusterState;
-use pitstop::domain::config::{DrainOptions, Policy};
+use pitstop::domain::config::DrainOptions;
 use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, PermitPurpose, Request, grant, grant_for};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::leftover::{LeftoverChange, LeftoverState};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunEvent, RunState, RunView, StepState};
 use pitstop::domain::state_diff::StateDiff;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::report::{RunReport, render_markdown};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, change_status, plan, remote_runs};
+use pitstop::engine::{Backends, Run, change_status, remote_runs};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
@@ -25,16 +23,7 @@ fn reboot_request() -> Request {
 }
 
 async fn start_reboot(backends: &Backends) -> Run {
-    let facts = PlanInput::fetch(backends).await.expect("facts");
-    let guard_input = GuardInput::from_cluster(&facts.cluster);
-    let permit =
-        grant(&Policy::default(), &reboot_request(), guard_input, Confirmation::Flag { context: None });
-    session::begin(
-        backends.clone(),
-        plan(&reboot_request(), &facts),
-        permit.expect("a permit"),
-        Launch::new(OpId(1)).automatic(true),
-    )
+    User::new(backends).begin(&reboot_request()).await.run
 }
 
 /// Collects the view and the warnings from a run's events.
@@ -87,27 +76,8 @@ async fn wait_for_record(env: &TestEnv) -> Record {
     }
 }
 
-async fn grant_permit(backends: &Backends, permit_for: PermitPurpose) -> Permit {
-    let cluster = ClusterState::from_nodes(backends.cluster.list_nodes().await.expect("nodes"));
-    let guard_input = if permit_for == PermitPurpose::Undo {
-        GuardInput::default()
-    } else {
-        GuardInput::from_cluster(&cluster)
-    };
-    let confirmation = Confirmation::Flag { context: None };
-    grant_for(permit_for, &Policy::default(), &reboot_request(), guard_input, confirmation).expect("a permit")
-}
-
 async fn resume_to_end(env: &TestEnv, record: &Record) -> Result<RunLog, Failure> {
-    let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-    let permit = grant_permit(&env.backends, permit_for).await;
-    Ok(run_to_end(session::resume(
-        env.backends.clone(),
-        record,
-        permit,
-        Launch::new(OpId(2)).automatic(true),
-    )?)
-    .await)
+    Ok(run_to_end(User::new(&env.backends).resume(record).await?.run).await)
 }
 
 /// Consumes a run's events with the command channel closed, so that a failure ends the run.
@@ -162,11 +132,9 @@ async fn refuses_to_resume_live_run_or_run_of_other_context() {
     assert!(resume_error(&env, &live_record).await.contains("active in another process"));
     run.cancel.cancel();
     let record = wait_for_record(&env).await;
-    let permit = grant_permit(&env.backends, PermitPurpose::Resume { request_sent: false }).await;
     let mut other = env.backends.clone();
     other.settings.context = "another".into();
-    let failure = session::resume(other, &record, permit, Launch::new(OpId(2)).automatic(true))
-        .expect_err("another context");
+    let failure = User::new(&other).resume(&record).await.expect_err("another context");
     assert!(failure.message.contains("belongs to context"), "{failure}");
 }
 
@@ -199,7 +167,6 @@ async fn resume_fails_if_node_was_deleted_or_replaced() {
     for is_replaced in [false, true] {
         let env = TestEnv::new("default");
         let record = interrupt_at(&env, StepKind::Drain).await;
-        let permit = grant_permit(&env.backends, PermitPurpose::Resume { request_sent: false }).await;
         let store = env.sim.store();
         let nodes = store.list(&NODES, None);
         let found = nodes.iter().find(|node| node["metadata"]["name"] == NODE).expect("the node");
@@ -212,13 +179,17 @@ async fn resume_fails_if_node_was_deleted_or_replaced() {
             }
             store.create(&NODES, fresh).expect("a new node of that name");
         }
-        let run =
-            session::resume(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
-                .expect("resumed");
-        let log = run_to_end(run).await;
-        let message = if is_replaced { "a new node with the same name" } else { "was deleted" };
-        assert!(log.warnings.iter().any(|text| text.contains(message)), "{message}: {:?}", log.warnings);
-        assert_eq!(log.view().state, RunState::Failed);
+        let resumed = User::new(&env.backends).resume(&record).await;
+        if is_replaced {
+            let (view, warnings) = resumed.expect("resumed").finish().await;
+            assert!(
+                warnings.iter().any(|text| text.contains("a new node with the same name")),
+                "{warnings:?}"
+            );
+            assert_eq!(view.state, RunState::Failed);
+        } else {
+            assert_eq!(resumed.expect_err("refused").kind, pitstop::domain::FailureKind::NotFound);
+        }
         assert_eq!(env.sim.machine(NODE).expect("a machine").reboots(), 0);
     }
 }
@@ -243,9 +214,7 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
     let env = TestEnv::new("default");
     let record = interrupt_at(&env, StepKind::Residual).await;
     assert!(record.describe_leftovers().iter().any(|message| message.contains("is cordoned by this run")));
-    let permit = grant_permit(&env.backends, PermitPurpose::Undo).await;
-    let run = session::abort(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
-        .expect("resumed");
+    let run = User::new(&env.backends).abort(&record).await.expect("resumed").run;
     let log = run_to_end(run).await;
     assert_eq!(log.view().state, RunState::Aborted);
     assert!(is_lock_free(&env).await);
@@ -264,16 +233,7 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
 }
 
 async fn abort_to_end(env: &TestEnv, record: &Record) -> RunLog {
-    let guard_input = GuardInput::default();
-    let confirmation = Confirmation::Flag { context: None };
-    let permit =
-        grant_for(PermitPurpose::Undo, &Policy::default(), &record.request(), guard_input, confirmation);
-    let run = session::abort(
-        env.backends.clone(),
-        record,
-        permit.expect("a permit"),
-        Launch::new(OpId(2)).automatic(true),
-    );
+    let run = User::new(&env.backends).abort(record).await.map(|driver| driver.run);
     run_to_end(run.expect("resumed")).await
 }
 
@@ -288,15 +248,7 @@ fn drain_request(nodes: &[&str], parallel: usize) -> Request {
 
 /// Starts a drain and cancels it after `evictions` pods were evicted, to simulate a killed process.
 async fn interrupt_after_evictions(env: &TestEnv, request: &Request, evictions: usize) -> Record {
-    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-    let guard_input = GuardInput::from_cluster(&facts.cluster);
-    let permit = grant(&Policy::default(), request, guard_input, Confirmation::Flag { context: None });
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(request, &facts),
-        permit.expect("a permit"),
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run = User::new(&env.backends).begin(request).await.run;
     while run.events.recv().await.is_some() {
         if accepted_evictions(env).len() >= evictions {
             run.cancel.cancel();
@@ -328,15 +280,7 @@ async fn multi_node_drain_resumes_where_it_stopped() {
                     .any(|remaining| remaining.contains("is cordoned by this run")),
                 "{name}"
             );
-            let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-            let guard_input = GuardInput::from_cluster(&facts.cluster);
-            let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-            let confirmation = Confirmation::Flag { context: None };
-            let permit = grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation)
-                .expect("a permit");
-            let run =
-                session::resume(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
-                    .expect("resumed");
+            let run = User::new(&env.backends).resume(&record).await.expect("resumed").run;
             let log = run_to_end(run).await;
             assert_eq!(log.view().state, RunState::Done, "{name}: {:#?}", log.view());
             let evicted_paths = accepted_evictions(&env);

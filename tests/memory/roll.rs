@@ -7,32 +7,49 @@ mod upgrade;
 mod watch;
 
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::{Confirmation, Request};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::{PauseRole, RollAction, RollOptions};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Run, journal, plan};
+use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
+use pitstop::engine::journal;
+use pitstop::engine::session::{self};
+use pitstop_testkit::driver::describe_run;
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::sized;
 use pitstop_testkit::witness::EvictionChecker;
+use pitstop_testkit::{RunDriver, User};
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use watch::NodeWatcher;
 
 /// A roll in progress, together with a watcher that observes it from the API server's side.
-struct RollDriver {
-    run: Run,
-    view: Option<RunView>,
+struct WatchedRoll {
+    driver: RunDriver,
     stop: CancellationToken,
     watch: tokio::task::JoinHandle<NodeWatcher>,
+}
+
+impl Deref for WatchedRoll {
+    type Target = RunDriver;
+
+    fn deref(&self) -> &RunDriver {
+        &self.driver
+    }
+}
+
+impl DerefMut for WatchedRoll {
+    fn deref_mut(&mut self) -> &mut RunDriver {
+        &mut self.driver
+    }
 }
 
 fn flag_confirmation() -> Confirmation {
     Confirmation::Flag { context: None }
 }
 
-impl RollDriver {
+impl WatchedRoll {
     async fn start(env: &TestEnv, nodes: &[&str], options: RollOptions, confirmation: Confirmation) -> Self {
         let nodes = nodes.iter().map(|name| NodeName::from(*name)).collect();
         let request = Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, nodes) };
@@ -40,56 +57,13 @@ impl RollDriver {
     }
 
     async fn start_request(env: &TestEnv, request: Request, confirmation: Confirmation) -> Self {
-        let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-        let guard_input = GuardInput::from_cluster(&facts.cluster);
-        let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
+        Self::new(env, User::new(&env.backends).confirming(confirmation).begin(&request).await)
+    }
+
+    fn new(env: &TestEnv, driver: RunDriver) -> Self {
         let stop = CancellationToken::new();
         let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
-        let run = session::begin(
-            env.backends.clone(),
-            plan(&request, &facts),
-            permit,
-            Launch::new(OpId(1)).automatic(true),
-        );
-        Self { run, view: None, stop, watch }
-    }
-
-    async fn next_event(&mut self) -> Option<RunEvent> {
-        let limit = Duration::from_hours(12);
-        let event = tokio::time::timeout(limit, self.run.events.recv()).await;
-        let event = event.unwrap_or_else(|_| panic!("the roll hangs: {}", describe_roll(self.view())))?;
-        match &mut self.view {
-            Some(view) => view.apply(&event),
-            None => self.view = RunView::from_first_event(&event),
-        }
-        // Each undo step of an abort needs its own confirmation.
-        if matches!(event.change, RunChange::State { state: RunState::Waiting, .. })
-            && let Some(index) = self.view().current()
-            && self.view().steps[index].is_undo
-        {
-            self.send(RunCommand::Confirm(index)).await;
-        }
-        Some(event)
-    }
-
-    async fn send(&self, command: RunCommand) {
-        self.run.commands.send(command).await.expect("it listens");
-    }
-
-    fn view(&self) -> &RunView {
-        self.view.as_ref().expect("a plan")
-    }
-
-    async fn wait_until(&mut self, predicate: impl Fn(&RunChange) -> bool) -> RunEvent {
-        loop {
-            let event = self
-                .next_event()
-                .await
-                .unwrap_or_else(|| panic!("event not received: {}", describe_roll(self.view())));
-            if predicate(&event.change) {
-                return event;
-            }
-        }
+        Self { driver: driver.confirming_undo(), stop, watch }
     }
 
     /// Runs the roll to its end. Closes the command channel if the roll fails or waits for input, unless it is being
@@ -100,28 +74,13 @@ impl RollDriver {
             if matches!(event.change, RunChange::State { state: RunState::Failed | RunState::Waiting, .. })
                 && !is_undoing
             {
-                self.run.commands = tokio::sync::mpsc::channel(1).0;
+                self.abandon();
             }
         }
         self.stop.cancel();
         let watch = self.watch.await.expect("the watch");
-        (self.view.expect("a plan"), watch)
+        (self.driver.view.expect("a plan"), watch)
     }
-}
-
-/// Formats the state of the roll and its steps for assertion messages.
-fn describe_roll(view: &RunView) -> String {
-    let step = |step: &pitstop::domain::run::StepView| {
-        let node = step.step.node.as_ref().map_or("", NodeName::as_str);
-        let state = match &step.state {
-            StepState::Ended(Outcome::Failed(failure), _) => format!("failed {failure}"),
-            other => format!("{other:?}"),
-        };
-        format!("{} {node}: {state}", step.step.kind.name())
-    };
-    let roll = view.roll.as_ref().map(|roll| (&roll.paced, &roll.queue));
-    let steps: Vec<String> = view.steps.iter().map(step).collect();
-    format!("{:?} {roll:?} held {:?}\n{}", view.state, view.held, steps.join("\n"))
 }
 
 fn no_canary_options() -> RollOptions {
@@ -132,9 +91,9 @@ fn no_canary_options() -> RollOptions {
 async fn rolls_two_workers_sequentially() {
     let env = TestEnv::new("default");
     let roll =
-        RollDriver::start(&env, &["worker-2", "worker-1"], no_canary_options(), flag_confirmation()).await;
+        WatchedRoll::start(&env, &["worker-2", "worker-1"], no_canary_options(), flag_confirmation()).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!((watch.peak_control_planes, watch.peak_workers), (0, 1));
     assert_eq!(watch.order, ["worker-1", "worker-2"]);
     for node in ["worker-1", "worker-2"] {
@@ -145,20 +104,20 @@ async fn rolls_two_workers_sequentially() {
     assert!(view.has_completed(StepKind::Components));
 }
 
-/// Reboots each node of a 50-node cluster exactly once.
+/// Reboots each node exactly once, in a 50-node cluster.
 #[tokio::test(start_paused = true)]
 async fn fleet_roll_respects_unavailability_limits() {
     let env = TestEnv::new("fleet");
     let mut nodes: Vec<String> = (1..=3).map(|number| format!("cp-{number}")).collect();
-    nodes.extend((1..=47).map(|number| format!("worker-{number}")));
+    nodes.extend((1..=sized(7, 47)).map(|number| format!("worker-{number}")));
     let names: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let options = RollOptions { max_unavailable: "3".parse().expect("a quota"), ..RollOptions::default() };
     let stop = CancellationToken::new();
     let witness = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
-    let roll = RollDriver::start(&env, &names, options, flag_confirmation()).await;
+    let roll = WatchedRoll::start(&env, &names, options, flag_confirmation()).await;
     let (view, watch) = roll.finish().await;
     stop.cancel();
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     witness.await.expect("the checker").verify("fleet", &nodes, true);
     for node in &nodes {
         assert_eq!(watch.reboots(node), 1, "{node}");
@@ -178,7 +137,7 @@ fn node_outcome<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
     };
     match &view.steps.iter().find(is_node_run).expect("a node run").state {
         StepState::Ended(outcome, _) => outcome,
-        other => panic!("{node} is {other:?}: {}", describe_roll(view)),
+        other => panic!("{node} is {other:?}: {}", describe_run(view)),
     }
 }
 
@@ -196,8 +155,8 @@ const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
 async fn stops_when_node_does_not_return() {
     let env = TestEnv::new(LOST_WORKER);
     let (view, watch) =
-        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)));
     assert!(
         matches!(node_outcome(&view, "worker-2"), Outcome::Failed(failure) if failure.message.contains("wait for Ready"))
@@ -213,8 +172,8 @@ async fn keep_going_rolls_other_nodes_within_max_unavailable() {
     let env = TestEnv::new(LOST_WORKER);
     let options =
         RollOptions { keep_going: true, max_unavailable: "2".parse().expect("two"), ..no_canary_options() };
-    let (view, watch) = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    let (view, watch) = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert_eq!((watch.reboots("worker-1"), watch.reboots("worker-2"), watch.reboots("worker-3")), (1, 0, 1));
     assert_eq!(watch.peak_workers, 2, "the one that is lost counts");
     assert_eq!(watch.unrestored_nodes(), ["worker-2"]);
@@ -253,8 +212,8 @@ action = { do = "scale", namespace = "shop", name = "ledger", replicas = 2 }
     let env = TestEnv::new(&blocking_pdb_scenario(extra));
     let blocked_node = node_of_pod(&env, "ledger").await;
     let (view, watch) =
-        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     let roll = view.roll.as_ref().expect("a roll");
     let node_run =
         roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its run");
@@ -269,8 +228,8 @@ async fn does_not_touch_node_that_stays_blocked() {
     let env = TestEnv::new(&blocking_pdb_scenario(""));
     let blocked_node = node_of_pod(&env, "ledger").await;
     let (view, watch) =
-        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(
         matches!(node_outcome(&view, &blocked_node), Outcome::Failed(failure) if failure.message.contains("shop/ledger"))
     );
@@ -282,7 +241,7 @@ async fn does_not_touch_node_that_stays_blocked() {
 #[tokio::test(start_paused = true)]
 async fn abort_reverts_current_node_and_all_markers() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| {
         matches!(change, RunChange::Child { child, .. } if matches!(child.change,
         RunChange::StepStarted { step: 6, .. }))
@@ -290,7 +249,7 @@ async fn abort_reverts_current_node_and_all_markers() {
     .await;
     roll.send(RunCommand::Abort).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_run(&view));
     assert_eq!(watch.order, ["worker-1"]);
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 0));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
@@ -307,7 +266,7 @@ async fn drain_only_roll_leaves_nodes_cordoned_unless_aborted() {
     let env = TestEnv::new("default");
     let options = RollOptions { action: RollAction::DrainOnly, ..no_canary_options() };
     let mut roll =
-        RollDriver::start(&env, &["worker-1", "worker-2"], options.clone(), flag_confirmation()).await;
+        WatchedRoll::start(&env, &["worker-1", "worker-2"], options.clone(), flag_confirmation()).await;
     roll.wait_until(|change| {
         matches!(change, RunChange::StepEnded { outcome: Outcome::Done(message), .. }
         if message.starts_with("drained"))
@@ -315,12 +274,14 @@ async fn drain_only_roll_leaves_nodes_cordoned_unless_aborted() {
     .await;
     roll.send(RunCommand::Abort).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_run(&view));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 
-    let (view, watch) =
-        RollDriver::start(&env, &["worker-1", "worker-2"], options, flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, watch) = WatchedRoll::start(&env, &["worker-1", "worker-2"], options, flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.unrestored_nodes(), ["worker-1", "worker-2"]);
     assert!(watch.reboots("worker-1") + watch.reboots("worker-2") == 0);
 }
@@ -329,7 +290,7 @@ async fn drain_only_roll_leaves_nodes_cordoned_unless_aborted() {
 async fn interactive_roll_pauses_after_canary() {
     let env = TestEnv::new("default");
     let confirmation = Confirmation::Typed(WORKERS.len().to_string());
-    let mut roll = RollDriver::start(&env, &WORKERS, RollOptions::default(), confirmation).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, RollOptions::default(), confirmation).await;
     let held = roll.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     assert!(matches!(held.change, RunChange::Held { why: reason, .. } if reason.contains("canary worker-1")));
     roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
@@ -337,7 +298,7 @@ async fn interactive_roll_pauses_after_canary() {
     assert!(next.is_err(), "nothing begins: {next:?}");
     roll.send(RunCommand::Automatic).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", self::describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", self::describe_run(&view));
     assert_eq!(watch.order, WORKERS);
 }
 
@@ -345,12 +306,12 @@ async fn interactive_roll_pauses_after_canary() {
 async fn node_interval_can_change_during_roll() {
     let env = TestEnv::new("default");
     let options = RollOptions { node_interval: Duration::from_hours(5), ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
     let before = tokio::time::Instant::now();
     roll.send(RunCommand::Interval { role: PauseRole::Worker, quiet: Duration::from_secs(7) }).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert!(before.elapsed() < Duration::from_hours(1), "{:?}", before.elapsed());
     assert_eq!(watch.order.len(), 3);
     let roll = view.roll.expect("a roll");
@@ -362,7 +323,7 @@ async fn node_interval_can_change_during_roll() {
 async fn resumes_interrupted_roll() {
     let env = TestEnv::new("default");
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
-    let mut roll = RollDriver::start(&env, &nodes, RollOptions::default(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &nodes, RollOptions::default(), flag_confirmation()).await;
     // Wait until the second node's reboot has been requested.
     let mut reboot_requests = 0;
     while reboot_requests < 2 {
@@ -372,23 +333,15 @@ async fn resumes_interrupted_roll() {
     }
     roll.run.cancel.cancel();
     let (view, _) = roll.finish().await;
-    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!(view.left.iter().any(|leftover| leftover.contains("cp-3")), "{:?}", view.left);
 
     let path = journal::directory(&env.backends.settings.state_dir).join(format!("{}.jsonl", view.id));
     let record = journal::read(&path).expect("its journal");
     assert!(record.may_have_sent_request());
-    let guard_input = GuardInput::default();
-    let permit_for = PermitPurpose::Resume { request_sent: true };
-    let permit =
-        grant_for(permit_for, &Policy::default(), &record.request(), guard_input, flag_confirmation())
-            .expect("a permit");
-    let stop = CancellationToken::new();
-    let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
-    let run = session::resume(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
-        .expect("gone on with");
-    let (view, watch) = RollDriver { run, view: None, stop, watch }.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let run = User::new(&env.backends).resume(&record).await.expect("resumed");
+    let (view, watch) = WatchedRoll::new(&env, run).finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.roles_overlapped), (1, 1, false));
     let reboots = |node: &str| watch.reboots(node);
     assert_eq!(reboots("cp-2"), 0, "it was done before");

@@ -259,7 +259,6 @@ fn block_that_is_resolved_ahead_never_stalls_the_update() {
         console.type_text("2").await;
         console.wait_for_dialog("shop/web: surge?").await;
         console.type_text("y6").await;
-        tokio::time::sleep(HOUR).await;
         console.wait_for("complete: 12 of 12").await;
         console.type_text("q").await;
     });

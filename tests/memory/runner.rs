@@ -17,14 +17,13 @@ use job::{TestJob, WAIT};
 use pitstop::commands::headless::Exit;
 use pitstop::domain::guard::grant_for;
 use pitstop::domain::{
-    Confirmation, GuardInput, LeaseRow, OpId, Outcome, Permit, PermitPurpose, Policy, RunChange, RunEvent,
-    RunState,
+    Confirmation, GuardInput, LeaseRow, Outcome, Permit, PermitPurpose, Policy, RunChange, RunEvent, RunState,
 };
 use pitstop::engine::remote_runs::{list_runs, prepare_takeover};
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Record, journal};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -93,16 +92,7 @@ async fn take_over_as_person(env: &TestEnv, aborts: bool) {
     let id = stored_runs(env).await[0].header.run.to_string();
     let local = journal::find(&env.backends.settings.state_dir, Some(&id));
     let record = prepare_takeover(&env.backends, &id, local, drop).await.expect("its copy");
-    let purpose = if aborts { PermitPurpose::Undo } else { PermitPurpose::Resume { request_sent: true } };
-    let take_over = if aborts { session::abort } else { session::resume };
-    let mut run = take_over(
-        env.backends.clone(),
-        &record,
-        grant_permit(purpose, &record),
-        Launch::new(OpId(2)).automatic(true),
-    )
-    .unwrap();
-    while run.events.recv().await.is_some() {}
+    User::new(&env.backends).take_over(&record, aborts).await.unwrap().wait_for_end().await;
 }
 
 /// Runs a pod on cp-1 that receives SIGTERM when its first reboot has been accepted.

@@ -7,119 +7,28 @@ mod replacement;
 
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, SshOptions};
-use pitstop::domain::config::Policy;
 use pitstop::domain::gate::Verdict;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::Request;
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
+use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
+use pitstop::engine::{Backends, journal};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{LEASES, NODES};
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::{RunDriver, User};
 use serde_json::json;
 use std::time::Duration;
 
-/// A run under test, with a view built from the events received so far.
-struct RunDriver {
-    run: Run,
-    view: Option<RunView>,
-}
-
-impl RunDriver {
-    async fn start(env: &TestEnv, kind: Kind, node: &str, is_automatic: bool) -> Self {
-        Self::start_with_backends(env.backends.clone(), kind, node, is_automatic).await
-    }
-
-    async fn start_with_backends(backends: Backends, kind: Kind, node: &str, is_automatic: bool) -> Self {
-        let plan_input = PlanInput::fetch(&backends).await.expect("facts");
-        let nodes = vec![NodeName::from(node)];
-        let request = Request::new(kind, nodes);
-        let guard_input = GuardInput::from_cluster(&plan_input.cluster);
-        let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None });
-        let run = session::begin(
-            backends,
-            plan(&request, &plan_input),
-            permit.expect("a permit"),
-            Launch::new(OpId(1)).automatic(is_automatic),
-        );
-        Self { run, view: None }
-    }
-
-    async fn next_event(&mut self) -> Option<RunEvent> {
-        let timeout = Duration::from_hours(1);
-        let event = tokio::time::timeout(timeout, self.run.events.recv()).await.expect("the run hangs")?;
-        match &mut self.view {
-            Some(view) => view.apply(&event),
-            None => self.view = RunView::from_first_event(&event),
-        }
-        // Each undo step of an abort needs its own confirmation.
-        if matches!(event.change, RunChange::State { state: RunState::Waiting, .. })
-            && let Some(index) = self.view.as_ref().and_then(RunView::current)
-            && self.view().steps[index].is_undo
-        {
-            self.send(RunCommand::Confirm(index)).await;
-        }
-        Some(event)
-    }
-
-    /// Consumes events until one matches `predicate`, and returns it.
-    async fn wait_until(&mut self, predicate: impl Fn(&RunChange) -> bool) -> RunEvent {
-        loop {
-            let event = self.next_event().await.expect("the expected event");
-            if predicate(&event.change) {
-                return event;
-            }
-        }
-    }
-
-    async fn wait_for_state(&mut self, expected: RunState) -> RunEvent {
-        self.wait_until(|change| matches!(change, RunChange::State { state, .. } if *state == expected)).await
-    }
-
-    async fn wait_for_step(&mut self, kind: StepKind) {
-        loop {
-            let event = self.next_event().await.expect("the step never began");
-            if let RunChange::StepStarted { step, .. } = event.change
-                && self.view().steps[step].step.kind == kind
-            {
-                return;
-            }
-        }
-    }
-
-    async fn finish(&mut self) -> RunState {
-        while self.next_event().await.is_some() {}
-        self.view().state
-    }
-
-    async fn send(&self, command: RunCommand) {
-        self.run.commands.send(command).await.expect("it listens");
-    }
-
-    fn view(&self) -> &RunView {
-        self.view.as_ref().expect("a plan")
-    }
-
-    fn current_step(&self) -> StepKind {
-        let index = self.view().current().expect("a step");
-        self.view().steps[index].step.kind
-    }
-
-    fn outcome(&self, kind: StepKind) -> &Outcome {
-        let step = self.view().steps.iter().find(|view| view.step.kind == kind).expect("a step");
-        match &step.state {
-            StepState::Ended(outcome, _) => outcome,
-            other => panic!("{kind:?} is {other:?}"),
-        }
-    }
+async fn start(backends: &Backends, kind: Kind, node: &str, is_automatic: bool) -> RunDriver {
+    let request = Request::new(kind, vec![NodeName::from(node)]);
+    User::new(backends).automatic(is_automatic).begin(&request).await.confirming_undo()
 }
 
 #[tokio::test(start_paused = true)]
 async fn ignores_confirmation_for_another_step() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", false).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", false).await;
     driver.wait_for_state(RunState::Waiting).await;
     driver.send(RunCommand::Confirm(1)).await;
     driver.send(RunCommand::Confirm(5)).await;
@@ -135,7 +44,7 @@ async fn automatic_mode_stops_on_warning() {
     let pods = env.backends.cluster.list_pods().await.expect("pods");
     let pod = pods.all().find(|pod| pod.key.name.starts_with("ledger")).expect("a blocked pod");
     let node = pod.node.clone().expect("placed");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, node.as_str(), true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, node.as_str(), true).await;
     loop {
         let event = driver.next_event().await.expect("an event");
         match event.change {
@@ -159,20 +68,20 @@ async fn automatic_mode_stops_on_warning() {
 #[tokio::test(start_paused = true)]
 async fn pause_takes_effect_after_current_step() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Lock).await;
     driver.send(RunCommand::Pause).await;
     driver.wait_for_state(RunState::Paused).await;
     assert!(matches!(driver.outcome(StepKind::Lock), Outcome::Done(_)));
     driver.send(RunCommand::Abort).await;
-    assert_eq!(driver.finish().await, RunState::Aborted);
+    assert_eq!(driver.wait_for_end().await, RunState::Aborted);
     assert!(driver.view().left.is_empty(), "{:?}", driver.view().left);
 }
 
 #[tokio::test(start_paused = true)]
 async fn rejects_skipping_required_step() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", false).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", false).await;
     driver.wait_for_state(RunState::Waiting).await;
     driver.send(RunCommand::Skip).await;
     let refused = driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
@@ -190,7 +99,8 @@ async fn retry_succeeds_after_cause_is_removed() {
         "spec": { "holderIdentity": "bob", "leaseDurationSeconds": 3600, "renewTime": store.now_micro() },
     });
     store.create(&LEASES, lease).expect("a lease");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let mut driver = User::new(&env.backends).begin_despite_refusals(&request).await;
     driver.wait_for_state(RunState::Failed).await;
     assert!(matches!(driver.outcome(StepKind::Preflight), Outcome::Failed(_)));
     store.remove(&LEASES, "kube-system", "pitstop");
@@ -200,7 +110,7 @@ async fn retry_succeeds_after_cause_is_removed() {
     assert_eq!(driver.view().steps[0].attempts, 2);
     // After a failure the run is in step-by-step mode.
     driver.send(RunCommand::Automatic).await;
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,13 +118,13 @@ async fn interrupted_drain_sends_no_more_evictions() {
     let env = TestEnv::new("default");
     let evictions =
         || env.sim.store().audit_log().iter().filter(|line| line.path.ends_with("/eviction")).count();
-    let mut driver = RunDriver::start(&env, Kind::Drain, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
     driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
     let start = tokio::time::Instant::now();
     driver.run.cancel.cancel();
     let at_cancel = evictions();
-    assert_eq!(driver.finish().await, RunState::Interrupted);
+    assert_eq!(driver.wait_for_end().await, RunState::Interrupted);
     assert!(start.elapsed() < Duration::from_millis(100), "{:?}", start.elapsed());
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(evictions(), at_cancel);
@@ -224,12 +134,12 @@ async fn interrupted_drain_sends_no_more_evictions() {
 #[tokio::test(start_paused = true)]
 async fn journal_matches_live_events() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Cordon).await;
     let records = journal::list(&env.backends.settings.state_dir);
     let active = records.first().expect("a journal").as_ref().expect("readable");
     assert!(active.is_alive && !active.is_unfinished());
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
     drop(driver.run.commands);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let records = journal::list(&env.backends.settings.state_dir);
@@ -249,8 +159,8 @@ async fn unwritable_journal_prevents_changes() {
     let env = TestEnv::new("default");
     let mut backends = env.backends.clone();
     backends.settings.state_dir = "/proc/nowhere".into();
-    let mut driver = RunDriver::start_with_backends(backends, Kind::Cordon, "worker-1", true).await;
-    assert_eq!(driver.finish().await, RunState::Failed);
+    let mut driver = start(&backends, Kind::Cordon, "worker-1", true).await;
+    assert_eq!(driver.wait_for_end().await, RunState::Failed);
     let Outcome::Failed(failure) = driver.outcome(StepKind::Cordon) else { panic!("{:?}", driver.view()) };
     assert!(failure.message.contains("journal"), "{failure}");
     let node = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
@@ -262,19 +172,19 @@ async fn panicking_step_fails() {
     let env = TestEnv::new("default");
     let broken = Hosts::new(SshOptions::default(), Dialer::new(|_| panic!("a defect")));
     let backends = Backends { hosts: Some(broken), ..env.backends.clone() };
-    let mut driver = RunDriver::start_with_backends(backends, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_state(RunState::Failed).await;
     let Outcome::Failed(failure) = driver.outcome(StepKind::Preflight) else { panic!("{:?}", driver.view()) };
     assert!(failure.to_line().contains("crashed: a defect"), "{failure}");
     driver.send(RunCommand::Abort).await;
-    assert_eq!(driver.finish().await, RunState::Aborted);
+    assert_eq!(driver.wait_for_end().await, RunState::Aborted);
 }
 
 #[tokio::test(start_paused = true)]
 async fn retry_does_not_repeat_reboot_that_reported_failure() {
     let env = TestEnv::new("default");
     env.sim.host("worker-1").expect("a host").update_faults(|faults| faults.reboot_denied_in_vain = true);
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_state(RunState::Failed).await;
     assert_eq!(driver.current_step(), StepKind::Reboot);
     tokio::time::sleep(Duration::from_mins(5)).await;
@@ -283,7 +193,7 @@ async fn retry_does_not_repeat_reboot_that_reported_failure() {
     let Outcome::Done(message) = driver.outcome(StepKind::Reboot) else { panic!("{:?}", driver.view()) };
     assert!(message.contains("has already rebooted"), "{message}");
     driver.send(RunCommand::Automatic).await;
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
     assert_eq!(env.sim.machine("worker-1").expect("a machine").reboots(), 1);
 }
 
@@ -292,10 +202,10 @@ async fn treats_refused_logins_as_shutdown() {
     let env = TestEnv::new("default");
     let host = env.sim.host("worker-1").expect("a host");
     host.update_faults(|faults| faults.no_logins_while_stopping = true);
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     let is_login_refused = |change: &RunChange| matches!(change, RunChange::Progressed { progress, .. } if progress.text.contains("SSH login refused"));
     driver.wait_until(is_login_refused).await;
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,7 +218,7 @@ async fn cordon_cancelled_during_read_sends_no_patch() {
             ..RequestFilter::default()
         };
         let slow = Rule::always(reads, Effect::DelayMs(400));
-        let mut driver = RunDriver::start(&env, Kind::Cordon, "worker-1", true).await;
+        let mut driver = start(&env.backends, Kind::Cordon, "worker-1", true).await;
         env.sim.faults().add(slow);
         driver.wait_for_step(StepKind::Cordon).await;
         // The step reads the node, and the cordon call then reads it again.
@@ -318,7 +228,7 @@ async fn cordon_cancelled_during_read_sends_no_patch() {
         } else {
             driver.run.cancel.cancel();
         }
-        driver.finish().await;
+        driver.wait_for_end().await;
         tokio::time::sleep(Duration::from_mins(1)).await;
         let patches = env.sim.store().audit_log();
         let patches: Vec<_> = patches.iter().filter(|line| line.path.ends_with("/nodes/worker-1")).collect();
@@ -336,12 +246,12 @@ async fn preserves_concurrent_cordon_by_another_user() {
     };
     let throttle = Rule { times: Some(1), ..Rule::always(patches, Effect::Throttle(5)) };
     env.sim.faults().add(throttle);
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Cordon).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let cordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = json!(true);
     env.sim.store().modify(&NODES, "", "worker-1", cordon).expect("the node");
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
     let Outcome::Skipped(reason) = driver.outcome(StepKind::Cordon) else { panic!("{:?}", driver.view()) };
     let message = reason.message();
     assert!(message.contains("was just cordoned"), "{message}");
@@ -352,7 +262,7 @@ async fn preserves_concurrent_cordon_by_another_user() {
 #[tokio::test(start_paused = true)]
 async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", false).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", false).await;
     // Stall the step before it starts, or the request can get ahead of this task.
     driver.wait_for_state(RunState::Waiting).await;
     while driver.current_step() != StepKind::Reboot {
@@ -366,7 +276,7 @@ async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
     let machine = env.sim.machine("worker-1").expect("a machine");
     let boot = machine.boot_id();
     driver.run.cancel.cancel();
-    assert_eq!(driver.finish().await, RunState::Interrupted);
+    assert_eq!(driver.wait_for_end().await, RunState::Interrupted);
     assert_eq!((machine.boot_id(), machine.reboots()), (boot, 0));
     assert!(driver.view().left.iter().all(|line| !line.contains("a reboot of")), "{:?}", driver.view().left);
 }
@@ -374,7 +284,7 @@ async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
 #[tokio::test(start_paused = true)]
 async fn second_abort_does_not_cancel_undo() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
     let reads = RequestFilter {
         verbs: vec!["get".into()],
@@ -388,7 +298,7 @@ async fn second_abort_does_not_cancel_undo() {
     driver.wait_until(|change| matches!(change, RunChange::Undoing { .. })).await;
     driver.wait_for_step(StepKind::Uncordon).await;
     driver.send(RunCommand::Abort).await;
-    assert_eq!(driver.finish().await, RunState::Aborted);
+    assert_eq!(driver.wait_for_end().await, RunState::Aborted);
     let node = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     assert!(!node.cordoned, "{:?}", driver.view().left);
 }
@@ -396,7 +306,7 @@ async fn second_abort_does_not_cancel_undo() {
 #[tokio::test(start_paused = true)]
 async fn emits_waiting_state_after_each_command() {
     let env = TestEnv::new("default");
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", false).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", false).await;
     driver.wait_for_state(RunState::Waiting).await;
     driver.send(RunCommand::Skip).await;
     driver.wait_for_state(RunState::Waiting).await;
@@ -412,15 +322,15 @@ async fn emits_waiting_state_after_each_command() {
 #[tokio::test(start_paused = true)]
 async fn new_run_adopts_leftovers_of_interrupted_run() {
     let env = TestEnv::new("default");
-    let mut first = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut first = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     first.wait_for_step(StepKind::Recheck).await;
     first.run.cancel.cancel();
-    assert_eq!(first.finish().await, RunState::Interrupted);
+    assert_eq!(first.wait_for_end().await, RunState::Interrupted);
     let node = env.sim.store().get(&NODES, "", "worker-1").expect("a node");
     assert_eq!(node["spec"]["unschedulable"], json!(true));
 
-    let mut second = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
-    assert_eq!(second.finish().await, RunState::Done);
+    let mut second = start(&env.backends, Kind::Reboot, "worker-1", true).await;
+    assert_eq!(second.wait_for_end().await, RunState::Done);
     assert!(second.view().left.is_empty(), "{:?}", second.view().left);
     let node = env.sim.store().get(&NODES, "", "worker-1").expect("a node");
     assert_ne!(node["spec"]["unschedulable"], json!(true), "{}", node["metadata"]["annotations"]);
@@ -436,7 +346,8 @@ async fn accepting_check_requires_reason_and_overridable_failure() {
         ..RequestFilter::default()
     };
     env.sim.faults().add(Rule::always(updates, Effect::Forbid));
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let mut driver = User::new(&env.backends).begin_despite_refusals(&request).await;
     driver.wait_for_state(RunState::Failed).await;
     let accept = |gate: &str, reason: &str| RunCommand::Accept {
         step: 0,
@@ -465,7 +376,7 @@ async fn accepting_check_requires_reason_and_overridable_failure() {
     let accepted = Some(Verdict::Accepted("read the role".into()));
     assert_eq!(permissions_verdict(&driver, 0), accepted);
     driver.send(RunCommand::Automatic).await;
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
     let recheck = driver.view().steps.iter().position(|view| view.step.kind == StepKind::Recheck);
     assert_eq!(permissions_verdict(&driver, recheck.expect("a step")), accepted, "for the whole run");
 }
@@ -474,14 +385,14 @@ async fn accepting_check_requires_reason_and_overridable_failure() {
 async fn settle_time_can_change_during_step() {
     let mut env = TestEnv::new("default");
     env.backends.settings.timing.settle = Duration::from_secs(15);
-    let mut driver = RunDriver::start(&env, Kind::Reboot, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Settle).await;
     let start = tokio::time::Instant::now();
     driver.send(RunCommand::Settle(Duration::from_hours(2))).await;
     driver.wait_until(|change| matches!(change, RunChange::Decided { .. })).await;
     tokio::time::sleep(Duration::from_mins(90)).await;
     driver.send(RunCommand::Settle(Duration::from_mins(100))).await;
-    assert_eq!(driver.finish().await, RunState::Done);
+    assert_eq!(driver.wait_for_end().await, RunState::Done);
     let elapsed = start.elapsed();
     assert!(elapsed >= Duration::from_mins(100) && elapsed < Duration::from_mins(103), "{elapsed:?}");
 }

@@ -2,15 +2,13 @@
 //! simulated cluster, mostly with a paused clock.
 
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::Request;
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
 use pitstop::engine::service::{CommandSpec, RebootMethod};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
@@ -28,32 +26,18 @@ async fn run_reboot(
 ) -> RunView {
     let request =
         Request { lock: LockChoice::default(), ..Request::new(Kind::Reboot, vec![NodeName::from(node)]) };
-    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
-    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
-    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None })
-        .expect("a permit");
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &plan_input),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
-    let mut view: Option<RunView> = None;
-    while let Some(event) = run.events.recv().await {
-        match &mut view {
-            Some(view) => view.apply(&event),
-            None => view = RunView::from_first_event(&event),
-        }
+    let mut run = User::new(&env.backends).begin(&request).await;
+    while let Some(event) = run.next_event().await {
         let is_failed = matches!(event.change, RunChange::State { state: RunState::Failed, .. });
         match on_event(&event) {
             // Cancel the whole run, as a signal would.
-            Some(RunCommand::Abort) => run.cancel.cancel(),
-            Some(command) => run.commands.send(command).await.expect("the run listens"),
-            None if is_failed => run.cancel.cancel(),
+            Some(RunCommand::Abort) => run.run.cancel.cancel(),
+            Some(command) => run.send(command).await,
+            None if is_failed => run.run.cancel.cancel(),
             None => {}
         }
     }
-    view.expect("a run")
+    run.view.expect("a run")
 }
 
 fn describe_outcome(view: &RunView, kind: StepKind) -> String {

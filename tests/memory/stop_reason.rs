@@ -1,23 +1,20 @@
 //! A resumed run checks again whatever stopped it, and never takes its own damage as the baseline.
 
 use pitstop::domain::change::Change;
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::remote_runs::prepare_takeover;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, journal, plan};
+use pitstop::engine::{Backends, Run, journal};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{NODES, PODS, STATEFUL_SETS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-const YES: Confirmation = Confirmation::Flag { context: None };
 const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
 
 /// Three members without a PDB, one on each of the first three workers.
@@ -102,33 +99,19 @@ pub(crate) async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> R
 async fn begin(stage: &TestEnv, kind: Kind, canary: bool) -> Run {
     let roll = (kind == Kind::Roll).then(|| Box::new(RollOptions { canary, ..RollOptions::default() }));
     let request = Request { roll, ..Request::new(kind, WORKERS.map(Into::into).to_vec()) };
-    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
-    let permit =
-        grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), YES).expect("a permit");
-    session::begin(
-        stage.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(kind == Kind::Roll),
-    )
+    User::new(&stage.backends).automatic(kind == Kind::Roll).begin(&request).await.run
 }
 
 async fn resumed(backends: &Backends, view: &RunView, accept: &[&str]) -> Run {
     let local = journal::find(&backends.settings.state_dir, Some(view.id.as_str()));
     let record = prepare_takeover(backends, view.id.as_str(), local, drop).await.expect("a journal");
-    let mut request = record.request();
-    request.accept.extend(accept.iter().map(|name| ((*name).to_owned(), "known".to_owned())));
-    let facts = PlanInput::fetch(backends).await.expect("facts");
-    let purpose = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-    let world = GuardInput::from_cluster(&facts.cluster);
-    let permit = grant_for(purpose, &Policy::default(), &request, world, YES).expect("a permit");
-    session::resume(
-        backends.clone(),
-        &record,
-        permit,
-        Launch::new(OpId(2)).automatic(view.kind == Kind::Roll),
-    )
-    .expect("resumable")
+    User::new(backends)
+        .accepting(accept)
+        .automatic(view.kind == Kind::Roll)
+        .resume(&record)
+        .await
+        .expect("resumable")
+        .run
 }
 
 pub(crate) async fn resume_to_end(backends: &Backends, view: &RunView, accept: &[&str]) -> RunView {

@@ -3,14 +3,13 @@
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::host::{Hosts, SshOptions};
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{RunChange, RunState, RunView};
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{Caller, CheckPurpose, GateInput, prepare};
 use pitstop::sim::store::resources::{NODES, SERVICES};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -48,11 +47,7 @@ impl Timed {
 async fn run(env: &TestEnv, request: Request, caller: Caller, mut fault: Option<(u64, Value)>) -> Timed {
     let (began, policy) = (Instant::now(), Policy::default());
     let prepared = prepare(&env.backends, &policy, &request, &caller).await.expect("a plan");
-    let flag = Confirmation::Flag { context: None };
-    let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
-    let mut events =
-        session::begin(env.backends.clone(), prepared.plan, permit, Launch::new(OpId(1)).automatic(true))
-            .events;
+    let mut events = User::new(&env.backends).begin_prepared(&prepared).await.expect("a run").run.events;
     let mut view = RunView::from_first_event(&events.recv().await.expect("a plan")).expect("a plan");
     let (mut started, mut took, mut notes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     while let Some(event) = events.recv().await {

@@ -1,19 +1,15 @@
 //! Tests for automatic runs that reach the end of their maintenance window, on a paused clock.
 
 use pitstop::backend::clock::now;
-use pitstop::domain::config::{DrainOptions, Policy};
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::guard::{Confirmation, Request};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::Kind;
-use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView};
+use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState};
 use pitstop::domain::time::Stamp;
 use pitstop::domain::window::{Window, WindowState, Windows};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Run, plan};
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::{RunDriver, User};
 use std::time::Duration;
-
-const HOUR: Duration = Duration::from_hours(1);
 
 /// Sleeps until a full minute is exactly `remaining` ahead, and returns that minute.
 pub async fn align_to_minute(remaining: Duration) -> Stamp {
@@ -34,69 +30,34 @@ pub fn daily_window(from: Stamp, to: Stamp) -> Windows {
     Windows(vec![Window::new(&[], &format_time(from), &format_time(to), "UTC").expect("a window")])
 }
 
-struct RunDriver {
-    run: Run,
-    view: Option<RunView>,
+async fn start(
+    env: &TestEnv,
+    kind: Kind,
+    nodes: &[&str],
+    windows: Windows,
+    confirmation: Confirmation,
+) -> RunDriver {
+    let mut backends = env.backends.clone();
+    backends.settings.timing.windows = windows;
+    let request = Request::new(kind, nodes.iter().map(|node| NodeName::from(*node)).collect());
+    User::new(&backends).confirming(confirmation).begin(&request).await
 }
 
-impl RunDriver {
-    async fn start(
-        env: &TestEnv,
-        kind: Kind,
-        nodes: &[&str],
-        windows: Windows,
-        confirmation: Confirmation,
-    ) -> Self {
-        let mut backends = env.backends.clone();
-        backends.settings.timing.windows = windows;
-        let plan_input = PlanInput::fetch(&backends).await.expect("facts");
-        let nodes = nodes.iter().map(|node| NodeName::from(*node)).collect();
-        let drain = DrainOptions::default();
-        let request = Request { drain, ..Request::new(kind, nodes) };
-        let guard_input = GuardInput::from_cluster(&plan_input.cluster);
-        let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-        Self {
-            run: session::begin(
-                backends,
-                plan(&request, &plan_input),
-                permit,
-                Launch::new(OpId(1)).automatic(true),
-            ),
-            view: None,
+/// Consumes events until one matches `predicate`. Also returns the start time of each step until then and whether that
+/// step makes changes.
+async fn steps_until(
+    driver: &mut RunDriver,
+    predicate: impl Fn(&RunChange) -> bool,
+) -> (RunEvent, Vec<(Stamp, bool)>) {
+    let first = driver.events.len();
+    let last = driver.wait_until(predicate).await;
+    let mut started = Vec::new();
+    for event in &driver.events[first..] {
+        if let RunChange::StepStarted { step, .. } = event.change {
+            started.push((event.at, driver.view().steps[step].step.kind.is_mutating()));
         }
     }
-
-    async fn next_event(&mut self) -> Option<RunEvent> {
-        let event = tokio::time::timeout(HOUR, self.run.events.recv()).await.expect("the run hangs")?;
-        match &mut self.view {
-            Some(view) => view.apply(&event),
-            None => self.view = RunView::from_first_event(&event),
-        }
-        Some(event)
-    }
-
-    /// Consumes events until one matches `predicate`. Also returns the start time of each step until then and whether
-    /// that step makes changes.
-    async fn wait_until(&mut self, predicate: impl Fn(&RunChange) -> bool) -> (RunEvent, Vec<(Stamp, bool)>) {
-        let mut started = Vec::new();
-        loop {
-            let event = self.next_event().await.expect("the expected event");
-            if let RunChange::StepStarted { step, .. } = event.change {
-                started.push((event.at, self.view().steps[step].step.kind.is_mutating()));
-            }
-            if predicate(&event.change) {
-                return (event, started);
-            }
-        }
-    }
-
-    fn view(&self) -> &RunView {
-        self.view.as_ref().expect("the plan is sent first")
-    }
-
-    async fn send(&self, command: RunCommand) {
-        self.run.commands.send(command).await.expect("the run listens");
-    }
+    (last, started)
 }
 
 fn is_held(change: &RunChange) -> bool {
@@ -113,15 +74,10 @@ async fn no_mutating_step_starts_automatically_after_window_closes() {
     // The window closes before the drain can finish.
     let closes = align_to_minute(Duration::from_mins(1)).await;
     let opens = Stamp(closes.0 - 3_600_000);
-    let mut driver = RunDriver::start(
-        &env,
-        Kind::Reboot,
-        &["cp-1"],
-        daily_window(opens, closes),
-        Confirmation::Typed("cp-1".into()),
-    )
-    .await;
-    let (held, started) = driver.wait_until(is_held).await;
+    let mut driver =
+        start(&env, Kind::Reboot, &["cp-1"], daily_window(opens, closes), Confirmation::Typed("cp-1".into()))
+            .await;
+    let (held, started) = steps_until(&mut driver, is_held).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
     assert_eq!(*reason, format!("window closed at {} UTC", format_time(closes)));
     assert!(held.at >= closes, "{held:?}");
@@ -134,7 +90,7 @@ async fn no_mutating_step_starts_automatically_after_window_closes() {
     // Automatic mode is rejected, with another warning.
     driver.send(RunCommand::Automatic).await;
     let (noted, started) =
-        driver.wait_until(|change| matches!(change, RunChange::Noted { warn: true, .. })).await;
+        steps_until(&mut driver, |change| matches!(change, RunChange::Noted { warn: true, .. })).await;
     assert!(format!("{noted:?}").contains("window closed"), "{noted:?}");
     assert!(started.is_empty());
 
@@ -160,8 +116,7 @@ async fn automatic_mode_is_allowed_when_window_reopens() {
     let mut windows = daily_window(opens, closes);
     windows.0.extend(daily_window(reopens, Stamp(reopens.0 + 3_600_000)).0);
     let mut driver =
-        RunDriver::start(&env, Kind::Reboot, &["worker-1"], windows, Confirmation::Typed("worker-1".into()))
-            .await;
+        start(&env, Kind::Reboot, &["worker-1"], windows, Confirmation::Typed("worker-1".into())).await;
     driver.wait_until(is_held).await;
     tokio::time::sleep(Duration::from_mins(10)).await;
     driver.send(RunCommand::Automatic).await;
@@ -175,9 +130,8 @@ async fn multi_node_drain_pauses_when_window_closes() {
     let opens = Stamp(closes.0 - 3_600_000);
     let confirmation = Confirmation::Flag { context: None };
     let nodes = ["worker-1", "worker-2"];
-    let mut driver =
-        RunDriver::start(&env, Kind::Drain, &nodes, daily_window(opens, closes), confirmation).await;
-    let (held, started) = driver.wait_until(is_held).await;
+    let mut driver = start(&env, Kind::Drain, &nodes, daily_window(opens, closes), confirmation).await;
+    let (held, started) = steps_until(&mut driver, is_held).await;
     assert!(started.iter().all(|(at, changes)| !changes || *at < closes), "{started:?}");
     driver.wait_until(is_state(RunState::Paused)).await;
     assert!(held.at >= closes);
@@ -193,6 +147,6 @@ async fn interactive_drain_ignores_windows() {
     let env = TestEnv::new("default");
     let opens = Stamp(now().0 + 6 * 3_600_000);
     let windows = daily_window(opens, Stamp(opens.0 + 3_600_000));
-    let mut driver = RunDriver::start(&env, Kind::Drain, &["worker-1"], windows, Confirmation::Key).await;
+    let mut driver = start(&env, Kind::Drain, &["worker-1"], windows, Confirmation::Key).await;
     driver.wait_until(|change| matches!(change, RunChange::Finished { state: RunState::Done, .. })).await;
 }

@@ -2,14 +2,14 @@
 //! the same input and otherwise select the same nodes and server.
 
 use pitstop::domain::selector;
+use pitstop_testkit::require;
 use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
-/// Runs kubectl, or returns `None` if it is not installed.
-fn kubectl(args: &[&str]) -> Option<Output> {
-    Command::new("kubectl").env("KUBECONFIG", "/dev/null").args(args).output().ok()
+fn kubectl(args: &[&str]) -> Output {
+    Command::new("kubectl").env("KUBECONFIG", "/dev/null").args(args).output().expect("kubectl runs")
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -27,6 +27,7 @@ fn each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
 
 #[test]
 fn rejects_same_selectors_as_kubectl() {
+    require!("kubectl");
     let cases = [
         "a!=b,!c",
         "a in (b,,c)",
@@ -47,7 +48,7 @@ fn rejects_same_selectors_as_kubectl() {
     ];
     each(&cases, |typed| {
         let args = ["create", "pdb", "x", "--min-available=1", "--dry-run=client", "--selector", typed];
-        let Some(output) = kubectl(&args) else { return };
+        let output = kubectl(&args);
         // A selector can be valid even if a PDB cannot express it, so only parse errors count.
         let is_refused = text(&output.stderr).contains("couldn't parse the selector string");
         assert_eq!(selector::parse(typed).is_err(), is_refused, "{typed}: {}", text(&output.stderr));
@@ -70,9 +71,7 @@ fn drained_by_pitstop(output: &Output) -> Option<BTreeSet<String>> {
 
 #[test]
 fn drain_selects_same_nodes_as_kubectl() {
-    if kubectl(&["version", "--client"]).is_none() {
-        return;
-    }
+    require!("kubectl");
     let served = ServedCluster::start("default");
     let kubeconfig = served.sim_dir().join("kubeconfig").display().to_string();
     let cases: [&[&str]; 18] = [
@@ -97,7 +96,7 @@ fn drain_selects_same_nodes_as_kubectl() {
     ];
     each(&cases, |args| {
         let usual = ["--kubeconfig", &kubeconfig, "drain", "--dry-run=client", "--ignore-daemonsets=true"];
-        let theirs = kubectl(&[&usual, *args].concat()).expect("kubectl runs");
+        let theirs = kubectl(&[&usual, *args].concat());
         let ours = served.command().args(["drain", "--dry-run", "-o", "json"]).args(*args).output();
         let ours = ours.expect("pitstop runs");
         assert_eq!(drained_by_pitstop(&ours), drained_by_kubectl(&theirs), "{args:?}\n{theirs:?}\n{ours:?}");
@@ -122,6 +121,7 @@ const KUBECONFIGS: [&str; 12] = [
 
 #[test]
 fn kubeconfig_resolves_to_same_server_as_kubectl() {
+    require!("kubectl");
     let dir = tempfile::tempdir().expect("a directory");
     let numbered: Vec<(usize, &str)> = KUBECONFIGS.into_iter().enumerate().collect();
     each(&numbered, |(number, contexts)| {
@@ -132,9 +132,7 @@ fn kubeconfig_resolves_to_same_server_as_kubectl() {
         std::fs::write(&path, format!("{rest}{contexts}\n")).expect("a file");
         let path = path.display().to_string();
         let server = "-o=jsonpath={.clusters[0].cluster.server}";
-        let Some(theirs) = kubectl(&["config", "view", "--minify", server, "--kubeconfig", &path]) else {
-            return;
-        };
+        let theirs = kubectl(&["config", "view", "--minify", server, "--kubeconfig", &path]);
         let theirs = text(&theirs.stdout).replace("http://", "");
         let ours = pitstop(dir.path()).args(["--kubeconfig", &path, "info", "-o", "json"]).output();
         let ours: Value = serde_json::from_slice(&ours.expect("pitstop runs").stdout).expect("a page");

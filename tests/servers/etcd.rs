@@ -22,6 +22,7 @@ use pitstop::domain::plan::Kind;
 use pitstop::sim::tls::Authority;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count, issue_client_cert, write_pair};
 use pitstop_testkit::ports::free_port;
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 use std::path::Path;
 use std::process::Command;
@@ -41,6 +42,7 @@ fn file_names(dir: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn status_of_healthy_cluster_matches_etcdctl() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     etcd.set_nodes(&["cp-1", "cp-2", "cp-3"].map(|name| rows::node(name, "127.0.0.1")));
@@ -83,6 +85,7 @@ async fn status_of_healthy_cluster_matches_etcdctl() {
 
 #[tokio::test]
 async fn moves_leader_and_stores_restorable_snapshot() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     for key in 0..50 {
@@ -130,6 +133,7 @@ async fn moves_leader_and_stores_restorable_snapshot() {
 
 #[tokio::test]
 async fn detects_hung_and_stopped_members() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     let view = etcd.fetch_status().await.expect("view");
@@ -174,6 +178,7 @@ async fn detects_hung_and_stopped_members() {
 
 #[tokio::test]
 async fn reports_lost_quorum_and_still_takes_snapshot() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     members.stop(1);
@@ -198,6 +203,7 @@ async fn reports_lost_quorum_and_still_takes_snapshot() {
 
 #[tokio::test]
 async fn learner_is_listed_but_not_counted_as_voter() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(1).await;
     let (client, peer) = (free_port(), free_port());
     let urls = format!("--peer-urls=https://127.0.0.1:{peer}");
@@ -219,6 +225,7 @@ async fn learner_is_listed_but_not_counted_as_voter() {
 
 #[tokio::test]
 async fn classifies_connection_errors() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(1).await;
     let foreign_ca = Authority::generate("stranger").expect("authority");
     write_pair(members.dir.path(), "stranger", &issue_client_cert(&foreign_ca));
@@ -267,6 +274,7 @@ async fn classifies_connection_errors() {
 
 #[tokio::test]
 async fn observer_emits_views_and_liveness() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(1).await;
     let cancel = CancellationToken::new();
     let mut updates = observe_etcd(members.etcd(), Duration::from_millis(100), cancel.clone());

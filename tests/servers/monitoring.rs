@@ -12,6 +12,7 @@ use pitstop::engine::setup::health_options::HealthOptions;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::ports::free_port;
 use pitstop_testkit::recipes::recipe;
+use pitstop_testkit::require;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -153,6 +154,7 @@ async fn wait_for_verdict(backends: &Backends, wanted: Verdict, forbidden: Optio
 
 #[tokio::test]
 async fn queries_and_alerts_never_pass_on_a_restarted_prometheus() {
+    require!("prometheus");
     let metrics = Arc::new(Mutex::new("ceph_pg_total 32\nceph_pg_clean 32\ncnpg_pg_replication_lag 0\n"));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let (exporter, served) = (listener.local_addr().expect("an address").port(), metrics.clone());

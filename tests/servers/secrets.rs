@@ -4,6 +4,7 @@
 mod fixture;
 
 use fixture::{PASSPHRASE, SecretsFixture, WRONG_KEY, list_files};
+use pitstop_testkit::require;
 use pitstop_testkit::terminal::Terminal;
 use std::process::{Child, Output, Stdio};
 
@@ -124,6 +125,7 @@ fn run_failing_commands(fixture: &SecretsFixture, captured: &mut Captured) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_never_appear_in_output_or_files() {
+    require!("ssh-keygen", "age-keygen");
     let fixture = SecretsFixture::new().await;
     let mut captured = Captured::new();
     run_reboot(&fixture, &mut captured);

@@ -21,6 +21,7 @@ use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::Privilege;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::plan::Kind;
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 use server::{Agent, Server, generate_key, read_public_key, run_checked, run_program};
 use std::os::unix::fs::PermissionsExt;
@@ -43,6 +44,7 @@ async fn whoami(options: SshOptions) -> Result<String, Error> {
 
 #[tokio::test]
 async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let options_with = |files: &[PathBuf]| SshOptions { identity_files: files.to_vec(), ..server.options() };
     assert_eq!(whoami(server.options()).await.expect("ed25519"), server.user);
@@ -81,6 +83,7 @@ async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
 
 #[tokio::test]
 async fn authenticates_with_agent_for_encrypted_key_file() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let agent = Agent::start(server.dir.path());
     let options = |files: Vec<PathBuf>| SshOptions {
@@ -109,6 +112,7 @@ async fn authenticates_with_agent_for_encrypted_key_file() {
 
 #[tokio::test]
 async fn host_key_verification_matches_openssh() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::with_host_keys(&["ed25519", "rsa"], "");
     let port = server.port;
     let name = format!("[127.0.0.1]:{port}");
@@ -173,6 +177,7 @@ async fn host_key_verification_matches_openssh() {
 
 #[tokio::test]
 async fn unknown_host_is_trusted_once_in_known_hosts() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     server.set_known_hosts("");
     let error = whoami(server.options()).await.expect_err("unknown");
@@ -189,6 +194,7 @@ async fn unknown_host_is_trusted_once_in_known_hosts() {
 
 #[tokio::test]
 async fn preserves_arguments_output_and_exit_status() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let (hosts, node) = (server.hosts(), test_node());
     let script = "printf out; printf err >&2; exit 7";
@@ -232,6 +238,7 @@ fn counting_dialer() -> (Dialer, Arc<AtomicUsize>, Arc<std::sync::Mutex<Cancella
 
 #[tokio::test]
 async fn reuses_connection_and_reconnects_after_loss() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let (dialer, count, disconnect) = counting_dialer();
     let (hosts, node) = (Hosts::new(server.options(), dialer), test_node());
@@ -264,6 +271,7 @@ async fn reuses_connection_and_reconnects_after_loss() {
 
 #[tokio::test]
 async fn keeps_only_recently_viewed_hosts_connected() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let (dialer, count, _) = counting_dialer();
     let hosts = Hosts::new(server.options(), dialer);
@@ -283,6 +291,7 @@ async fn keeps_only_recently_viewed_hosts_connected() {
 
 #[tokio::test]
 async fn detects_unresponsive_host_during_command() {
+    require!("sshd", "ssh", "ssh-keygen");
     let mut server = Server::start("");
     let timeout = Some(std::time::Duration::from_secs(10));
     let hosts = Hosts::new(SshOptions { connect_timeout: timeout, ..server.options() }, Dialer::tcp());
@@ -312,6 +321,7 @@ async fn detects_unresponsive_host_during_command() {
 
 #[tokio::test]
 async fn host_facts_match_local_machine() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let (hosts, node) = (server.hosts(), test_node());
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
@@ -329,6 +339,7 @@ async fn host_facts_match_local_machine() {
 
 #[tokio::test]
 async fn tunnel_forwards_bytes_and_classifies_errors() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listener");
     let address = listener.local_addr().expect("address").to_string();
@@ -358,6 +369,7 @@ async fn tunnel_forwards_bytes_and_classifies_errors() {
 
 #[tokio::test]
 async fn archive_is_complete_private_and_has_metadata() {
+    require!("sshd", "ssh", "ssh-keygen");
     // Strip the sudo prefix so that the test does not need sudo.
     let server = Server::start("ForceCommand eval \"${SSH_ORIGINAL_COMMAND#sudo -n }\"");
     let source = server.path("kubernetes");
@@ -405,6 +417,7 @@ async fn archive_is_complete_private_and_has_metadata() {
 
 #[tokio::test]
 async fn classifies_closed_port_and_unresponsive_peer() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let options = SshOptions { port: Some(pitstop_testkit::ports::free_port()), ..server.options() };
     let error = whoami(options).await.expect_err("closed port");

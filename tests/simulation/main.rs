@@ -23,6 +23,7 @@ use case::Case;
 use generate::generate;
 use pitstop_testkit::history;
 use pitstop_testkit::history::Fact;
+use pitstop_testkit::sized;
 use play::{Played, play};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -30,11 +31,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The number of seeds that `cargo test` plays.
 const DEFAULT_SEEDS: u64 = 150;
-/// How many of those it plays twice.
+/// How many of those it plays twice at the full size.
 const REPEATED_SEEDS: u64 = 20;
 /// How many cases it plays through both `--yes` and a Job.
 const COMPARED_CASES: usize = 20;
-/// How many months of scheduled Jobs it plays.
+/// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
 const DEFAULT_MONTHS: u64 = 2;
 /// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed, three nights
 /// passed during one inspection by the watchdog, and a run was blamed for the host pod that an earlier one had reported.
@@ -127,7 +128,9 @@ fn random_cases_violate_only_open_findings() {
                 println!("# {name}, shrunk\n{}", shrink::shrink(case, &violation.class).to_toml());
             }
         }
-        if option("TWICE") == Some(true) || is_default && case.seed < REPEATED_SEEDS {
+        if option("TWICE") == Some(true)
+            || is_default && case.seed < sized(REPEATED_SEEDS / 4, REPEATED_SEEDS)
+        {
             problems += usize::from(!is_repeatable(name, case, &played));
         }
         (problems, played.reached)
@@ -147,10 +150,19 @@ fn random_cases_violate_only_open_findings() {
     }
 }
 
+/// The simulation's part of `tests/run`.
+#[test]
+fn a_few_seeds_keep_every_guarantee() {
+    let seeds: Vec<u64> = (DEFAULT_SEEDS..DEFAULT_SEEDS + 16).collect();
+    let problems =
+        in_parallel(&seeds, |seed| print_violations(&format!("seed {seed}"), &play(&generate(*seed))));
+    assert_eq!(problems.iter().sum::<usize>(), 0, "run tests/simulate --seed SEED --history");
+}
+
 #[test]
 fn scheduled_jobs_need_no_person() {
     let first = option("SEED").unwrap_or(0);
-    let mut seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(DEFAULT_MONTHS)).collect();
+    let mut seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(sized(0, DEFAULT_MONTHS))).collect();
     if option::<u64>("SEEDS").is_none() {
         seeds.extend(FIXED_MONTHS);
     }

@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::kube::Cluster;
 use pitstop::sim::api::Endpoint;
-use pitstop_testkit::history::{Fact, Write};
-use serde_json::{Value, json};
+use pitstop_testkit::facts::{expect_intent, is_lock, write_of};
+use pitstop_testkit::history::Fact;
+use serde_json::json;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -87,10 +88,6 @@ impl Network {
     }
 }
 
-fn is_lock(path: &str) -> bool {
-    path.ends_with("/kube-system/leases") || path.ends_with("/kube-system/leases/pitstop")
-}
-
 pub fn cluster(process: &Arc<Process>) -> Cluster {
     let process = process.clone();
     let connect = move || {
@@ -103,13 +100,9 @@ pub fn cluster(process: &Arc<Process>) -> Cluster {
 
 async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>) -> io::Result<Response> {
     let (network, path) = (&process.network, request.uri().path().to_owned());
-    let is_dry_run = request.uri().query().is_some_and(|query| query.contains("dryRun"));
     let (parts, body) = request.into_parts();
     let body = body.collect_bytes().await.map_err(io::Error::other)?;
-    let content: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let is_review =
-        path.starts_with("/apis/auth") || is_dry_run || !content["deleteOptions"]["dryRun"].is_null();
-    let write = (parts.method != Method::GET && !is_review).then(|| classify(&parts.method, &path, &content));
+    let write = write_of(&parts, &body);
     if write.is_some() {
         process.reach(Trigger::Write(network.writes.fetch_add(1, Ordering::Relaxed) + 1));
     }
@@ -125,16 +118,7 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
     let deliver = async move {
         let response = endpoint.oneshot(Request::from_parts(parts, Body::from(body))).await?;
         if let Some(write) = write.filter(|_| response.status().is_success()) {
-            match &write {
-                Write::Cordon(node) => world.expect_intent(&format!("cordon {node}")),
-                Write::Evict { pod, .. } => {
-                    world.expect_intent(&format!(
-                        "evict {}/{pod}",
-                        path.split('/').nth(4).unwrap_or_default()
-                    ));
-                }
-                Write::DeletePod(_) | Write::Lock | Write::Other(_) => {}
-            }
+            expect_intent(&world.history, world.dir.path(), &write, &path);
             world.history.add(Fact::Wrote { process: number, sent, write });
         }
         Ok::<_, io::Error>(response)
@@ -156,20 +140,6 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
     sleep(Duration::from_millis(2)).await;
     network.pass().await?;
     Ok(response)
-}
-
-fn classify(method: &Method, path: &str, body: &Value) -> Write {
-    let parts: Vec<&str> = path.split('/').collect();
-    match parts[..] {
-        _ if is_lock(path) => Write::Lock,
-        [.., "nodes", node] if body["spec"]["unschedulable"] == true => Write::Cordon(node.to_owned()),
-        [.., "pods", pod, "eviction"] => Write::Evict {
-            pod: pod.to_owned(),
-            is_pinned: body["deleteOptions"]["preconditions"]["uid"].is_string(),
-        },
-        [.., "shop", "pods", pod] if method == Method::DELETE => Write::DeletePod(pod.to_owned()),
-        _ => Write::Other(format!("{method} {path}")),
-    }
 }
 
 fn status(code: u16, reason: &str) -> Response {

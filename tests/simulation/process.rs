@@ -6,12 +6,11 @@ use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::commands::headless::embedding::Embedder;
-use pitstop::domain::{
-    Change, Outcome, RunChange, RunEvent, RunState, RunView, StepKind, StepState, TemporaryChange,
-};
+use pitstop::domain::{RunChange, RunEvent, RunView, StepKind};
 use pitstop::engine::CommandSpec;
 use pitstop::sim::api::faults::Connection;
 use pitstop_testkit::env::{TestEnv, build_backends};
+use pitstop_testkit::facts::summarize;
 use pitstop_testkit::history::{Fact, ProcessNumber, Report, RunNumber};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -260,33 +259,4 @@ impl Embedder for Process {
     fn interrupts(&self) -> &Notify {
         &self.interrupts
     }
-}
-
-fn summarize(view: &RunView, state: RunState, remaining: usize, open: &[Option<Change>]) -> Report {
-    let mut undo = view.steps.iter().rev().take_while(|step| step.is_undo);
-    // An abort that is repeated appends its steps to those of the failed one.
-    let mut seen = Vec::new();
-    let has_failed = undo.any(|step| {
-        let key = (step.step.kind, &step.step.node);
-        let is_latest = !seen.contains(&key);
-        seen.push(key);
-        is_latest && matches!(step.state, StepState::Ended(Outcome::Failed(_), _))
-    });
-    let is_complete = state == RunState::Done;
-    let is_final = is_complete || state == RunState::Aborted && !has_failed;
-    let mut report = Report { is_complete, is_final, remaining, ..Report::default() };
-    for change in open.iter().flatten() {
-        match change {
-            Change::Cordon(node) | Change::Exclude(node) => drop(report.cordons.insert(node.to_string())),
-            Change::Tidy(node) => drop(report.marked.insert(node.to_string())),
-            Change::TakeLock => report.has_lock = true,
-            Change::Borrow(TemporaryChange::NodesMarked { .. }) => report.has_taints = true,
-            Change::Borrow(TemporaryChange::HostPod { .. }) => report.has_host_pods = true,
-            Change::Borrow(TemporaryChange::BudgetChanged { .. } | TemporaryChange::OwnerScaled { .. }) => {
-                report.has_setting = true;
-            }
-            _ => {}
-        }
-    }
-    report
 }

@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use pitstop::sim::machine::Disruption;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, SERVICES};
 use pitstop::sim::{self, Action, Credentials, Pace, Scenario};
+use pitstop_testkit::facts::expect_journaled;
 use pitstop_testkit::history::{Fact, History};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,21 +102,20 @@ impl World {
             machine.on_disruption(move |kind| {
                 let Some(world) = world.upgrade() else { return };
                 match kind {
-                    Disruption::Reboot => world.expect_intent(&format!("reboot {node}")),
-                    Disruption::Defragment => world.expect_intent(&format!("defragment etcd on {node}")),
+                    Disruption::Reboot => {
+                        expect_journaled(&world.history, world.dir.path(), format!("reboot {node}"))
+                    }
+                    Disruption::Defragment => expect_journaled(
+                        &world.history,
+                        world.dir.path(),
+                        format!("defragment etcd on {node}"),
+                    ),
                     Disruption::Kubeadm | Disruption::KubeletRestart => {}
                 }
                 world.history.add(Fact::Disruption { node: node.clone(), kind });
             });
         }
         world
-    }
-
-    /// Records it if no journal announces a change whose description starts with `change`.
-    pub fn expect_intent(&self, change: &str) {
-        if !has_journaled(self.dir.path(), &format!("\"change\":\"{change}")) {
-            self.history.add(Fact::Unjournaled { change: change.to_owned() });
-        }
     }
 
     pub fn note(&self, text: String) {
@@ -230,15 +230,4 @@ fn copy_dir(from: &Path, to: &Path) {
             std::fs::copy(entry.path(), target).expect("a copy");
         }
     }
-}
-
-fn has_journaled(directory: &Path, text: &str) -> bool {
-    std::fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
-        let path = entry.path();
-        if path.is_dir() {
-            return has_journaled(&path, text);
-        }
-        path.extension().is_some_and(|extension| extension == "jsonl")
-            && std::fs::read_to_string(path).is_ok_and(|journal| journal.contains(text))
-    })
 }

@@ -52,11 +52,11 @@ impl TestEnv {
         let sim = Arc::new(sim::Cluster::start(scenario, pace).expect("a cluster"));
         let dir = tempfile::tempdir().expect("a directory");
         let backends = build_backends(&sim, dir.path(), user, sim_dialer(sim.clone()));
-        Self { auditor: Some(Auditor::start(&sim)), sim, backends, dir }
+        Self { auditor: Some(Auditor::start(&sim, dir.path())), sim, backends, dir }
     }
 
     /// Allows one class of violation of the safety invariants, because the test's user gives up that guarantee.
-    pub fn excuse(&self, class: &'static str) {
+    pub fn excuse(&self, class: &str) {
         self.auditor.as_ref().expect("an auditor").excuse(class);
     }
 

@@ -1,18 +1,14 @@
 //! A roll of many workers that successive pods of a Job drive in virtual time, with a meter on its in-cluster journal.
 
+use crate::User;
 use crate::env::TestEnv;
 use http::{Method, Request as HttpRequest};
 use kube::client::Body;
 use pitstop::backend::kube::Cluster;
-use pitstop::domain::guard::grant_for;
 use pitstop::domain::roll::MaxUnavailable;
-use pitstop::domain::{
-    Confirmation, GateId, GuardInput, Kind, OpId, PermitPurpose, Policy, Request, RollOptions, RunChange,
-    RunCommand, RunId, RunState, RunView,
-};
+use pitstop::domain::{GateId, Kind, Request, RollOptions, RunChange, RunCommand, RunId, RunState, RunView};
 use pitstop::engine::remote_runs::prepare_takeover;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Run, RunnerIdentity, journal, plan};
+use pitstop::engine::{Backends, PlanInput, Run, RunnerIdentity, journal};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -76,17 +72,10 @@ impl LargeRoll {
 
     async fn begin(&self, backends: Backends) -> Run {
         let facts = PlanInput::fetch(&backends).await.expect("facts");
-        let grant = |purpose, request: &Request| {
-            let (input, flag) =
-                (GuardInput::from_cluster(&facts.cluster), Confirmation::Flag { context: None });
-            grant_for(purpose, &Policy::default(), request, input, flag).expect("a permit")
-        };
         if let Some(id) = &self.id {
             let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
             let record = prepare_takeover(&backends, id.as_str(), local, drop).await.expect("its copy");
-            let permit = grant(PermitPurpose::Resume { request_sent: true }, &record.request());
-            return session::resume(backends, &record, permit, Launch::new(OpId(2)).automatic(true))
-                .expect("resumed");
+            return User::new(&backends).resume(&record).await.expect("resumed").run;
         }
         let workers = facts.cluster.nodes.values().filter(|row| !row.is_control_plane()).take(self.nodes);
         let max_unavailable = MaxUnavailable::Nodes(self.max_unavailable);
@@ -96,12 +85,7 @@ impl LargeRoll {
             accept: [(GateId::UpgradeHosts.to_string(), "a test".to_owned())].into_iter().collect(),
             ..Request::new(Kind::Roll, workers.map(|row| row.name.clone()).collect())
         };
-        session::begin(
-            backends,
-            plan(&request, &facts),
-            grant(PermitPurpose::Begin, &request),
-            Launch::new(OpId(1)).automatic(true),
-        )
+        User::new(&backends).begin(&request).await.run
     }
 
     fn backends(&self) -> Backends {

@@ -1,5 +1,6 @@
 //! Plays a scenario file: starts its run, injects its actions and checks the final state.
 
+use crate::User;
 use crate::env::{HOLDER, TestEnv};
 use crate::test_case::{ExpectedState as Expected, TestAction, TestCase};
 use crate::witness::EvictionChecker;
@@ -10,8 +11,7 @@ use pitstop::domain::plan::StepKind;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
 use pitstop::domain::time::parse_duration;
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Run, plan};
+use pitstop::engine::{PlanInput, Run};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::event::is_match;
 use pitstop::sim::store::resources::{LEASES, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS};
@@ -44,6 +44,9 @@ fn expect_duration(text: &str) -> Duration {
 
 /// Runs a test case in an environment that was started from its scenario, and asserts all its expectations.
 pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
+    for class in &case.excused {
+        env.excuse(class);
+    }
     for scripted in &case.before {
         apply_action(&env, None, scripted).await;
     }
@@ -51,15 +54,15 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     let request = build_request(case);
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
     let granted = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None });
-    let permit = match (granted, &case.denied) {
-        (Ok(permit), None) => permit,
+    match (granted, &case.denied) {
+        (Ok(_), None) => {}
         (Err(failure), Some(message)) => {
             assert!(failure.to_line().contains(message.as_str()), "{name}: {failure}");
             return assert_final_state(name, case, &env);
         }
         (Ok(_), Some(_)) => panic!("{name}: was not denied"),
         (Err(failure), None) => panic!("{name}: {failure}"),
-    };
+    }
     if let Some(verdict) = &case.verdict {
         let prediction =
             forecast(&env.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
@@ -69,8 +72,8 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     let stop = CancellationToken::new();
     let checker = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
     let prediction = crate::forecast::predict(&env, &request).await;
-    let launch = Launch::default().automatic(!case.step_by_step);
-    let run = session::begin(env.backends.clone(), plan(&request, &plan_input), permit, launch);
+    let run =
+        User::new(&env.backends).automatic(!case.step_by_step).begin_despite_refusals(&request).await.run;
     let view = drive_run(name, case, &env, run).await;
     stop.cancel();
     checker.await.expect("the checker").verify(name, &case.nodes, false);

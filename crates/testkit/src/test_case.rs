@@ -49,6 +49,9 @@ pub struct TestCase {
     /// A substring of each expected leftover, in order.
     #[serde(default)]
     pub left: Vec<String>,
+    /// The classes of violation that the scenario's own actions cause.
+    #[serde(default)]
+    pub excused: Vec<String>,
     /// The expected state of the cluster after the run.
     #[serde(default)]
     pub world: ExpectedState,

@@ -3,6 +3,7 @@
 
 use crossterm::event::{Event, KeyCode, KeyModifiers};
 use pitstop_testkit::console::with_console;
+use pitstop_testkit::require;
 use std::path::Path;
 
 const PASSPHRASE: &str = "correct-horse-PLANTED";
@@ -23,6 +24,7 @@ fn files_containing(dir: &Path, text: &str) -> Vec<std::path::PathBuf> {
 
 #[test]
 fn passphrase_unlocks_key_and_is_never_shown_or_stored() {
+    require!("ssh-keygen");
     with_console("default", async |driver, env| {
         let key = env.dir.path().join("id_ed25519");
         let output = std::process::Command::new("ssh-keygen")

@@ -4,14 +4,12 @@ use super::runs::FULL;
 use pitstop::domain::config::Policy;
 use pitstop::domain::finding::collect_findings;
 use pitstop::domain::guard::{GuardInput, Request, required_level};
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::run::{Outcome, RunChange};
+use pitstop::engine::PlanInput;
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use pitstop_testkit::rows::permit;
 use std::time::Duration;
 
 const ALARM: &str = "etcd is full and rejects writes (alarm NOSPACE on cp-1, cp-2, cp-3)";
@@ -118,13 +116,7 @@ async fn a_refused_worker_reboot_names_the_alarm_first() {
     assert!(denied.message.contains("NOSPACE") && denied.message.contains("pitstop defrag"), "{denied}");
 
     // The preflight catches an alarm that is raised after the confirmation.
-    let permit = permit(Kind::Reboot, &["worker-1"]);
-    let mut run = session::begin(
-        stage.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run = User::new(&stage.backends).begin_despite_refusals(&request).await.run;
     let report = loop {
         let change = run.events.recv().await.expect("a failed step").change;
         if let RunChange::StepEnded { outcome: Outcome::Failed(report), .. } = change {

@@ -3,17 +3,16 @@
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::guard::{GuardInput, Request, required_level};
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::leftover::LeftoverState;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState, text};
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Run, leftovers, plan};
+use pitstop::engine::{PlanInput, Run, leftovers};
 use pitstop::proto::AlarmType;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use pitstop_testkit::rows::permit;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -86,17 +85,7 @@ async fn follow(run: Run, mut on_step: impl FnMut(StepKind, &str)) -> DefragRun 
 
 async fn defrag_with(stage: &TestEnv, nodes: &[&str], on_step: impl FnMut(StepKind, &str)) -> DefragRun {
     let request = Request::new(Kind::Defrag, nodes.iter().map(|node| NodeName::from(*node)).collect());
-    let plan = plan(&request, &PlanInput::fetch(&stage.backends).await.expect("facts"));
-    follow(
-        session::begin(
-            stage.backends.clone(),
-            plan,
-            permit(Kind::Defrag, nodes),
-            Launch::new(OpId(1)).automatic(true),
-        ),
-        on_step,
-    )
-    .await
+    follow(User::new(&stage.backends).begin(&request).await.run, on_step).await
 }
 
 async fn defrag(stage: &TestEnv, nodes: &[&str]) -> DefragRun {
@@ -104,12 +93,7 @@ async fn defrag(stage: &TestEnv, nodes: &[&str]) -> DefragRun {
 }
 
 async fn resumed(stage: &TestEnv, run: &DefragRun) -> DefragRun {
-    let run = session::resume(
-        stage.backends.clone(),
-        &run.record(stage),
-        permit(Kind::Defrag, &[]),
-        Launch::new(OpId(2)).automatic(true),
-    );
+    let run = User::new(&stage.backends).resume(&run.record(stage)).await.map(|driver| driver.run);
     follow(run.expect("a resumable run"), |_, _| ()).await
 }
 

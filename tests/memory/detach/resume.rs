@@ -3,10 +3,10 @@
 use super::fixture::Chart;
 use pitstop::cli::DetachFlags;
 use pitstop::commands::detach::{DetachedResume, Launched};
-use pitstop::domain::{Confirmation, Failure, Kind, OpId, Request, RunCommand, RunId, RunState};
-use pitstop::engine::session::{self, Launch, Proposal};
+use pitstop::domain::{Confirmation, Failure, Kind, Request, RunCommand, RunId, RunState};
 use pitstop::engine::{Caller, CommandSpec, prepare, remote_runs};
 use pitstop::sim::store::resources::JOBS;
+use pitstop_testkit::User;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -24,8 +24,7 @@ async fn stop_a_roll(chart: &Chart, pauses: bool) -> RunId {
     let backends = &chart.env.backends;
     let prepared =
         Box::pin(prepare(backends, &chart.policy, &request, &Caller::Unattended)).await.expect("a plan");
-    let permit = Proposal::begin(&prepared).and_then(|it| it.grant(&chart.policy, YES)).expect("a permit");
-    let mut run = session::begin(backends.clone(), prepared.plan, permit, Launch::new(OpId(1)));
+    let mut run = User::new(backends).begin_prepared(&prepared).await.expect("a run").run;
     let stop = async {
         while chart.reboots() == 0 {
             sleep(Duration::from_secs(1)).await;
@@ -90,9 +89,7 @@ async fn a_job_leaves_a_run_alone_that_was_aborted_after_the_confirmation() {
     let backends = &chart.env.backends;
     let record =
         pitstop::engine::journal::find(&backends.settings.state_dir, Some(id.as_str())).expect("a journal");
-    let undo =
-        Proposal::abort(backends, &record).and_then(|it| it.grant(&chart.policy, YES)).expect("a permit");
-    let mut run = session::abort(backends.clone(), &record, undo, Launch::default()).expect("an abort");
+    let mut run = User::new(backends).abort(&record).await.expect("an abort").run;
     while run.events.recv().await.is_some() {}
     chart.run_pods(|_| {});
     resume.launch(&permit, &chart.interrupt).await.expect_err("a refusal");

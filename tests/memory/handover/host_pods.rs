@@ -15,6 +15,7 @@ use pitstop::engine::setup::hosts::HostAccess;
 use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
@@ -148,7 +149,7 @@ async fn a_baseline_namespace_is_refused_with_the_reason_and_the_fix() {
     env.sim.store().modify(&NAMESPACES, "", "kube-system", label).expect("the namespace");
     let read_only = Backends { cluster: env.backends.cluster.read_only(), ..env.backends.clone() };
     let refusal = plan(&read_only, &reboot("worker-1")).await.refusals.remove(0).to_line();
-    let view = run(&env, &reboot("worker-1")).await;
+    let view = User::new(&env.backends).begin_despite_refusals(&reboot("worker-1")).await.finish().await.0;
     for text in [refusal, outcomes(&view)] {
         assert!(text.contains("violates PodSecurity") && text.contains("enforce=privileged"), "{text}");
     }
@@ -222,7 +223,8 @@ async fn pods_need_their_own_role_and_a_writable_session() {
     assert!(refusal.to_line().contains("pods/exec"), "{refusal}");
     env.sim.faults().clear();
     env.backends.cluster = env.backends.cluster.read_only();
-    let view = run(&env, &request(Kind::Snapshot, &[])).await;
+    let view =
+        User::new(&env.backends).begin_despite_refusals(&request(Kind::Snapshot, &[])).await.finish().await.0;
     assert!(outcomes(&view).contains("read-only") && pod_nodes(&env).is_empty(), "{}", outcomes(&view));
 }
 

@@ -16,6 +16,7 @@ use pitstop::engine::remote_runs::list_runs;
 use pitstop::engine::{Backends, Caller, CommandSpec, Prepared};
 use pitstop::sim::host::HostFaults;
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::User;
 use pitstop_testkit::console::block_on_paused;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
@@ -240,7 +241,9 @@ async fn freeze_during_the_query(env: &TestEnv) -> (RunDriver, Network) {
     let mut ann = env.backends.clone();
     (ann.cluster, ann.hosts) = (network.cluster(&env.sim), None);
     ann.apply_host_access();
-    let run = start_run(&ann, &roll_all(env)).await;
+    // Admission tries a host pod as a dry run, which would already suspend the network.
+    let prepared = User::new(&env.backends).prepare(&roll_all(env)).await.expect("a plan");
+    let run = User::new(&ann).begin_prepared(&prepared).await.expect("a run");
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(!env.host_pods().is_empty());
     (run, network)

@@ -85,7 +85,7 @@ fn failure(view: &RunView, kind: StepKind) -> String {
 }
 
 async fn assert_needs_approval(backends: &Backends, record: &Record) {
-    let refused = take_over(backends, record, false).await.err().expect("refused");
+    let refused = take_over(backends, record, false).await.expect_err("refused");
     assert!(matches!(&refused.causes[..], [item] if item.starts_with("patch command")), "{refused}");
 }
 

@@ -4,8 +4,8 @@ use super::network::Network;
 use super::{bobs_backends, find_record, start_run, take_over};
 use pitstop::domain::node::annotation::REBOOT_REQUESTED;
 use pitstop::domain::{GateId, Kind, Request, RunState, RunView, StepKind};
-use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::Value;
 use std::time::Duration;
@@ -92,9 +92,9 @@ async fn blocks_the_defragmentation_of_another_member() {
 #[tokio::test(start_paused = true)]
 async fn blocks_a_power_cut_that_was_confirmed_earlier() {
     use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
-    use pitstop::domain::guard::{Confirmation, GuardInput, grant};
-    use pitstop::domain::{FailureKind, OpId, Outcome, Policy, RunChange};
-    use pitstop::engine::{PlanInput, plan};
+
+    use pitstop::domain::{FailureKind, Outcome, RunChange};
+
     let env = aborted_during_slow_shutdown().await;
     let mut backends = bobs_backends(&env);
     // Any attempt to use this BMC fails with a local error.
@@ -104,11 +104,7 @@ async fn blocks_a_power_cut_that_was_confirmed_earlier() {
     backends.settings.service.bmc.insert("cp-2".into(), bmc);
     for kind in [Kind::PowerOff, Kind::PowerCycle] {
         let request = Request::new(kind, vec!["cp-2".into()]);
-        let yes = Confirmation::Flag { context: None };
-        let permit = grant(&Policy::default(), &request, GuardInput::default(), yes).expect("a permit");
-        let plan = plan(&request, &PlanInput::fetch(&backends).await.expect("the nodes"));
-        let mut events =
-            session::begin(backends.clone(), plan, permit, Launch::new(OpId(1)).automatic(true)).events;
+        let mut events = User::new(&backends).begin_despite_refusals(&request).await.run.events;
         let mut failures = Vec::new();
         while let Some(event) = events.recv().await {
             if let RunChange::StepEnded { outcome: Outcome::Failed(failure), .. } = event.change {

@@ -17,6 +17,7 @@ use pitstop::engine::service::{CommandSpec, ServiceOptions};
 use pitstop::engine::settings::BackupOptions;
 use pitstop::engine::{Backends, Settings};
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::sized;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -154,10 +155,11 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
     let stage = configured(scenario);
     let machines = [unconfigured(stage.backends.clone()), unconfigured(bobs_backends(&stage))];
     let (mut run, mut seen) = (start_run(&stage.backends, request).await, BTreeSet::new());
+    let stride = sized(3, 1);
     for round in 0.. {
         let mut stopped = false;
         let stop_once = |step: &Step| {
-            let stops = !stopped && seen.insert((step.kind, step.node.clone()));
+            let stops = !stopped && seen.insert((step.kind, step.node.clone())) && seen.len() % stride == 0;
             stopped |= stops;
             stops
         };
@@ -245,7 +247,7 @@ async fn command_with_a_secret_is_not_stored_and_must_be_configured_locally() {
     let record = find_record(&stage.backends, &id).await.expect("a journal");
     assert!(!std::fs::read_to_string(&record.path).expect("readable").contains("hunter2"));
     let refused =
-        take_over(&unconfigured(stage.backends.clone()), &record, false).await.err().expect("refused");
+        take_over(&unconfigured(stage.backends.clone()), &record, false).await.expect_err("refused");
     assert!(
         refused.causes[0].contains("echo --token [removed]") && refused.causes[0].contains("--patch-command")
     );
@@ -282,7 +284,7 @@ async fn abort_runs_the_after_hook_of_the_run() {
     let id = interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
     let colleague = unconfigured(bobs_backends(&stage));
     let record = find_record(&colleague, &id).await.expect("a copy");
-    let refused = take_over(&colleague, &record, true).await.err().expect("refused");
+    let refused = take_over(&colleague, &record, true).await.expect_err("refused");
     assert!(matches!(&refused.causes[..], [hook] if hook.starts_with("after hook")), "{refused}");
     let run = take_over(&colleague, &approved(&colleague, &id, true).await, true).await.expect("approved");
     assert_eq!(follow(&stage, run, |_| false).await.state, RunState::Aborted);

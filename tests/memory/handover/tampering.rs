@@ -289,8 +289,7 @@ async fn copy_that_calls_a_control_plane_node_a_worker_is_refused() {
     let cluster = PlanInput::fetch(&colleague).await.expect("facts").cluster;
     let refused = check_against_cluster(&record, &colleague, &cluster).expect_err("refused");
     assert!(refused.message.ends_with("as a worker"), "{refused}");
-    let (view, warnings) = take_over(&colleague, &record, false).await.expect("started").finish().await;
-    assert!(view.state == RunState::Failed && warnings.contains(&refused.to_line()), "{warnings:?}");
+    assert_eq!(take_over(&colleague, &record, false).await.expect_err("refused"), refused);
 }
 
 #[tokio::test(start_paused = true)]
@@ -304,7 +303,7 @@ async fn installed_copy_stays_untrusted_and_approvals_stay_local() {
     assert!(record.copy.is_none(), "the local file is used");
     for approval in [None, Some("0".repeat(32))] {
         record.approval = approval;
-        let refused = take_over(&colleague, &record, false).await.err().expect("refused");
+        let refused = take_over(&colleague, &record, false).await.expect_err("refused");
         assert!(refused.causes.iter().any(|cause| cause.ends_with("uname -r")), "{refused}");
     }
     let run = take_over(&colleague, &approved(&colleague, &id, false).await, false).await.expect("approved");

@@ -10,6 +10,7 @@ use pitstop::engine::Backends;
 use pitstop::engine::prepare::Readiness;
 use pitstop::sim::store::resources::LEASES;
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::sized;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -150,13 +151,14 @@ async fn check_case(seed: u64) -> Readiness {
 
 #[test]
 fn plan_predicts_whether_and_why_a_run_is_refused() {
+    let divisor = sized(3, 1);
     let mut results = BTreeMap::<String, u64>::new();
-    for seed in 0..CASES {
+    for seed in 0..CASES / divisor {
         *results
             .entry(format!("{:?}", pitstop_testkit::console::block_on_paused(check_case(seed))))
             .or_default() += 1;
     }
     for (result, least) in [("Ready", 25), ("Refused", 25), ("Stops", 3)] {
-        assert!(results.get(result).is_some_and(|cases| *cases >= least), "{results:?}");
+        assert!(results.get(result).is_some_and(|cases| *cases >= least / divisor), "{results:?}");
     }
 }

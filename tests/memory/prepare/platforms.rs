@@ -5,19 +5,16 @@ use futures::FutureExt as _;
 use pitstop::backend::etcd::EtcdOptions;
 use pitstop::backend::{Dialer, Etcd, Stream};
 use pitstop::domain::checklist::{ComponentSpec, ExpectedCount};
-use pitstop::domain::guard::{Confirmation, GuardInput, grant};
 use pitstop::domain::placement::{DaemonPlacement, Toleration};
 use pitstop::domain::{
-    Gate, GateId, Kind, OpId, Outcome, Policy, Request, RollAction, RunChange, RunState, RunView, StepKind,
+    Gate, GateId, Kind, Outcome, Policy, Request, RollAction, RunChange, RunState, RunView, StepKind,
     StepState, Verdict, selector,
 };
 use pitstop::engine::gate::{evaluate_checks, host_access};
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{
-    Backends, Caller, CommandSpec, GateInput, PlanInput, RebootMethod, checklist, prepare,
-};
+use pitstop::engine::{Backends, Caller, CommandSpec, GateInput, RebootMethod, checklist, prepare};
 use pitstop::sim::store::resources::{DAEMON_SETS, NODES};
+use pitstop_testkit::User;
 use pitstop_testkit::console::{block_on_paused, run_console, with_console_sized};
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
@@ -40,15 +37,7 @@ fn scenario(fields: &str) -> String {
 
 /// Runs `request` to its end, without `prepare`. `on_step` receives each step that starts, also in a node run.
 async fn execute(env: &TestEnv, request: &Request, mut on_step: impl FnMut(StepKind, &str)) -> RunView {
-    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
-    let (input, flag) = (GuardInput::from_cluster(&facts.cluster), Confirmation::Flag { context: None });
-    let permit = grant(&Policy::default(), request, input, flag).expect("a permit");
-    let mut run = session::begin(
-        env.backends.clone(),
-        pitstop::engine::plan(request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run = User::new(&env.backends).begin_despite_refusals(request).await.run;
     run.commands = tokio::sync::mpsc::channel(1).0;
     let mut view = RunView::from_first_event(&run.events.recv().await.expect("the plan")).expect("a view");
     while let Some(event) = run.events.recv().await {
@@ -203,6 +192,8 @@ async fn roll_leaves_out_nodes_that_it_cannot_service() {
         [(FARGATE, true), (VIRTUAL, true), (AUTOPILOT, true), (EKS_AUTO, true), (WINDOWS, false)]
     {
         let env = TestEnv::new(&scenario(fields));
+        // The plan that the user confirms leaves those nodes out.
+        env.excuse("success/not-serviced");
         let prepared = plan(&env.backends, &roll(RollAction::Reboot, &WORKERS)).await;
         assert_eq!(prepared.readiness(), Readiness::Ready, "{fields}: {:?}", prepared.refusals);
         let excluded = prepared.plan.roll.expect("a roll").left_alone;

@@ -1,16 +1,16 @@
 //! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI does.
 
-use pitstop::domain::config::{DrainOptions, Policy};
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop::domain::ids::{BudgetKey, NodeName, OpId};
+use pitstop::domain::config::DrainOptions;
+use pitstop::domain::guard::Request;
+use pitstop::domain::ids::{BudgetKey, NodeName};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{Analysis, Remedy, Resolution};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
+use pitstop::engine::Run;
 use pitstop::engine::resolve::diagnose_budget;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Run, plan};
 use pitstop::sim::store::Resource;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -76,14 +76,6 @@ impl Fixture {
         diagnose_budget(&self.env.backends.cluster, &parse_key(budget), &[]).await.expect("a diagnosis")
     }
 
-    pub async fn permit(&self, request: &Request) -> (PlanInput, Permit) {
-        let facts = PlanInput::fetch(&self.env.backends).await.expect("facts");
-        let guard_input = GuardInput::from_cluster(&facts.cluster);
-        let confirmation = Confirmation::Flag { context: None };
-        let permit = grant(&Policy::default(), request, guard_input, confirmation).expect("a permit");
-        (facts, permit)
-    }
-
     /// Diagnoses `budget` and starts `remedy`, as the CLI does.
     pub async fn start_remedy(&self, budget: &str, remedy: Remedy) -> Run {
         let resolution = self.choose(budget, remedy).await;
@@ -107,13 +99,7 @@ impl Fixture {
             resolve: Some(resolution),
             ..Request::new(Kind::Resolve, nodes)
         };
-        let (facts, permit) = self.permit(&request).await;
-        session::begin(
-            self.env.backends.clone(),
-            plan(&request, &facts),
-            permit,
-            Launch::new(OpId(1)).automatic(false),
-        )
+        User::new(&self.env.backends).automatic(false).begin(&request).await.run
     }
 
     /// Runs `remedy` to completion.

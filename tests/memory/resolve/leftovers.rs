@@ -2,19 +2,16 @@
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::change::TemporaryChange;
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant_for};
-use pitstop::domain::ids::OpId;
 use pitstop::domain::leftover::LeftoverState;
-use pitstop::domain::plan::{Kind, Plan, StepKind};
+use pitstop::domain::plan::StepKind;
 use pitstop::domain::remedy::Remedy;
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView};
 use pitstop::domain::state_diff::StateDiff;
 use pitstop::domain::undo::plan_undo;
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{change_status, journal};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::Span;
+use pitstop_testkit::User;
 use serde_json::json;
 use std::time::Duration;
 
@@ -58,15 +55,7 @@ async fn revert_from_journal(fixture: &Fixture, record: &journal::Record) -> Run
     let view = record.view.clone().expect("a view");
     let steps = plan_undo(&view).steps;
     assert_eq!(steps.iter().map(|step| step.kind).collect::<Vec<_>>(), [StepKind::Restore]);
-    let resolution = view.resolve.clone();
-    let request = Request { resolve: resolution.clone(), ..Request::new(Kind::Resolve, view.nodes.clone()) };
-    let (_, permit) = fixture.permit(&request).await;
-    let plan = Plan { resolve: resolution, ..Plan::new(Kind::Resolve, view.nodes, steps) };
-    run_to_end(
-        session::begin(fixture.env.backends.clone(), plan, permit, Launch::new(OpId(3)).automatic(true)),
-        |_| {},
-    )
-    .await
+    take_over(fixture, record, true).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,7 +71,7 @@ async fn restores_leftover_relaxed_pdb_from_journal() {
         record.describe_leftovers()
     );
     let view = revert_from_journal(&fixture, &record).await;
-    assert_eq!(view.state, RunState::Done, "{view:#?}");
+    assert_eq!(view.state, RunState::Aborted, "{view:#?}");
     assert_eq!(fixture.budget_spec("billing/ledger"), spec);
 }
 
@@ -108,10 +97,7 @@ async fn resumed_surge_keeps_original_replica_count() {
     assert_eq!(fixture.replicas("billing/invoice-api"), 2);
     let soon = Some(pitstop::sim::scenario::Span(Duration::from_secs(1)));
     fixture.env.sim.act(pitstop::sim::scenario::Action::StallDisruptionController { length: soon }).await;
-    let (_, permit) = fixture.permit(&record.request()).await;
-    let run =
-        session::resume(fixture.env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true))
-            .expect("it is gone on with");
+    let run = User::new(&fixture.env.backends).resume(&record).await.expect("it is gone on with").run;
     let mut max_changes = 0;
     let view = run_to_end(run, |change| {
         if let RunChange::TemporaryChanges { changes: borrowed } = change {
@@ -130,6 +116,8 @@ async fn resumed_surge_keeps_original_replica_count() {
 #[tokio::test(start_paused = true)]
 async fn revert_preserves_external_change() {
     let fixture = Fixture::new();
+    // The test itself edits the PDB.
+    fixture.env.excuse("report/setting");
     fixture.cordon_node_of("billing", "ledger");
     let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
     fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(2));
@@ -139,20 +127,9 @@ async fn revert_preserves_external_change() {
     assert!(message.contains("not reverted"), "{message}");
 }
 
-/// Resumes or aborts the interrupted run from its journal, as another process would.
-async fn take_over(fixture: &Fixture, record: &journal::Record, permit_for: PermitPurpose) -> RunView {
-    let request = record.request();
-    let guard_input = GuardInput::default();
-    let confirmation = Confirmation::Flag { context: None };
-    let permit =
-        grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    let backends = fixture.env.backends.clone();
-    let run = if permit_for == PermitPurpose::Undo {
-        session::abort(backends, record, permit, Launch::new(OpId(2)).automatic(true))
-    } else {
-        session::resume(backends, record, permit, Launch::new(OpId(2)).automatic(true))
-    };
-    run_to_end(run.expect("taken up"), |_| {}).await
+async fn take_over(fixture: &Fixture, record: &journal::Record, aborts: bool) -> RunView {
+    let driver = User::new(&fixture.env.backends).take_over(record, aborts).await.expect("a takeover");
+    run_to_end(driver.run, |_| {}).await
 }
 
 async fn leftover_states(fixture: &Fixture, record: &journal::Record) -> Vec<LeftoverState> {
@@ -177,7 +154,7 @@ async fn abort_compares_pdbs_and_owners_with_original_state() {
         fixture.cordon_node_of("billing", budget.split_once('/').expect("two parts").1);
         let record = interrupt_remedy(&fixture, budget, remedy).await;
         assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::Still], "{budget}");
-        let view = take_over(&fixture, &record, PermitPurpose::Undo).await;
+        let view = take_over(&fixture, &record, true).await;
         assert_eq!(view.state, RunState::Aborted, "{view:#?}");
         let entry = find_difference(&view, subject);
         assert!(entry.is_unchanged() && entry.found == original, "{entry:?}");
@@ -190,13 +167,15 @@ async fn abort_compares_pdbs_and_owners_with_original_state() {
 #[tokio::test(start_paused = true)]
 async fn reports_leftover_as_changed_reverted_or_unknown() {
     let fixture = Fixture::new();
+    // The test itself edits the PDB.
+    fixture.env.excuse("report/setting");
     fixture.cordon_node_of("billing", "ledger");
     let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
     fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(2));
     assert!(
         matches!(&leftover_states(&fixture, &record).await[..], [LeftoverState::Changed(message)] if message.contains('2'))
     );
-    let view = take_over(&fixture, &record, PermitPurpose::Undo).await;
+    let view = take_over(&fixture, &record, true).await;
     assert_eq!(find_difference(&view, "PDB billing/ledger").left, "maxUnavailable 2");
     fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(0));
     assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::PutBack]);
@@ -213,7 +192,7 @@ async fn resumed_remedy_completes_and_reverts_temporary_changes() {
         let (spec, replicas) = (fixture.budget_spec(budget), fixture.replicas(budget));
         let stalled = Some(Span(Duration::from_secs(20)));
         let record = interrupt_remedy_with_stall(&fixture, budget, remedy, stalled).await;
-        let view = take_over(&fixture, &record, PermitPurpose::Resume { request_sent: false }).await;
+        let view = take_over(&fixture, &record, false).await;
         assert_eq!(view.state, RunState::Done, "{budget}: {view:#?}");
         assert!(view.left.is_empty() && view.temporary_changes.is_empty(), "{budget}: {:?}", view.left);
         assert_eq!((fixture.budget_spec(budget), fixture.replicas(budget)), (spec, replicas), "{budget}");
@@ -236,7 +215,7 @@ async fn resumed_surge_continues_while_its_extra_pod_is_not_ready() {
     let node = fixture.cordon_node_of("shop", "one");
     let stall = Some(Span(Duration::from_millis(1)));
     let record = interrupt_remedy_with_stall(&fixture, "shop/one", Remedy::Surge, stall).await;
-    assert_done(&take_over(&fixture, &record, PermitPurpose::Resume { request_sent: false }).await);
+    assert_done(&take_over(&fixture, &record, false).await);
     assert_eq!(fixture.replicas("shop/one"), 1);
     assert!(fixture.pods("shop", "one").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
     let writes = fixture.write_requests();

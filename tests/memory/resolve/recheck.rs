@@ -2,12 +2,12 @@
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::Remedy;
 use pitstop::domain::run::{Outcome, RunState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Run, plan};
+use pitstop::engine::Run;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
@@ -51,6 +51,8 @@ async fn run_after_unblock(remedy: Remedy) -> (Fixture, pitstop::domain::run::Ru
 #[tokio::test(start_paused = true)]
 async fn evicts_instead_of_deleting_once_pdb_allows_it() {
     let (fixture, view) = run_after_unblock(Remedy::DeleteHealthy).await;
+    // The test itself edits the PDB.
+    fixture.env.excuse("report/setting");
     assert_done(&view);
     assert_eq!(fixture.write_requests(), ["create eviction"]);
 }
@@ -59,6 +61,8 @@ async fn evicts_instead_of_deleting_once_pdb_allows_it() {
 async fn skips_restart_and_disable_eviction_once_unblocked() {
     for (remedy, kind) in [(Remedy::Restart, StepKind::Remedy), (Remedy::DisableEviction, StepKind::Drain)] {
         let (fixture, view) = run_after_unblock(remedy).await;
+        // The test itself edits the PDB.
+        fixture.env.excuse("report/setting");
         assert_done(&view);
         let Outcome::Skipped(reason) = outcome(&view, kind) else { panic!("{remedy}: {view:#?}") };
         let message = reason.message();
@@ -105,13 +109,7 @@ async fn reverts_surge_after_timeout() {
 
 async fn start_drain(fixture: &Fixture, node: &str, op: u64) -> Run {
     let request = Request { blocked: true, ..Request::new(Kind::Drain, vec![NodeName::from(node)]) };
-    let (facts, permit) = fixture.permit(&request).await;
-    session::begin(
-        fixture.env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(op)).automatic(true),
-    )
+    User::new(&fixture.env.backends).op(op).begin(&request).await.run
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,15 +5,13 @@ use pitstop::domain::config::DrainOptions;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::forecast::Expectation;
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{Remedy, Waiting};
 use pitstop::domain::run::{Outcome, RunState};
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::plan;
 use pitstop::engine::resolve::preview_diagnosis;
-use pitstop::engine::session::{self, Launch};
 use pitstop::sim::store::resources::{NODES, PODS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
@@ -48,6 +46,8 @@ async fn remedies_do_not_destroy_a_claim_that_is_being_deleted() {
         "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'data'\nname = 'books'\nclaim = true\n\
              budget = { max_unavailable = 0 }",
     );
+    // The test itself edits the PDB.
+    bench.env.excuse("report/setting");
     bench.cordon_node_of("data", "books");
     let claims = &pitstop::sim::store::resources::PERSISTENT_VOLUME_CLAIMS;
     let marked = bench.env.sim.store().modify(claims, "data", "data-books-0", |claim| {
@@ -76,17 +76,7 @@ async fn skip_node_lifts_only_our_own_cordon() {
     let store = bench.env.sim.store();
     store.modify(&NODES, "", &node, |node| node["spec"]["unschedulable"] = json!(false)).expect("the node");
     let request = Request::new(Kind::Cordon, vec![node.as_str().into()]);
-    let (facts, permit) = bench.permit(&request).await;
-    run_to_end(
-        session::begin(
-            bench.env.backends.clone(),
-            plan(&request, &facts),
-            permit,
-            Launch::new(OpId(2)).automatic(true),
-        ),
-        |_| {},
-    )
-    .await;
+    run_to_end(User::new(&bench.env.backends).op(2).begin(&request).await.run, |_| {}).await;
     assert!(is_cordoned(&bench, &node));
     assert_done(&bench.run_remedy("billing/ledger", Remedy::SkipNode).await);
     assert!(!is_cordoned(&bench, &node));

@@ -61,7 +61,7 @@ fn is_node_started(change: &RunChange) -> bool {
     matches!(change, RunChange::NodeRunStarted { .. })
 }
 
-impl RollDriver {
+impl WatchedRoll {
     /// Waits until the roll publishes `brake`, and returns its message.
     async fn wait_for_brake(&mut self, brake: Brake) -> String {
         self.wait_until(
@@ -75,14 +75,14 @@ impl RollDriver {
     async fn assert_stays(&mut self, seconds: u64) {
         let started =
             tokio::time::timeout(Duration::from_secs(seconds), self.wait_until(is_node_started)).await;
-        assert!(started.is_err(), "{}", describe_roll(self.view()));
+        assert!(started.is_err(), "{}", describe_run(self.view()));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn pause_stops_after_the_current_node_and_its_removal_continues() {
     let env = new_env();
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(is_node_started).await;
     pause(&env, Some("incident 42"));
     let text = roll.wait_for_brake(Brake::Paused).await;
@@ -92,26 +92,26 @@ async fn pause_stops_after_the_current_node_and_its_removal_continues() {
     assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
     pause(&env, None);
     let (view, _) = roll.finish().await;
-    assert_eq!((view.state, reboots(&env, WORKERS)), (RunState::Done, [1, 1, 1]), "{}", describe_roll(&view));
+    assert_eq!((view.state, reboots(&env, WORKERS)), (RunState::Done, [1, 1, 1]), "{}", describe_run(&view));
 }
 
 #[tokio::test(start_paused = true)]
 async fn pause_between_two_nodes_is_noticed_within_two_seconds() {
     let env = new_env();
     let options = RollOptions { node_interval: Duration::from_mins(10), ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     roll.wait_until(is_node_started).await;
     roll.assert_stays(400).await;
     assert_eq!(reboots(&env, WORKERS), [1, 0, 0]);
     pause(&env, Some("incident 42"));
     let noticed = tokio::time::timeout(Duration::from_secs(2), roll.wait_for_brake(Brake::Paused)).await;
-    assert!(noticed.is_ok(), "{}", describe_roll(roll.view()));
+    assert!(noticed.is_ok(), "{}", describe_run(roll.view()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn unreadable_pause_is_not_taken_as_no_pause() {
     let env = new_env();
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(is_node_started).await;
     let filter = RequestFilter { resource: Some("namespaces".to_owned()), ..RequestFilter::default() };
     env.sim.faults().add(Rule::always(filter, Effect::Fail(503)));
@@ -131,7 +131,7 @@ async fn pause_refuses_new_rolls_and_survives_other_runs() {
     pause(&env, Some("false"));
     for is_paused in [false, true] {
         let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
-        let (view, _) = RollDriver::start_request(&env, request, flag_confirmation()).await.finish().await;
+        let (view, _) = WatchedRoll::start_request(&env, request, flag_confirmation()).await.finish().await;
         assert_eq!(view.state, RunState::Done);
         let refusal = refusal(&admit(&env, Kind::Roll, &WORKERS, no_canary_options()).await);
         assert_eq!(refusal.contains("annotate lease pitstop pitstop.dev/paused-"), is_paused, "{refusal}");
@@ -144,7 +144,7 @@ async fn label_excludes_nodes_before_and_during_a_roll() {
     let env = new_env();
     exclude(&env, "cp-1", Some("true"));
     let nodes = ["cp-1", "worker-1", "worker-2", "worker-3"];
-    let mut roll = RollDriver::start(&env, &nodes, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &nodes, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(is_node_started).await;
     exclude(&env, "worker-2", Some(""));
     roll.wait_until(
@@ -152,12 +152,7 @@ async fn label_excludes_nodes_before_and_during_a_roll() {
     )
     .await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(
-        (view.state, reboots(&env, nodes)),
-        (RunState::Done, [0, 1, 0, 1]),
-        "{}",
-        describe_roll(&view)
-    );
+    assert_eq!((view.state, reboots(&env, nodes)), (RunState::Done, [0, 1, 0, 1]), "{}", describe_run(&view));
     let skipped = view.steps.iter().find(|it| it.step.node == Some("worker-2".into())).unwrap();
     let by_label = Outcome::not_needed("it has the label pitstop.dev/exclude");
     assert!(matches!(&skipped.state, StepState::Ended(outcome, _) if *outcome == by_label), "{skipped:?}");
@@ -180,14 +175,14 @@ async fn upgrade_does_not_pass_an_excluded_control_plane_node() {
     exclude(&env, "cp-3", Some("true"));
     assert!(refusal(&admit(&env, Kind::Roll, &nodes, upgrade_options()).await).contains("before any worker"));
     exclude(&env, "cp-3", None);
-    let mut roll = RollDriver::start(&env, &nodes, upgrade_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &nodes, upgrade_options(), flag_confirmation()).await;
     roll.wait_until(is_node_started).await;
     exclude(&env, "cp-3", Some("true"));
     let (view, _) = roll.finish().await;
     assert!(
         view.held.as_ref().is_some_and(|why| why.contains("before any worker")),
         "{}",
-        describe_roll(&view)
+        describe_run(&view)
     );
     assert_eq!(upgrade::component_versions(&env).0, ["v1.34.5", "v1.34.5", "v1.34.2", "v1.34.2"]);
 }
@@ -197,8 +192,8 @@ async fn each_control_plane_node_needs_its_own_approval() {
     let env = new_env();
     let options = RollOptions { approve_control_plane: true, ..no_canary_options() };
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let mut roll = RollDriver::start(&env, &nodes, options, flag_confirmation()).await;
-    let next = |roll: &RollDriver| {
+    let mut roll = WatchedRoll::start(&env, &nodes, options, flag_confirmation()).await;
+    let next = |roll: &WatchedRoll| {
         let view = roll.view().roll.as_ref().unwrap();
         (view.next.unwrap(), view.node_run(view.next.unwrap()).unwrap().node.to_string())
     };
@@ -229,18 +224,18 @@ async fn each_control_plane_node_needs_its_own_approval() {
     roll.send(RunCommand::Confirm(step)).await;
     roll.wait_until(is_node_started).await;
     let (view, _) = roll.finish().await;
-    assert_eq!((view.state, reboots(&env, nodes)), (RunState::Done, [1; 4]), "{}", describe_roll(&view));
+    assert_eq!((view.state, reboots(&env, nodes)), (RunState::Done, [1; 4]), "{}", describe_run(&view));
 }
 
 #[tokio::test(start_paused = true)]
 async fn approval_does_not_override_a_check_that_has_begun_to_fail() {
     let env = new_env();
     let options = RollOptions { approve_control_plane: true, ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &["cp-2"], options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &["cp-2"], options, flag_confirmation()).await;
     roll.wait_for_brake(Brake::Approval).await;
     roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
     env.sim.machine("cp-3").unwrap().power_off();
     annotate_lease(&env, "pitstop.dev/approve", "cp-2");
     let (view, _) = roll.finish().await;
-    assert_eq!(reboots(&env, ["cp-2"]), [0], "{}", describe_roll(&view));
+    assert_eq!(reboots(&env, ["cp-2"]), [0], "{}", describe_run(&view));
 }

@@ -3,15 +3,13 @@
 use super::*;
 use crate::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
-use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::Permit;
 use pitstop::domain::time::Stamp;
 use pitstop::domain::upgrade::Upgrade;
 use pitstop::domain::window::{Window, Windows};
 use pitstop::engine::Backends;
 use pitstop::engine::journal::Record;
-use pitstop::engine::session::{self, Launch};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::User;
 use std::path::PathBuf;
 
 /// The index of the drain step in a node run's plan.
@@ -37,7 +35,7 @@ fn is_node_run(view: &RunView, step: usize) -> bool {
 }
 
 /// Cancels the roll and returns its journal.
-async fn interrupt(env: &TestEnv, roll: RollDriver) -> Record {
+async fn interrupt(env: &TestEnv, roll: WatchedRoll) -> Record {
     roll.run.cancel.cancel();
     let (view, _) = roll.finish().await;
     read_record(env, &view)
@@ -51,27 +49,8 @@ fn read_record(env: &TestEnv, view: &RunView) -> Record {
     journal::read(&journal_path(env, view.id.as_str())).expect("its journal")
 }
 
-fn resume_roll(env: &TestEnv, backends: &Backends, record: &Record, is_automatic: bool) -> RollDriver {
-    let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-    take_over(env, record, permit_for, |permit| {
-        session::resume(backends.clone(), record, permit, Launch::new(OpId(2)).automatic(is_automatic))
-    })
-}
-
-fn take_over(
-    env: &TestEnv,
-    record: &Record,
-    permit_for: PermitPurpose,
-    start_run: impl FnOnce(Permit) -> Result<Run, Failure>,
-) -> RollDriver {
-    let guard_input = GuardInput::default();
-    let permit =
-        grant_for(permit_for, &Policy::default(), &record.request(), guard_input, flag_confirmation())
-            .expect("a permit");
-    let stop = CancellationToken::new();
-    let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
-    let run = start_run(permit).expect("gone on with");
-    RollDriver { run, view: None, stop, watch }
+async fn resume_roll(env: &TestEnv, backends: &Backends, record: &Record, is_automatic: bool) -> WatchedRoll {
+    WatchedRoll::new(env, User::new(backends).automatic(is_automatic).resume(record).await.expect("resumed"))
 }
 
 /// Returns backends whose maintenance window opens only in six hours.
@@ -91,18 +70,18 @@ fn backends_outside_window(env: &TestEnv) -> Backends {
 async fn preconfirmed_roll_pauses_when_resumed_outside_window() {
     for is_reboot_requested in [false, true] {
         let env = TestEnv::new("default");
-        let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+        let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
         if is_reboot_requested {
             roll.wait_until(is_request_sent).await;
         } else {
             roll.wait_until(node_step_started(DRAIN_STEP)).await;
         }
         let record = interrupt(&env, roll).await;
-        let mut roll = resume_roll(&env, &backends_outside_window(&env), &record, is_reboot_requested);
+        let mut roll = resume_roll(&env, &backends_outside_window(&env), &record, is_reboot_requested).await;
         let held = roll.wait_until(is_held).await;
         assert!(format!("{held:?}").contains("window closed"), "{held:?}");
         let (view, watch) = roll.finish().await;
-        assert_ne!(view.state, RunState::Done, "{}", describe_roll(&view));
+        assert_ne!(view.state, RunState::Done, "{}", describe_run(&view));
         assert_eq!(watch.reboots("worker-2") + watch.reboots("worker-3"), 0, "no other node is touched");
         assert!(watch.unrestored_nodes().contains(&"worker-1"), "it is not even made schedulable");
     }
@@ -110,7 +89,7 @@ async fn preconfirmed_roll_pauses_when_resumed_outside_window() {
 
 /// Interrupts a roll during the final check of its first node, and waits until that node has settled.
 async fn interrupt_near_end_of_first_node(env: &TestEnv) -> Record {
-    let mut roll = RollDriver::start(env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(node_step_started(14)).await;
     let record = interrupt(env, roll).await;
     tokio::time::sleep(Duration::from_mins(2)).await;
@@ -126,9 +105,9 @@ async fn remainder_of_resumed_node_is_no_estimate_for_window() {
     let closes = align_to_minute(Duration::from_mins(1)).await;
     let mut backends = env.backends.clone();
     backends.settings.timing.windows = daily_window(Stamp(closes.0 - 3_600_000), closes);
-    let (view, watch) = resume_roll(&env, &backends, &record, true).finish().await;
-    assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)), "{}", describe_roll(&view));
-    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    let (view, watch) = resume_roll(&env, &backends, &record, true).await.finish().await;
+    assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)), "{}", describe_run(&view));
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert_eq!(watch.reboots("worker-2"), 0, "a whole node does not fit in the window");
 }
 
@@ -136,7 +115,7 @@ async fn remainder_of_resumed_node_is_no_estimate_for_window() {
 async fn remainder_of_resumed_node_is_not_reported_as_its_duration() {
     let env = TestEnv::new("default");
     let record = interrupt_near_end_of_first_node(&env).await;
-    let (view, _) = resume_roll(&env, &env.backends, &record, true).finish().await;
+    let (view, _) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
     let message = |node: &str| match node_outcome(&view, node) {
         Outcome::Done(message) => message.clone(),
         other => panic!("{node}: {other:?}"),
@@ -151,7 +130,7 @@ async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
     let env = TestEnv::new("default");
     let upgrade = Upgrade { to: "v1.34.5".parse().expect("a version"), reboots: false };
     let options = RollOptions { action: RollAction::Upgrade(upgrade), ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &["cp-1", "cp-2", "cp-3"], options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &["cp-1", "cp-2", "cp-3"], options, flag_confirmation()).await;
     let has_note = |change: &RunChange, message: &str| {
         matches!(change, RunChange::Child { child, .. }
             if matches!(&child.change, RunChange::Noted { text, .. } if text.contains(message)))
@@ -159,7 +138,7 @@ async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
     roll.wait_until(|change| has_note(change, "Preparing for \"kube-apiserver")).await;
     let record = interrupt(&env, roll).await;
     assert!(record.may_have_sent_request(), "the guards allow it to continue");
-    let mut roll = resume_roll(&env, &env.backends, &record, true);
+    let mut roll = resume_roll(&env, &env.backends, &record, true).await;
     roll.wait_until(|change| has_note(change, "was already started; waiting for it to finish")).await;
     let node_run = roll
         .view()
@@ -169,7 +148,7 @@ async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
     let preflight = &node_run.expect("the run of the node").steps[0];
     assert_eq!(preflight.attempts, 1, "no check runs first");
     let (view, _) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
 }
 
 /// An abort cannot stop kubeadm, so it waits and reports that the node is partially upgraded.
@@ -178,7 +157,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
     let env = TestEnv::new("default");
     let upgrade = Upgrade { to: "v1.35.1".parse().expect("a version"), reboots: false };
     let options = RollOptions { action: RollAction::Upgrade(upgrade), ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &["cp-2"], options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &["cp-2"], options, flag_confirmation()).await;
     let is_preparing = |change: &RunChange| {
         matches!(change, RunChange::Child { child, .. }
             if matches!(&child.change, RunChange::Noted { text, .. } if text.contains("Preparing for \"kube-apiserver")))
@@ -191,9 +170,8 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
     );
     let count_blockers = async || hosts.check_readiness(&row).await.expect("checked").blocking().count();
     assert_eq!(count_blockers().await, 1, "reboots are blocked during the upgrade");
-    let abort =
-        |permit| session::abort(env.backends.clone(), &record, permit, Launch::new(OpId(2)).automatic(true));
-    let (view, watch) = take_over(&env, &record, PermitPurpose::Undo, abort).finish().await;
+    let abort = User::new(&env.backends).abort(&record).await.expect("an abort");
+    let (view, watch) = WatchedRoll::new(&env, abort).finish().await;
     assert_eq!(count_blockers().await, 0);
     let node_run =
         view.roll.as_ref().and_then(|roll| roll.node_runs[0].child.as_deref()).expect("the run of the node");
@@ -207,7 +185,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
         "{undone:?}"
     );
     assert!(super::upgrade::component_versions(&env).1.contains(&"v1.35.1".to_owned()), "kubeadm has ended");
-    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_run(&view));
     assert!(
         view.left.iter().any(|leftover| leftover.contains("cp-2 is partially upgraded to v1.35.1")),
         "{:?}",
@@ -219,7 +197,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
 #[tokio::test(start_paused = true)]
 async fn requeues_node_whose_run_had_not_started() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     loop {
         let event = roll.next_event().await.expect("a node run starts");
         if matches!(event.change, RunChange::StepStarted { step, .. } if is_node_run(roll.view(), step)) {
@@ -229,8 +207,8 @@ async fn requeues_node_whose_run_had_not_started() {
     let record = interrupt(&env, roll).await;
     let queue = &record.view.as_ref().and_then(|view| view.roll.as_ref()).expect("a roll").queue;
     assert_eq!(queue.len(), 2, "the first has begun");
-    let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.order, WORKERS);
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
 }
@@ -241,7 +219,7 @@ async fn resumes_failed_control_plane_nodes_sequentially() {
     let env = TestEnv::new("default");
     let options = RollOptions { keep_going: true, ..no_canary_options() };
     let nodes = ["cp-1", "cp-2", "cp-3"];
-    let mut roll = RollDriver::start(&env, &nodes, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &nodes, options, flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::StepEnded { step: 4, .. })).await;
     let cordon = RequestFilter {
         verbs: vec!["patch".to_owned()],
@@ -250,12 +228,12 @@ async fn resumes_failed_control_plane_nodes_sequentially() {
     };
     env.sim.faults().forbid(cordon);
     let (view, _) = roll.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(nodes.iter().all(|node| matches!(node_outcome(&view, node), Outcome::Failed(_))));
     env.sim.faults().clear();
     let record = read_record(&env, &view);
-    let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.peak_control_planes, 1, "one after the other");
     assert!(nodes.iter().all(|node| watch.reboots(node) == 1));
 }
@@ -265,19 +243,19 @@ async fn stops_when_canary_ends_with_warning() {
     let mut env = TestEnv::new("default");
     env.backends.settings.timing.settle = Duration::from_mins(3);
     let options = RollOptions { max_unavailable: "3".parse().expect("three"), ..RollOptions::default() };
-    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     roll.wait_until(node_step_started(14)).await;
     env.sim.machine("worker-3").expect("a machine").power_off();
     let held = roll.wait_until(is_held).await;
     assert!(format!("{held:?}").contains("worker-1 finished with a warning"), "{held:?}");
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!(
         matches!(node_outcome(&view, "worker-1"), Outcome::Warned(message) if message.contains("worker-3"))
     );
     assert_eq!(watch.reboots("worker-2"), 0, "the canary is not released");
     let record = read_record(&env, &view);
-    let mut roll = resume_roll(&env, &env.backends, &record, true);
+    let mut roll = resume_roll(&env, &env.backends, &record, true).await;
     let held = roll.wait_until(is_held).await;
     assert!(format!("{held:?}").contains("worker-3"), "{held:?}");
 }
@@ -286,7 +264,7 @@ async fn stops_when_canary_ends_with_warning() {
 #[tokio::test(start_paused = true)]
 async fn reports_failed_undo_of_postponed_node() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(node_step_started(DRAIN_STEP)).await;
     let matching = RequestFilter {
         verbs: vec!["patch".to_owned()],
@@ -299,19 +277,19 @@ async fn reports_failed_undo_of_postponed_node() {
     let step = roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a step");
     roll.send(RunCommand::Postpone(step)).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(
         matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains("could not undo")),
         "{}",
-        describe_roll(&view)
+        describe_run(&view)
     );
     assert_eq!(watch.order, ["worker-1"]);
     assert!(view.left.iter().any(|leftover| leftover.contains("worker-1 is cordoned")), "{:?}", view.left);
     // On resume, the undo finishes first and the node is then rolled from the start.
     tokio::time::sleep(Duration::from_mins(5)).await;
     let record = read_record(&env, &view);
-    let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }
@@ -320,7 +298,7 @@ async fn reports_failed_undo_of_postponed_node() {
 async fn resumes_roll_interrupted_during_node_undo() {
     for skips_node in [false, true] {
         let env = TestEnv::new("default");
-        let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+        let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
         roll.wait_until(node_step_started(DRAIN_STEP)).await;
         let step =
             roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a step");
@@ -331,9 +309,9 @@ async fn resumes_roll_interrupted_during_node_undo() {
         })
         .await;
         let record = interrupt(&env, roll).await;
-        let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
-        assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
-        assert_eq!(watch.reboots("worker-1"), usize::from(!skips_node), "{}", describe_roll(&view));
+        let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
+        assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+        assert_eq!(watch.reboots("worker-1"), usize::from(!skips_node), "{}", describe_run(&view));
         assert_eq!(watch.reboots("worker-2") + watch.reboots("worker-3"), 2);
         assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
     }
@@ -342,7 +320,7 @@ async fn resumes_roll_interrupted_during_node_undo() {
 #[tokio::test(start_paused = true)]
 async fn does_not_repeat_node_with_unreadable_journal() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(is_request_sent).await;
     let record = interrupt(&env, roll).await;
     let node_run = &record.view.as_ref().and_then(|view| view.roll.as_ref()).expect("a roll").node_runs[0];
@@ -351,8 +329,8 @@ async fn does_not_repeat_node_with_unreadable_journal() {
     std::fs::write(&path, text.replacen("\"line\":\"event\"", "\"line\":\"evemt\"", 1)).expect("damaged");
     let damaged = journal::read(&record.path).expect("the roll's is whole");
     assert!(damaged.may_have_sent_request(), "a damaged journal cannot rule out a request");
-    let (view, watch) = resume_roll(&env, &env.backends, &damaged, true).finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    let (view, watch) = resume_roll(&env, &env.backends, &damaged, true).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     let name = path.file_name().expect("a name").to_string_lossy().into_owned();
     assert!(
         matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains(&name))
@@ -363,7 +341,7 @@ async fn does_not_repeat_node_with_unreadable_journal() {
 #[tokio::test(start_paused = true)]
 async fn handles_abort_before_node_run_starts() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::StepEnded { step: 4, .. })).await;
     let matching = RequestFilter {
         verbs: vec!["list".to_owned()],
@@ -380,9 +358,9 @@ async fn handles_abort_before_node_run_starts() {
     roll.send(RunCommand::Abort).await;
     loop {
         let Some(event) = roll.next_event().await else { break };
-        assert!(!matches!(event.change, RunChange::NodeRunStarted { .. }), "{}", describe_roll(roll.view()));
+        assert!(!matches!(event.change, RunChange::NodeRunStarted { .. }), "{}", describe_run(roll.view()));
     }
-    assert_eq!(roll.view().state, RunState::Aborted, "{}", describe_roll(roll.view()));
+    assert_eq!(roll.view().state, RunState::Aborted, "{}", describe_run(roll.view()));
 }
 
 /// Aborting an automatic roll requires confirmation of each undo step.
@@ -390,13 +368,13 @@ async fn handles_abort_before_node_run_starts() {
 async fn abort_in_automatic_mode_is_carried_out_and_starts_no_other_node() {
     let env = TestEnv::new("default");
     let confirmation = Confirmation::Typed("3".to_owned());
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), confirmation).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), confirmation).await;
     roll.wait_until(node_step_started(DRAIN_STEP)).await;
     roll.send(RunCommand::Abort).await;
     let (view, watch) = roll.finish().await;
     let node_runs = view.steps.iter().filter(|step| step.step.kind == StepKind::NodeRun && !step.is_undo);
-    assert_eq!(node_runs.filter(|step| step.attempts > 0).count(), 1, "{}", describe_roll(&view));
-    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert_eq!(node_runs.filter(|step| step.attempts > 0).count(), 1, "{}", describe_run(&view));
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_run(&view));
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }
 
@@ -404,7 +382,7 @@ async fn abort_in_automatic_mode_is_carried_out_and_starts_no_other_node() {
 async fn decision_is_shown_for_the_failed_node_before_a_waiting_one() {
     let env = TestEnv::new("default");
     let options = RollOptions { max_unavailable: "2".parse().expect("a limit"), ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     let started = |view: &RunView| {
         view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|node| node.child.is_some()).count()
     };
@@ -425,10 +403,10 @@ async fn decision_is_shown_for_the_failed_node_before_a_waiting_one() {
 #[tokio::test(start_paused = true)]
 async fn queued_node_with_an_interrupted_run_is_not_postponed() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(node_step_started(DRAIN_STEP)).await;
     let record = interrupt(&env, roll).await;
-    let mut roll = resume_roll(&env, &env.backends, &record, false);
+    let mut roll = resume_roll(&env, &env.backends, &record, false).await;
     let step = loop {
         roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
         let step = roll.view().current().expect("a step");

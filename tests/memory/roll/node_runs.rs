@@ -21,14 +21,14 @@ fn is_node_step_start(change: &RunChange, view: &RunView, kind: StepKind) -> boo
         .is_some_and(|child| child.steps[index].step.kind == kind)
 }
 
-impl RollDriver {
+impl WatchedRoll {
     /// Consumes events until any node run starts a step of this kind.
     async fn wait_for_step(&mut self, kind: StepKind) {
         loop {
             let event = self
                 .next_event()
                 .await
-                .unwrap_or_else(|| panic!("never begun: {}", describe_roll(self.view())));
+                .unwrap_or_else(|| panic!("never begun: {}", describe_run(self.view())));
             if is_node_step_start(&event.change, self.view(), kind) {
                 return;
             }
@@ -60,11 +60,11 @@ async fn runs_checks_twice_after_each_drained_node() {
     // Failures that predate the roll are ignored.
     env.sim.act(crash("kube-system", "kube-proxy-*")).await;
     tokio::time::sleep(Duration::from_mins(1)).await;
-    let (view, _) = RollDriver::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation())
+    let (view, _) = WatchedRoll::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation())
         .await
         .finish()
         .await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     let node_runs = node_run_records(&env);
     assert_eq!(node_runs.len(), 2);
     for node_run in &node_runs {
@@ -80,14 +80,12 @@ async fn runs_checks_twice_after_each_drained_node() {
 async fn stops_and_reports_failure_that_appears_after_drain() {
     let env = TestEnv::new("default");
     let mut roll =
-        RollDriver::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation()).await;
+        WatchedRoll::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation()).await;
     roll.wait_for_step(StepKind::Components).await;
     env.sim.act(crash("kube-system", "kube-proxy-*")).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
-    let Outcome::Failed(failure) = node_outcome(&view, "worker-1") else {
-        panic!("{}", describe_roll(&view))
-    };
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+    let Outcome::Failed(failure) = node_outcome(&view, "worker-1") else { panic!("{}", describe_run(&view)) };
     let message = failure.to_line();
     assert!(message.contains("critical-pods") && message.contains("kube-proxy"), "{message}");
     assert_eq!(watch.order, ["worker-1"], "the second is not touched");
@@ -98,14 +96,12 @@ async fn stops_and_reports_failure_that_appears_after_drain() {
 async fn validation_fails_while_another_node_flaps() {
     let env = TestEnv::new("default");
     let mut roll =
-        RollDriver::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation()).await;
+        WatchedRoll::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation()).await;
     roll.wait_for_step(StepKind::Components).await;
     let every = Span::parse("20s").expect("a span");
     env.sim.act(Action::Unsteady { node: "worker-3".to_owned(), every, times: None }).await;
     let (view, watch) = roll.finish().await;
-    let Outcome::Failed(failure) = node_outcome(&view, "worker-1") else {
-        panic!("{}", describe_roll(&view))
-    };
+    let Outcome::Failed(failure) = node_outcome(&view, "worker-1") else { panic!("{}", describe_run(&view)) };
     assert!(failure.to_line().contains("worker-3"), "{failure}");
     assert_eq!((view.state, watch.order.first().map(String::as_str)), (RunState::Failed, Some("worker-1")));
 }
@@ -114,7 +110,7 @@ async fn validation_fails_while_another_node_flaps() {
 async fn does_not_repeat_prompt_after_confirmation() {
     let env = TestEnv::new(&blocking_pdb_scenario(""));
     let blocked_node = node_of_pod(&env, "ledger").await;
-    let mut roll = RollDriver::start(
+    let mut roll = WatchedRoll::start(
         &env,
         &[&blocked_node],
         no_canary_options(),
@@ -125,7 +121,7 @@ async fn does_not_repeat_prompt_after_confirmation() {
     while let Some(event) = roll.next_event().await {
         match event.change {
             RunChange::State { state: RunState::Waiting, .. } => {
-                assert!(!is_confirmed, "prompted again: {}", describe_roll(roll.view()));
+                assert!(!is_confirmed, "prompted again: {}", describe_run(roll.view()));
                 roll.send(RunCommand::Automatic).await;
                 (prompts, is_confirmed) = (prompts + 1, true);
             }
@@ -134,7 +130,7 @@ async fn does_not_repeat_prompt_after_confirmation() {
             _ => {}
         }
     }
-    assert!(prompts > 1, "{}", describe_roll(roll.view()));
+    assert!(prompts > 1, "{}", describe_run(roll.view()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,11 +139,9 @@ async fn stops_and_names_node_that_flaps_after_reboot() {
         "description = \"worker-2 is unstable after its reboot\"\n[[node]]\nname = \"worker-2\"\nunsteady = { every = \"40s\" }\n",
     );
     let (view, watch) =
-        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
-    let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else {
-        panic!("{}", describe_roll(&view))
-    };
+        WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+    let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else { panic!("{}", describe_run(&view)) };
     assert!(
         failure.to_line().contains("worker-2") && failure.to_line().contains("verify health"),
         "{failure}"
@@ -168,7 +162,7 @@ fn with_command(toml: &str) -> (TestEnv, RollOptions) {
 #[tokio::test(start_paused = true)]
 async fn reports_changes_made_by_command() {
     let (env, options) = with_command("default");
-    let mut roll = RollDriver::start(&env, &["worker-1", "worker-2"], options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &["worker-1", "worker-2"], options, flag_confirmation()).await;
     // Simulate the command's effect on the first node, whose kubelet restarts with a new version.
     roll.wait_for_step(StepKind::Verify).await;
     let software = Action::Software {
@@ -180,7 +174,7 @@ async fn reports_changes_made_by_command() {
     };
     env.sim.act(software).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     let message = |node| match node_outcome(&view, node) {
         Outcome::Done(message) => message.clone(),
         other => panic!("{other:?}"),
@@ -202,13 +196,13 @@ async fn does_not_run_command_when_guard_fails() {
     let service = &mut env.backends.settings.service;
     service.commands.get_mut("patch").expect("the command").argv = argv(&["touch", &state]);
     service.guards.insert("patch".to_owned(), argv(&["test", "!", "-e", &state]));
-    let (view, _) =
-        RollDriver::start(&env, &["worker-1", "worker-2"], options, flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
-    assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)), "{}", describe_roll(&view));
-    let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else {
-        panic!("{}", describe_roll(&view))
-    };
+    let (view, _) = WatchedRoll::start(&env, &["worker-1", "worker-2"], options, flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+    assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)), "{}", describe_run(&view));
+    let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else { panic!("{}", describe_run(&view)) };
     assert!(failure.to_line().contains("precondition of patch failed for worker-2"), "{failure}");
     assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true), "it was not even cordoned");
 }
@@ -236,7 +230,7 @@ async fn does_not_start_node_run_that_would_overrun_window() {
     let (windows, closes) = window_closing_in(Duration::from_secs(400)).await;
     env.backends.settings.timing.windows = windows;
     let options = RollOptions { node_interval: Duration::from_mins(2), ..no_canary_options() };
-    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     let held = roll.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
     assert!(
@@ -245,7 +239,7 @@ async fn does_not_start_node_run_that_would_overrun_window() {
     );
     assert!(held.at < closes);
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!((1..3).contains(&watch.order.len()), "some were done, not all: {:?}", watch.order);
     let ended = view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|node_run| node_run.ended);
     assert!(ended.into_iter().all(|ended_at| ended_at <= closes), "what was begun ended in the window");
@@ -257,8 +251,8 @@ async fn touches_no_node_if_first_run_would_overrun_window() {
     // Five minutes are reserved for a worker that has never been measured.
     env.backends.settings.timing.windows = window_closing_in(Duration::from_mins(3)).await.0;
     let (view, watch) =
-        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!(
         view.held.as_ref().is_some_and(|reason| reason.contains("default, no previous runs")),
         "{:?}",
@@ -271,7 +265,7 @@ async fn touches_no_node_if_first_run_would_overrun_window() {
 async fn retries_postponed_node_as_soon_as_it_is_unblocked() {
     let env = TestEnv::new(&blocking_pdb_scenario(""));
     let blocked_node = node_of_pod(&env, "ledger").await;
-    let mut roll = RollDriver::start(&env, &[&blocked_node], no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &[&blocked_node], no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::Queued { postponed: Some(_), .. })).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     let scale = Action::Scale { namespace: "shop".to_owned(), name: "ledger".to_owned(), replicas: 2 };
@@ -280,21 +274,21 @@ async fn retries_postponed_node_as_soon_as_it_is_unblocked() {
     let began = roll.wait_until(|change| matches!(change, RunChange::NodeRunStarted { .. })).await;
     assert!(began.at.since(unblocked_at) < Duration::from_secs(30), "{:?}", began.at.since(unblocked_at));
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.reboots(&blocked_node), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn waits_for_externally_cordoned_worker_to_be_uncordoned() {
     let env = TestEnv::new("default");
-    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::NodeRunStarted { .. })).await;
     env.sim.act(Action::Cordon { node: "worker-3".to_owned() }).await;
     let is_waiting = |text: &str| text.starts_with("worker-3 unavailable");
     roll.wait_until(|change| matches!(change, RunChange::Paced { text, .. } if is_waiting(text))).await;
     env.sim.act(Action::Uncordon { node: "worker-3".to_owned() }).await;
     let (view, _) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     let mut node_runs = view.roll.expect("a roll").node_runs;
     node_runs.sort_by_key(|node_run| node_run.began);
     assert_eq!(node_runs.iter().map(|node_run| node_run.node.as_str()).collect::<Vec<_>>(), WORKERS);
@@ -306,13 +300,13 @@ async fn postpones_node_while_another_node_is_down() {
     let slow = "[[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 3\nspread = true\n\
         stop = \"90s\"\ngrace = 120\n";
     let env = TestEnv::new(slow);
-    let mut roll = RollDriver::start(&env, &WORKERS[..2], no_canary_options(), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &WORKERS[..2], no_canary_options(), flag_confirmation()).await;
     roll.wait_for_step(StepKind::Drain).await;
     env.sim.act(Action::MachineOff { node: "worker-3".to_owned() }).await;
     roll.wait_until(|change| matches!(change, RunChange::Queued { postponed: Some(_), .. })).await;
     env.sim.act(Action::MachineOn { node: "worker-3".to_owned() }).await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!((watch.reboots("worker-1"), watch.reboots("worker-2")), (1, 1));
 }
 
@@ -321,8 +315,8 @@ async fn waits_for_job_that_eviction_would_fail() {
     let job = "[[workload]]\nkind = \"Job\"\nnamespace = \"batch\"\nname = \"migrate\"\nruns = \"6m\"\nbackoff_limit = 0\n";
     let env = TestEnv::new(job);
     let (view, watch) =
-        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
     let jobs = env.sim.store().list(&JOBS, Some("batch"));
     assert_eq!(jobs[0]["status"]["succeeded"], 1, "{}", jobs[0]["status"]);
@@ -332,10 +326,12 @@ async fn waits_for_job_that_eviction_would_fail() {
 #[tokio::test(start_paused = true)]
 async fn rolls_worker_in_cluster_with_two_control_planes() {
     let env = TestEnv::new("[size]\ncontrol_planes = 2\nworkers = 2\n");
-    let (view, _) =
-        RollDriver::start(&env, &["worker-1"], no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
-    assert!(!describe_roll(&view).contains("Warned"), "{}", describe_roll(&view));
+    let (view, _) = WatchedRoll::start(&env, &["worker-1"], no_canary_options(), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+    assert!(!describe_run(&view).contains("Warned"), "{}", describe_run(&view));
 }
 
 #[tokio::test(start_paused = true)]
@@ -343,8 +339,8 @@ async fn applies_canary_pause_only_after_canary() {
     let env = TestEnv::new("default");
     let canary_pause = Duration::from_mins(4);
     let options = RollOptions { canary_pause, ..RollOptions::default() };
-    let (view, _) = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, _) = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     let roll = view.roll.as_ref().expect("a roll");
     let span_of = |number: usize| {
         (roll.node_runs[number].began.expect("begun"), roll.node_runs[number].ended.expect("over"))
@@ -363,8 +359,8 @@ async fn control_plane_failure_stops_roll_before_workers() {
     );
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
     let (view, watch) =
-        RollDriver::start(&env, &nodes, no_canary_options(), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &nodes, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(watch.order.iter().all(|node| node.starts_with("cp-")), "{:?}", watch.order);
     assert_eq!((watch.peak_control_planes, watch.reboots("worker-1")), (1, 0));
 }

@@ -36,7 +36,7 @@ fn daemonset_restarts(env: &TestEnv) -> i64 {
     pods.iter().filter(is_daemonset_pod).map(|pod| count(pod).expect("a count")).sum()
 }
 
-impl RollDriver {
+impl WatchedRoll {
     /// Retries the failed step, then switches the run back to automatic mode once the step succeeds.
     async fn retry_and_continue(&mut self) {
         self.send(RunCommand::Retry).await;
@@ -54,10 +54,12 @@ async fn set_upgrade_fault(env: &TestEnv, node: &str, upgrade: Option<UpgradeFau
 async fn upgrades_cluster_to_next_minor_version() {
     let env = TestEnv::new("default");
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
-    let (view, watch) =
-        RollDriver::start(&env, &nodes, upgrade_options("v1.35.1"), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
-    assert!(describe_roll(&view).contains("cp-3: /etc/kubernetes"), "{}", describe_roll(&view));
+    let (view, watch) = WatchedRoll::start(&env, &nodes, upgrade_options("v1.35.1"), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+    assert!(describe_run(&view).contains("cp-3: /etc/kubernetes"), "{}", describe_run(&view));
     assert_eq!(component_versions(&env), (vec!["v1.35.1".to_owned(); 6], vec!["v1.35.1".to_owned(); 3]));
     assert_eq!(env.backends.cluster.version().await.expect("a version"), "v1.35.1");
     assert!(watch.order.iter().take(3).all(|node| node.starts_with("cp-")), "{:?}", watch.order);
@@ -80,16 +82,20 @@ async fn checks_etcd_3_5_member_stores_before_upgrade() {
         "[cluster]\nversion = \"v1.33.4\"\netcd = \"3.5.21\"\n[size]\ncontrol_planes = 3\nworkers = 1\n";
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
     let env = TestEnv::new(scenario);
-    let (view, _) =
-        RollDriver::start(&env, &nodes, upgrade_options("v1.34.3"), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, _) = WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.3"), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(component_versions(&env), (vec!["v1.34.3".to_owned(); 4], vec!["v1.34.3".to_owned(); 3]));
 
     let env = TestEnv::new(&format!("{scenario}[etcd]\nzombies = [\"cp-0\"]\n"));
-    let (view, watch) =
-        RollDriver::start(&env, &nodes, upgrade_options("v1.34.3"), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
-    assert!(describe_roll(&view).contains("cp-0"), "{}", describe_roll(&view));
+    let (view, watch) = WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.3"), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+    assert!(describe_run(&view).contains("cp-0"), "{}", describe_run(&view));
     // The mismatch is detected before anything is changed.
     let has_run = |kind| view.steps.iter().any(|step| step.step.kind == kind && step.attempts > 0);
     assert!(has_run(StepKind::Versions) && !has_run(StepKind::Lock) && !has_run(StepKind::Backup));
@@ -107,8 +113,8 @@ async fn upgrade_includes_pending_reboot() {
         ..no_canary_options()
     };
     let (view, watch) =
-        RollDriver::start(&env, &["cp-1", "worker-1"], options, flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+        WatchedRoll::start(&env, &["cp-1", "worker-1"], options, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!((watch.reboots("cp-1"), watch.reboots("worker-1")), (1, 1));
 }
 
@@ -126,8 +132,8 @@ async fn upgrades_single_control_plane_node_if_outage_is_accepted() {
     let nodes = ["cp-1", "worker-1", "worker-2"].map(NodeName::from);
     let request =
         Request { roll: Some(Box::new(options)), outage: true, ..Request::new(Kind::Roll, nodes.to_vec()) };
-    let (view, watch) = RollDriver::start_request(&env, request, flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, watch) = WatchedRoll::start_request(&env, request, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(component_versions(&env), (vec!["v1.35.1".to_owned(); 3], vec!["v1.35.1".to_owned()]));
     assert_eq!(watch.order, ["cp-1", "worker-1", "worker-2"]);
     assert_eq!((watch.reboots("cp-1"), watch.reboots("worker-2")), (1, 1));
@@ -138,12 +144,12 @@ async fn upgrades_single_control_plane_node_if_outage_is_accepted() {
 async fn rejects_skipping_minor_version() {
     let env = TestEnv::new("default");
     let (view, watch) =
-        RollDriver::start(&env, &["cp-1", "worker-1"], upgrade_options("v1.36.0"), flag_confirmation())
+        WatchedRoll::start(&env, &["cp-1", "worker-1"], upgrade_options("v1.36.0"), flag_confirmation())
             .await
             .finish()
             .await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
-    assert!(describe_roll(&view).contains("1.35, 1.36"), "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+    assert!(describe_run(&view).contains("1.35, 1.36"), "{}", describe_run(&view));
     assert_eq!(watch.order, Vec::<String>::new());
 }
 
@@ -157,15 +163,16 @@ async fn detects_download_failures_before_changing_nodes() {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
         let mut roll =
-            RollDriver::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+            WatchedRoll::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation())
+                .await;
         roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-        assert!(describe_roll(roll.view()).contains(expected), "{upgrade:?}: {}", describe_roll(roll.view()));
-        assert!(describe_roll(roll.view()).contains("cp-2"));
+        assert!(describe_run(roll.view()).contains(expected), "{upgrade:?}: {}", describe_run(roll.view()));
+        assert!(describe_run(roll.view()).contains("cp-2"));
         assert_eq!(component_versions(&env).1, vec!["v1.34.2".to_owned(); 3]);
         set_upgrade_fault(&env, "cp-2", None).await;
         roll.retry_and_continue().await;
         let (view, _) = roll.finish().await;
-        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_roll(&view));
+        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_run(&view));
     }
 }
 
@@ -174,7 +181,7 @@ async fn waits_for_package_manager_lock() {
     let env = TestEnv::new("default");
     set_upgrade_fault(&env, "cp-2", Some(UpgradeFault::PackageLock)).await;
     let mut roll =
-        RollDriver::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+        WatchedRoll::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation()).await;
     let is_waiting = |text: &str| text == "waiting for another package manager on cp-2";
     roll.wait_until(
         |change| matches!(change, RunChange::Progressed { progress, .. } if is_waiting(&progress.text)),
@@ -182,7 +189,7 @@ async fn waits_for_package_manager_lock() {
     .await;
     set_upgrade_fault(&env, "cp-2", None).await;
     let (view, _) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,9 +197,9 @@ async fn detects_worker_image_pull_failure_before_changing_nodes() {
     let env = TestEnv::new("default");
     set_upgrade_fault(&env, "worker-1", Some(UpgradeFault::ImagePull)).await;
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let mut roll = RollDriver::start(&env, &nodes, upgrade_options("v1.35.1"), flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &nodes, upgrade_options("v1.35.1"), flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-    assert!(describe_roll(roll.view()).contains("kube-proxy"), "{}", describe_roll(roll.view()));
+    assert!(describe_run(roll.view()).contains("kube-proxy"), "{}", describe_run(roll.view()));
     assert_eq!(component_versions(&env).1, vec!["v1.34.2".to_owned(); 3]);
 }
 
@@ -205,19 +212,20 @@ async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
         let mut roll =
-            RollDriver::start(&env, &["cp-2", "cp-3"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+            WatchedRoll::start(&env, &["cp-2", "cp-3"], upgrade_options("v1.35.1"), flag_confirmation())
+                .await;
         roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-        assert!(describe_roll(roll.view()).contains(expected), "{upgrade:?}: {}", describe_roll(roll.view()));
+        assert!(describe_run(roll.view()).contains(expected), "{upgrade:?}: {}", describe_run(roll.view()));
         assert!(
-            describe_roll(roll.view()).contains("no other node was changed"),
+            describe_run(roll.view()).contains("no other node was changed"),
             "{}",
-            describe_roll(roll.view())
+            describe_run(roll.view())
         );
         // Retrying with the same version recovers the node.
         set_upgrade_fault(&env, "cp-2", None).await;
         roll.retry_and_continue().await;
         let (view, watch) = roll.finish().await;
-        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_roll(&view));
+        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_run(&view));
         assert_eq!(watch.order, ["cp-2", "cp-3"]);
         assert!(component_versions(&env).0.contains(&"v1.35.1".to_owned()));
     }
@@ -228,12 +236,12 @@ async fn workers_wait_until_all_api_servers_are_upgraded() {
     // An API server that is not part of the roll is reported before anything is changed.
     let env = TestEnv::new("default");
     let (view, watch) =
-        RollDriver::start(&env, &["cp-2", "worker-1"], upgrade_options("v1.35.1"), flag_confirmation())
+        WatchedRoll::start(&env, &["cp-2", "worker-1"], upgrade_options("v1.35.1"), flag_confirmation())
             .await
             .finish()
             .await;
-    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
-    assert!(describe_roll(&view).contains("kube-apiserver on cp-1"), "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+    assert!(describe_run(&view).contains("kube-apiserver on cp-1"), "{}", describe_run(&view));
     assert_eq!(watch.order, Vec::<String>::new());
 
     // A failed control-plane node blocks the workers even with `keep_going`.
@@ -241,18 +249,18 @@ async fn workers_wait_until_all_api_servers_are_upgraded() {
     set_upgrade_fault(&env, "cp-2", Some(UpgradeFault::PodHash)).await;
     let options = RollOptions { keep_going: true, ..upgrade_options("v1.35.1") };
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let mut roll = RollDriver::start(&env, &nodes, options, flag_confirmation()).await;
+    let mut roll = WatchedRoll::start(&env, &nodes, options, flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
     set_upgrade_fault(&env, "cp-2", None).await;
     assert!(!component_versions(&env).0[3..].contains(&"v1.35.1".to_owned()));
     roll.retry_and_continue().await;
     let (view, watch) = roll.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.order.last().map(String::as_str), Some("worker-1"));
 }
 
 /// Runs the roll to its end and also returns its warnings, one per line.
-async fn finish_with_warnings(mut roll: RollDriver) -> (RunView, NodeWatcher, String) {
+async fn finish_with_warnings(mut roll: WatchedRoll) -> (RunView, NodeWatcher, String) {
     let mut warnings = String::new();
     while let Some(event) = roll.next_event().await {
         match &event.change {
@@ -274,10 +282,10 @@ async fn skips_and_reports_workers_that_were_already_unavailable() {
     let env = TestEnv::new(scenario);
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
     let (view, watch, warnings) = finish_with_warnings(
-        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await,
+        WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await,
     )
     .await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     for expected in
         ["worker-1 still runs v1.34.2: it was not Ready", "worker-2 still runs v1.34.2: it was cordoned"]
     {
@@ -287,7 +295,7 @@ async fn skips_and_reports_workers_that_were_already_unavailable() {
     assert_eq!(watch.order[..2], ["worker-1", "worker-2"]);
     assert_eq!(watch.order.len(), 6, "{:?}", watch.order);
     // A cordoned node is upgraded if it is the only one requested.
-    let (view, _) = RollDriver::start(&env, &["worker-2"], upgrade_options("v1.34.5"), flag_confirmation())
+    let (view, _) = WatchedRoll::start(&env, &["worker-2"], upgrade_options("v1.34.5"), flag_confirmation())
         .await
         .finish()
         .await;
@@ -295,7 +303,7 @@ async fn skips_and_reports_workers_that_were_already_unavailable() {
         (view.state, &*component_versions(&env).0[4]),
         (RunState::Done, "v1.34.5"),
         "{}",
-        describe_roll(&view)
+        describe_run(&view)
     );
 }
 
@@ -308,10 +316,10 @@ async fn reports_blocking_pdb_and_succeeds_after_its_removal() {
     let env = TestEnv::new(PINNED_WORKLOAD);
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
     let (view, _, warnings) = finish_with_warnings(
-        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await,
+        WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await,
     )
     .await;
-    assert_ne!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_ne!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(component_versions(&env).0.iter().filter(|version| *version == "v1.34.5").count(), 5);
     let expected = "worker-2 still runs v1.34.2: blocked by PDB shop/ledger (shop/ledger-";
     assert!(
@@ -319,9 +327,11 @@ async fn reports_blocking_pdb_and_succeeds_after_its_removal() {
         "{warnings}"
     );
     env.sim.store().remove(&pitstop::sim::store::resources::POD_DISRUPTION_BUDGETS, "shop", "ledger");
-    let (view, watch) =
-        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, watch) = WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.order, ["worker-2"], "the others have it");
 }
 
@@ -331,9 +341,11 @@ async fn pulls_images_on_host_without_crictl() {
     let faults = HostFaults { no_crictl: true, ..HostFaults::default() };
     env.sim.act(Action::Host { node: "worker-1".to_owned(), faults }).await;
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let (view, _) =
-        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await.finish().await;
-    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    let (view, _) = WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
 }
 
 /// A kubelet of a new minor version restarts its etcd member, which would cost the quorum here.
@@ -342,7 +354,7 @@ async fn kubelet_restart_waits_for_another_control_plane_node() {
     for returns in [true, false] {
         let env = TestEnv::new("default");
         let mut roll =
-            RollDriver::start(&env, &["cp-1"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+            WatchedRoll::start(&env, &["cp-1"], upgrade_options("v1.35.1"), flag_confirmation()).await;
         let has_run_kubeadm = |view: &RunView| {
             let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
             node_runs.any(|it| it.child.as_ref().is_some_and(|child| child.has_completed(StepKind::Kubeadm)))
@@ -352,7 +364,7 @@ async fn kubelet_restart_waits_for_another_control_plane_node() {
         let has_failed =
             |change: &RunChange| matches!(change, RunChange::State { state: RunState::Failed, .. });
         let waited = tokio::time::timeout(Duration::from_mins(2), roll.wait_until(has_failed)).await;
-        assert!(waited.is_err(), "{}", describe_roll(roll.view()));
+        assert!(waited.is_err(), "{}", describe_run(roll.view()));
         if returns {
             env.sim.act(Action::MachineOn { node: "cp-3".to_owned() }).await;
             roll.finish().await;

@@ -10,18 +10,18 @@ use pitstop::backend::notifier::Notifier;
 use pitstop::commands::headless::run::RunOptions;
 use pitstop::commands::headless::status::Painter;
 use pitstop::commands::headless::{Exit, Format, pause};
-use pitstop::domain::guard::{grant, grant_control};
+use pitstop::domain::guard::grant_control;
 use pitstop::domain::roll::Brake;
 use pitstop::domain::run::{Contact, RunPosition};
 use pitstop::domain::{
-    Confirmation, Failure, GuardInput, Kind, OpId, Policy, Request, RunChange, RunCommand, RunEvent, RunId,
-    RunState, RunView, StepKind,
+    Confirmation, Failure, Kind, OpId, Policy, Request, RunChange, RunCommand, RunEvent, RunId, RunState,
+    RunView, StepKind,
 };
 use pitstop::engine::report::RunReport;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, Reservations, attach, plan};
+use pitstop::engine::{Backends, Reservations, attach};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS, POD_DISRUPTION_BUDGETS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -357,15 +357,8 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
     let env = TestEnv::new(CLUSTER);
     let request =
         Request { roll: Some(Box::default()), ..Request::new(Kind::Roll, WORKERS.map(Into::into).into()) };
-    let (facts, policy) = (PlanInput::fetch(&env.backends).await.unwrap(), Policy::default());
-    let flag = Confirmation::Flag { context: None };
-    let permit = grant(&policy, &request, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let policy = Policy::default();
+    let mut run = User::new(&env.backends).begin(&request).await.run;
     let (id, bob) = (run.id.to_string(), laptop(&env));
     let options = RunOptions {
         is_confirmed: true,

@@ -8,13 +8,12 @@ use super::{
 use crate::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
 use pitstop::commands::headless::Exit;
-use pitstop::domain::guard::grant;
 use pitstop::domain::window::Windows;
-use pitstop::domain::{Confirmation, GuardInput, Kind, OpId, Policy, Request, RunChange, RunState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{CommandSpec, PlanInput, plan};
+use pitstop::domain::{Kind, Request, RunChange, RunState};
+use pitstop::engine::CommandSpec;
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NAMESPACES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
@@ -68,15 +67,7 @@ async fn closed_window_succeeds_unless_a_person_waits_for_the_job() {
 async fn lock_of_a_person_succeeds_only_while_it_is_renewed() {
     let env = TestEnv::new(CLUSTER);
     let request = Request::new(Kind::Reboot, vec!["worker-3".into()]);
-    let facts = PlanInput::fetch(&env.backends).await.unwrap();
-    let flag = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(false),
-    );
+    let mut run = User::new(&env.backends).automatic(false).begin(&request).await.run;
     for step in 0..2 {
         while !matches!(
             run.events.recv().await.unwrap().change,
@@ -213,16 +204,7 @@ async fn nothing_starts_while_a_failed_detached_run_has_left_a_node_cordoned() {
 
     // An uncordon does not show that the cluster has recovered, so the run must be resumed or aborted too.
     let uncordon = Request::new(Kind::Uncordon, vec!["worker-1".into()]);
-    let facts = PlanInput::fetch(&env.backends).await.unwrap();
-    let flag = Confirmation::Flag { context: None };
-    let permit =
-        grant(&Policy::default(), &uncordon, GuardInput::from_cluster(&facts.cluster), flag).unwrap();
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&uncordon, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run = User::new(&env.backends).begin(&uncordon).await.run;
     while run.events.recv().await.is_some() {}
     let summary =
         TestJob::scheduled(&env, "wednesday", "roll worker-3").expect_on("cp-1", Exit::Findings).await;

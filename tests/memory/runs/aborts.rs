@@ -1,6 +1,6 @@
 //! Tests that aborting a drain accounts for evictions in flight and for pods that are already evicted.
 
-use super::RunDriver;
+use super::start;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunCommand, RunState};
 use pitstop::engine::journal;
@@ -24,12 +24,12 @@ fn eviction_count(env: &TestEnv) -> usize {
 async fn aborted_drain_counts_terminating_pods() {
     let env = TestEnv::new(SLOW_TERMINATION);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut driver = RunDriver::start(&env, Kind::Drain, "worker-1", true).await;
+    let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
     driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     driver.send(RunCommand::Abort).await;
-    assert_eq!(driver.finish().await, RunState::Aborted);
+    assert_eq!(driver.wait_for_end().await, RunState::Aborted);
     let expected = format!("{} pods evicted from worker-1", eviction_count(&env));
     assert!(eviction_count(&env) >= 2, "{expected}");
     assert!(
@@ -46,11 +46,11 @@ async fn aborted_drain_reports_unanswered_evictions() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let matching = RequestFilter { resource: Some("pods/eviction".into()), ..RequestFilter::default() };
         env.sim.faults().add(Rule::always(matching, Effect::DelayMs(delay)));
-        let mut driver = RunDriver::start(&env, Kind::Drain, "worker-1", true).await;
+        let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
         driver.wait_for_step(StepKind::Drain).await;
         driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
         driver.send(RunCommand::Abort).await;
-        assert_eq!(driver.finish().await, RunState::Aborted);
+        assert_eq!(driver.wait_for_end().await, RunState::Aborted);
         drop(driver.run.commands);
         tokio::time::sleep(Duration::from_secs(10)).await;
         let records = journal::list(&env.backends.settings.state_dir);

@@ -1,29 +1,19 @@
 //! Tests for which steps of an interactive run wait for confirmation.
 
 use StepKind::{Backup, Cordon, Defragment, DeleteNode, Drain, Provision, Reboot, RemoveMember, Uncordon};
-use pitstop::domain::config::{ConfirmMode, Policy};
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::config::ConfirmMode;
+use pitstop::domain::guard::{Confirmation, Request};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunCommand, RunState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::User;
 
-use super::RunDriver;
+use pitstop_testkit::RunDriver;
 use pitstop_testkit::env::TestEnv;
 
 async fn start_interactive(env: &TestEnv, kind: Kind, node: Option<&str>) -> RunDriver {
-    let input = PlanInput::fetch(&env.backends).await.expect("a plan input");
     let request = Request::new(kind, node.into_iter().map(Into::into).collect());
     let typed = Confirmation::Typed(node.map_or_else(|| kind.to_string(), str::to_owned));
-    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&input.cluster), typed);
-    let run = session::begin(
-        env.backends.clone(),
-        plan(&request, &input),
-        permit.expect("a permit"),
-        Launch::new(OpId(1)).automatic(false),
-    );
-    RunDriver { run, view: None }
+    User::new(&env.backends).confirming(typed).automatic(false).begin(&request).await.confirming_undo()
 }
 
 /// Confirms every prompt until the run is done, and returns the steps that prompted.
@@ -98,7 +88,7 @@ async fn handover_ends_a_blocked_drain_at_once() {
     driver.send(RunCommand::HandOver).await;
     driver.wait_until(|change| matches!(change, RunChange::Decided { .. })).await;
     assert!(driver.view().is_handing_over() && requested.elapsed().is_zero());
-    driver.finish().await;
+    driver.wait_for_end().await;
     assert!(
         driver.view().is_handed_over() && requested.elapsed().as_secs() < 60,
         "{:?}",

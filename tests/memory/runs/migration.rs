@@ -3,16 +3,14 @@
 
 use pitstop::backend::clock::now;
 use pitstop::backend::dial::Dialer;
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::{Confirmation, Request};
 use pitstop::domain::plan::Kind;
 use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ReportTrigger};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
 use pitstop::engine::probe::ProbeRunner;
-use pitstop::engine::session::{self, Launch};
 use pitstop::engine::{CommandSpec, PlanInput, journal, plan};
 use pitstop::sim::api::faults::ServiceFault;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,11 +29,10 @@ async fn migration_confirms_and_journals_each_step() {
         keep_until: Some(now().plus(retention)),
         ..Request::new(Kind::Move, Vec::new())
     };
-    let guard_input = GuardInput { cluster: Some(&plan_input.cluster), lock: None };
-    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
     let steps = plan(&request, &plan_input);
     let last = steps.steps.len() - 1;
-    let mut run = session::begin(env.backends.clone(), steps, permit, Launch::new(OpId(1)).automatic(false));
+    let mut run =
+        User::new(&env.backends).confirming(Confirmation::Key).automatic(false).begin(&request).await.run;
     let (mut step, mut rejections) = (0, Vec::new());
     while let Some(event) = run.events.recv().await {
         match event.change {
@@ -109,16 +106,9 @@ fn set_failing(env: &TestEnv, failure_percent: u32) {
 /// Confirms every step and retries failed ones. `on_end` receives each result. Returns how many of the
 /// background probes' requests failed.
 async fn migrate(env: &TestEnv, mut on_end: impl FnMut(usize, Outcome)) -> Option<u64> {
-    let facts = PlanInput::fetch(&env.backends).await.expect("a cluster");
     let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
-    let guard_input = GuardInput::from_cluster(&facts.cluster);
-    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(false),
-    );
+    let mut run =
+        User::new(&env.backends).confirming(Confirmation::Key).automatic(false).begin(&request).await.run;
     let (mut step, mut failed) = (0, None);
     while let Some(event) = run.events.recv().await {
         let command = match event.change {
@@ -148,16 +138,9 @@ async fn migrate(env: &TestEnv, mut on_end: impl FnMut(usize, Outcome)) -> Optio
 #[tokio::test]
 async fn interrupted_migration_lists_the_manual_steps_that_were_done() {
     let (env, _green) = blue_and_green();
-    let facts = PlanInput::fetch(&env.backends).await.expect("a cluster");
     let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
-    let guard_input = GuardInput::from_cluster(&facts.cluster);
-    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Key).expect("a permit");
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &facts),
-        permit,
-        Launch::new(OpId(1)).automatic(false),
-    );
+    let mut run =
+        User::new(&env.backends).confirming(Confirmation::Key).automatic(false).begin(&request).await.run;
     let (mut next, mut remaining) = (0, Vec::new());
     while let Some(event) = run.events.recv().await {
         match event.change {

@@ -1,6 +1,6 @@
 //! Tests that the advice of a replacement works when a second problem is present.
 
-use super::RunDriver;
+use super::start;
 use pitstop::domain::config::Policy;
 use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{GuardInput, Request, required_level};
@@ -54,7 +54,7 @@ async fn a_control_plane_node_keeps_its_role_after_its_member_was_removed_by_han
     env.sim.ensemble().remove(id).await.expect("a removal");
     sleep(Duration::from_secs(30)).await;
 
-    let mut driver = RunDriver::start(&env, Kind::Replace, "cp-2", true).await;
+    let mut driver = start(&env.backends, Kind::Replace, "cp-2", true).await;
     let is_instruction = |change: &RunChange| matches!(change, RunChange::Noted { text, .. } if text.contains("join it to the cluster"));
     let RunChange::Noted { text, .. } = driver.wait_until(is_instruction).await.change else {
         panic!("a note")

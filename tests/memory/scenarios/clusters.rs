@@ -3,15 +3,12 @@
 //! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its own
 //! implementation of PDB accounting and scheduling.
 
-use pitstop::domain::config::Policy;
 use pitstop::domain::forecast::{DrainVerdict, Expectation, Forecast, Replacement};
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::run::{RunState, RunView};
 use pitstop::engine::forecast::{DrainForecast, forecast};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::PODS;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::scenario::drive_run;
 use pitstop_testkit::test_case::TestCase;
@@ -156,27 +153,18 @@ async fn check_drain(spec: &ClusterSpec) -> Result<(), TestCaseError> {
     let case = spec.to_test_case();
     let env = TestEnv::new(&spec.to_scenario_toml());
     let request = pitstop_testkit::scenario::build_request(&case);
-    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let prediction =
         forecast(&env.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
     let before = pods_by_uid(&env);
-    let view = run_drain(&case, &env, &request, &plan_input).await;
+    let view = run_drain(&case, &env, &request).await;
     // Give the last replacement pods time to be created and scheduled.
     tokio::time::sleep(Duration::from_secs(30)).await;
     let after = pods_by_uid(&env);
     compare_prediction(&prediction, &view, &before, &after)
 }
 
-async fn run_drain(case: &TestCase, env: &TestEnv, request: &Request, plan_input: &PlanInput) -> RunView {
-    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
-    let permit = grant(&Policy::default(), request, guard_input, Confirmation::Flag { context: None })
-        .expect("a permit");
-    let run = session::begin(
-        env.backends.clone(),
-        plan(request, plan_input),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+async fn run_drain(case: &TestCase, env: &TestEnv, request: &Request) -> RunView {
+    let run = User::new(&env.backends).begin(request).await.run;
     drive_run("a small cluster", case, env, run).await
 }
 

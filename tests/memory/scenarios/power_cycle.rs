@@ -3,13 +3,12 @@
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop::engine::PlanInput;
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::LEASES;
+use pitstop_testkit::User;
 use pitstop_testkit::env::{HOLDER, TestEnv};
 use serde_json::json;
 
@@ -22,16 +21,11 @@ async fn run_with_warnings(env: &TestEnv, node: &str) -> (RunView, Vec<String>) 
     let request = Request::new(Kind::PowerCycle, vec![node.into()]);
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
     let confirmation = Confirmation::Typed(node.to_owned());
-    let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
     let locked = GuardInput { lock: Some("bob@there"), ..guard_input };
     let denied = grant(&Policy::default(), &request, locked, Confirmation::Typed(node.to_owned()));
     assert!(denied.expect_err("locked").message.contains("the maintenance lock is held"));
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &plan_input),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run =
+        User::new(&env.backends).confirming(confirmation).begin_despite_refusals(&request).await.run;
     let (mut view, mut warnings): (Option<RunView>, _) = (None, Vec::new());
     while let Some(event) = run.events.recv().await {
         match &mut view {

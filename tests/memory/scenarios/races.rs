@@ -3,12 +3,11 @@
 use pitstop::backend::kube::{Cluster, HeldLease, LeaseClaim, LeaseError};
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, plan};
+use pitstop::engine::Backends;
 use pitstop::sim::{self, Pace, Scenario};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
@@ -131,41 +130,31 @@ async fn only_one_client_adopts_stale_lock() {
 async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -> RunView {
     backends.settings.state_dir = backends.settings.state_dir.join(holder);
     backends.settings.holder = format!("{holder}@desk");
-    let plan_input = PlanInput::fetch(&backends).await.expect("facts");
     let request = Request::new(Kind::Reboot, vec![node.into()]);
-    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
-    let confirmation = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
-    let mut run =
-        session::begin(backends, plan(&request, &plan_input), permit, Launch::new(OpId(1)).automatic(false));
-    let mut view: Option<RunView> = None;
-    while let Some(event) = run.events.recv().await {
-        match &mut view {
-            Some(view) => view.apply(&event),
-            None => view = RunView::from_first_event(&event),
-        }
-        let current = view.as_ref().expect("the plan is sent first");
+    let mut run = User::new(&backends).automatic(false).begin(&request).await;
+    while let Some(event) = run.next_event().await {
+        let current = run.view();
         match &event.change {
             RunChange::StepEnded { step, outcome: Outcome::Done(_), .. }
                 if current.steps[*step].step.kind == StepKind::Lock =>
             {
                 // Hold the lock long enough for the other run to contend for it.
                 tokio::time::sleep(Duration::from_secs(2)).await;
-                run.cancel.cancel();
+                run.run.cancel.cancel();
             }
             RunChange::State { state: RunState::Waiting, .. } => {
                 let step = current.current().expect("a step waits");
                 if matches!(current.steps[step].step.kind, StepKind::Preflight | StepKind::Lock) {
-                    run.commands.send(RunCommand::Confirm(step)).await.expect("it listens");
+                    run.send(RunCommand::Confirm(step)).await;
                 }
             }
             RunChange::State { state: RunState::Failed, .. } => {
-                run.commands = tokio::sync::mpsc::channel(1).0;
+                run.abandon();
             }
             _ => {}
         }
     }
-    view.expect("a run")
+    run.view.expect("a run")
 }
 
 /// Two consoles start rebooting different control-plane nodes at the same time. Even if both pass their checks, only

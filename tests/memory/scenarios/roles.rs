@@ -4,13 +4,13 @@ use pitstop::domain::config::Policy;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::gate::Verdict;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::{Generation, OpId};
+use pitstop::domain::ids::Generation;
 use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::run::{RunChange, RunState};
+use pitstop::engine::PlanInput;
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
@@ -38,17 +38,8 @@ pub(super) fn new_request(kind: Kind, node: &str) -> Request {
 
 /// Executes a run until it finishes, fails or waits for input, and returns that state.
 async fn execute_run(env: &TestEnv, kind: Kind, node: &str) -> RunState {
-    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = new_request(kind, node);
-    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
-    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None })
-        .expect("a permit");
-    let mut run = session::begin(
-        env.backends.clone(),
-        plan(&request, &plan_input),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let mut run = User::new(&env.backends).begin_despite_refusals(&request).await.run;
     while let Some(event) = run.events.recv().await {
         match event.change {
             RunChange::Finished { state, .. } => return state,

@@ -1,6 +1,7 @@
 //! Tests that using a simulated cluster never contacts another host. In an isolated network namespace, neither a full
 //! reboot nor commands run without the cluster's own config file send a packet over the default route.
 
+use pitstop_testkit::require;
 use pitstop_testkit::served::pitstop;
 use std::process::Command;
 
@@ -29,12 +30,19 @@ kill "$sim"
 
 #[test]
 fn simulated_cluster_sends_no_external_traffic() {
+    require!("unshare", "ip");
+    let probe = Command::new("unshare").args(["--map-root-user", "--net", "true"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return pitstop_testkit::requirements::skip("needs user namespaces");
+    }
     let home = tempfile::tempdir().expect("a directory");
     let template = pitstop(home.path());
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--net", "bash", "-c", SCRIPT]).env_clear();
     command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.env("PITSTOP", template.get_program()).env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    command
+        .env("PITSTOP", template.get_program())
+        .env("PATH", format!("/usr/sbin:/sbin:{}", std::env::var("PATH").unwrap_or_default()));
     let output = command.output().expect("unshare, of util-linux");
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));

@@ -10,6 +10,7 @@ use pitstop::domain::ids::NodeName;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::plan::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,6 +36,7 @@ fn nodes() -> Vec<NodeRow> {
 
 #[tokio::test]
 async fn connects_through_proxy_command() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(3).await;
     let command = with_args(write_script(members.dir.path(), "nc", NETCAT_SCRIPT), &["{address}", "{port}"]);
     let options = EtcdOptions { access: Access::Command, command: command.clone(), ..members.options() };
@@ -67,6 +69,7 @@ async fn connects_through_proxy_command() {
 
 #[tokio::test]
 async fn reads_status_from_health_ports_without_certificate() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let expected = members.etcd().fetch_status().await.expect("with a certificate");
     let mut text = String::from("case $1 in\n");
@@ -164,6 +167,7 @@ fn discovering_client(options: EtcdOptions, ports: BTreeMap<String, u16>) -> Etc
 
 #[tokio::test]
 async fn quorum_is_unknown_for_second_cluster_that_rejects_client() {
+    require!("etcd", "etcdctl");
     let (main, events) = tokio::join!(EtcdCluster::start(3), EtcdCluster::start(3));
     let mut ports: BTreeMap<String, u16> = BTreeMap::new();
     for (n, (first, second)) in (1..).zip(main.all.iter().zip(&events.all)) {
@@ -184,6 +188,7 @@ async fn quorum_is_unknown_for_second_cluster_that_rejects_client() {
 
 #[tokio::test]
 async fn monitors_both_kops_clusters() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     // The same members serve as both clusters, which makes no difference to the client.
     let ports = (1..=3)

@@ -5,12 +5,11 @@ use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use pitstop::domain::etcd::EtcdView;
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop_testkit::User;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 
 /// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised NOSPACE.
@@ -31,19 +30,13 @@ async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {
 
 async fn defrag(members: &EtcdCluster) -> RunView {
     let (stage, _) = env_with_real_etcd(members, "[size]\ncontrol_planes = 3\nworkers = 1\n");
-    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
-    let plan = plan(&Request::new(Kind::Defrag, Vec::new()), &facts);
-    run_to_completion(session::begin(
-        stage.backends.clone(),
-        plan,
-        rows::permit(Kind::Defrag, &[]),
-        Launch::new(OpId(1)).automatic(true),
-    ))
-    .await
+    run_to_completion(User::new(&stage.backends).begin(&Request::new(Kind::Defrag, Vec::new())).await.run)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clears_nospace_on_all_members() {
+    require!("etcd", "etcdctl");
     let members = full_members(|_| "/registry/same".to_owned()).await;
     let etcd = members.etcd();
     let rejected = etcd.test_write(&rows::permit(Kind::Defrag, &[])).await.expect_err("etcd is full");
@@ -57,6 +50,7 @@ async fn clears_nospace_on_all_members() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refuses_until_the_live_data_fits_the_enforced_quota() {
+    require!("etcd", "etcdctl");
     // The simulated etcd pods declare the default quota, so the real one has to come from the members' metrics.
     let mut members = EtcdCluster::start(3).await;
     members.fill(12);

@@ -12,6 +12,7 @@ use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::Kind;
 use pitstop::engine::plan_upgrade;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ fn check_reboot(view: &EtcdView, node: &str) -> Result<ConfirmLevel, Failure> {
 
 #[tokio::test]
 async fn denies_reboot_while_another_member_is_stopped() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     let view = etcd.fetch_status().await.expect("view");
@@ -41,6 +43,7 @@ async fn denies_reboot_while_another_member_is_stopped() {
 
 #[tokio::test]
 async fn denies_reboot_during_nospace_alarm() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start_with(3, &["--quota-backend-bytes=8388608"]).await;
     let value = vec![b'x'; 1024 * 1024];
     let written = (0..40).take_while(|number| members.put(0, &format!("/registry/{number}"), &value)).count();
@@ -84,6 +87,7 @@ async fn etcd_upgrade_gate(members: &EtcdCluster) -> Gate {
 
 #[tokio::test]
 async fn detects_removed_members_left_in_database() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     members.fill(3);
     let etcd = members.etcd();
@@ -134,6 +138,7 @@ async fn detects_removed_members_left_in_database() {
 
 #[tokio::test]
 async fn fetching_status_does_not_advance_raft_index() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(1).await;
     let etcd = members.etcd();
     let index = |view: &EtcdView| view.members[0].status.as_ref().map(|status| status.index);

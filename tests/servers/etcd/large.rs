@@ -4,6 +4,7 @@ use pitstop::backend::store;
 use pitstop::domain::plan::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
 use pitstop_testkit::ports::free_port;
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -27,6 +28,7 @@ fn snapshot_status(members: &EtcdCluster, file: &Path) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_and_restores_200_mib() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(3).await;
     members.fill(200);
     let etcd = members.etcd();

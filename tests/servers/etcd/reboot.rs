@@ -4,16 +4,15 @@
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use pitstop::backend::etcd::Etcd;
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Timing, plan};
+use pitstop::engine::Timing;
 use pitstop::sim::machine::Machine;
 use pitstop::sim::pace::Pace;
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
-use pitstop_testkit::rows;
+use pitstop_testkit::require;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,14 +44,7 @@ pub fn env_with_real_etcd(members: &EtcdCluster, scenario: &str) -> (TestEnv, Et
 
 async fn run_reboot(env: &TestEnv, node: &str) -> RunView {
     let request = Request::new(Kind::Reboot, vec![node.into()]);
-    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
-    let permit = rows::permit(Kind::Reboot, &[node]);
-    let run = session::begin(
-        env.backends.clone(),
-        plan(&request, &plan_input),
-        permit,
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let run = User::new(&env.backends).begin_despite_refusals(&request).await.run;
     run_to_completion(run).await
 }
 
@@ -104,6 +96,7 @@ fn stop_member(members: &mut EtcdCluster, name: &str, mode: RestartMode) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rebooted_leader_rejoins_with_same_member_id() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(3).await;
     for key in 0..50 {
         members.etcdctl(0, &["put", &format!("/registry/pods/{key}"), &"x".repeat(500)]);
@@ -138,6 +131,7 @@ async fn rebooted_leader_rejoins_with_same_member_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn run_fails_if_member_rejoins_with_new_id() {
+    require!("etcd", "etcdctl");
     let members = EtcdCluster::start(3).await;
     let env = default_env(&members);
     let machine = env.sim.machine("cp-2").expect("a machine").clone();
@@ -156,6 +150,7 @@ async fn run_fails_if_member_rejoins_with_new_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_node_of_stopped_member_may_reboot() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     members.stop(2);

@@ -7,13 +7,14 @@ use pitstop::backend::etcd::Etcd;
 use pitstop::backend::{Clearance, Error};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::{NodeName, OpId};
+use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::RunState;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop::engine::PlanInput;
 use pitstop::sim::store::resources::NODES;
+use pitstop_testkit::User;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::require;
 use pitstop_testkit::rows;
 use std::future::{Ready, ready};
 use std::time::Duration;
@@ -45,6 +46,7 @@ fn join_new_member(members: &mut EtcdCluster, name: &str) {
 
 #[tokio::test]
 async fn removes_member_only_if_lost_and_quorum_is_kept() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     let (node, permit) = (NodeName::from("cp-2"), rows::permit(Kind::Replace, &["cp-2"]));
@@ -80,6 +82,7 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replaces_lost_member_with_new_one() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     members.etcdctl(0, &["put", "/registry/pods/a", "x"]);
     members.stop(1);
@@ -93,12 +96,7 @@ async fn replaces_lost_member_with_new_one() {
     let request = Request::new(Kind::Replace, vec![node.clone()]);
     let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let permit = rows::permit(Kind::Replace, &["cp-2"]);
-    let run = session::begin(
-        env.backends.clone(),
-        plan(&request, &plan_input),
-        permit.clone(),
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let run = User::new(&env.backends).begin(&request).await.run;
     let run = tokio::spawn(run_to_completion(run));
 
     // Act as the operator once the old Node is deleted.

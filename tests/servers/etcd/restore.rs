@@ -4,18 +4,16 @@
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, run_to_completion};
 use pitstop::commands::headless::restore::{RestorePlan, RestoreRequest, plan_restore, require_quorum_lost};
-use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::etcd::discovery::{Discovery, Distribution, EtcdLocation};
 use pitstop::domain::guard::Request;
-use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::RunState;
+use pitstop::engine::Backends;
 use pitstop::engine::node_cache::diagnose_api_failure;
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{Backends, PlanInput, plan};
 use pitstop::sim::api::faults::Connection;
+use pitstop_testkit::User;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
-use pitstop_testkit::rows;
+use pitstop_testkit::require;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Duration;
@@ -42,13 +40,7 @@ fn etcd_location(members: &EtcdCluster) -> EtcdLocation {
 async fn run_snapshot(backends: &Backends) -> String {
     let start_time = Instant::now();
     let request = Request::new(Kind::Snapshot, Vec::new());
-    let plan_input = PlanInput::new(backends, ClusterState::default());
-    let run = session::begin(
-        backends.clone(),
-        plan(&request, &plan_input),
-        rows::permit(Kind::Snapshot, &[]),
-        Launch::new(OpId(1)).automatic(true),
-    );
+    let run = User::new(backends).begin(&request).await.run;
     let view = run_to_completion(run).await;
     assert!(start_time.elapsed() < Duration::from_secs(10), "{:?}", start_time.elapsed());
     assert_eq!(view.state, RunState::Done, "{view:?}");
@@ -79,6 +71,7 @@ fn install_stub_commands(members: &EtcdCluster) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn printed_restore_plan_recovers_from_quorum_loss() {
+    require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     for key in 0..20 {
         members.etcdctl(0, &["put", &format!("/registry/pods/{key}"), "kept"]);

@@ -4,6 +4,7 @@ use super::check;
 use pitstop::domain::Verdict;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::recipes::recipe;
+use pitstop_testkit::require;
 use serde_json::{Value, json};
 
 /// Asserts that the recipe passes on `healthy`, and fails with the given text after each edit or if kubectl fails.
@@ -29,6 +30,7 @@ async fn assert_recipe(name: &str, healthy: Value, edits: &[(&str, Value, &str)]
 
 #[tokio::test]
 async fn ceph_recipe_requires_clean_placement_groups() {
+    require!("prometheus");
     let states = json!([
         {"state_name": "active+clean", "count": 30}, {"state_name": "active+clean+scrubbing+deep", "count": 2},
     ]);
@@ -52,6 +54,7 @@ async fn ceph_recipe_requires_clean_placement_groups() {
 
 #[tokio::test]
 async fn longhorn_recipe_requires_healthy_volumes() {
+    require!("prometheus");
     let healthy = json!({"items": [
         {"metadata": {"name": "books"}, "status": {"state": "attached", "robustness": "healthy"}},
         {"metadata": {"name": "spare"}, "status": {"state": "detached", "robustness": "unknown"}},
@@ -66,6 +69,7 @@ async fn longhorn_recipe_requires_healthy_volumes() {
 
 #[tokio::test]
 async fn cnpg_recipe_requires_all_instances() {
+    require!("prometheus");
     let status = json!({"phase": "Cluster in healthy state", "readyInstances": 3});
     let healthy = json!({"items": [
         {"metadata": {"name": "orders"}, "spec": {"instances": 3}, "status": status},

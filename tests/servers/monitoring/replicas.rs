@@ -2,10 +2,8 @@
 
 use super::{check, options};
 use pitstop::backend::clock::{ago, now, rfc3339};
-use pitstop::domain::guard::grant;
-use pitstop::domain::{Confirmation, GuardInput, Kind, OpId, Policy, Request, RunChange, RunState, Verdict};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, plan};
+use pitstop::domain::{Kind, Request, RunChange, RunState, Verdict};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -212,16 +210,13 @@ async fn a_run_does_not_retry_until_a_lucky_reading() {
         configure(&mut env, QUERY, &["prometheus"], &url, "");
         env.backends.settings.timing.poll = Duration::from_millis(100);
         env.backends.settings.service.health.checks[0].after_drain = false;
-        let (request, facts) = (
-            Request::new(Kind::Drain, vec!["worker-1".into()]),
-            PlanInput::fetch(&env.backends).await.expect("facts"),
-        );
-        let (input, flag) = (GuardInput::from_cluster(&facts.cluster), Confirmation::Flag { context: None });
-        let permit = grant(&Policy::default(), &request, input, flag).expect("a permit");
-        let mut plan = plan(&request, &facts);
-        plan.steps.retain(|step| step.kind == pitstop::domain::StepKind::Health);
-        let mut run =
-            session::begin(env.backends.clone(), plan, permit, Launch::new(OpId(1)).automatic(true));
+        let user = User::new(&env.backends);
+        let mut prepared =
+            user.prepare(&Request::new(Kind::Drain, vec!["worker-1".into()])).await.expect("a plan");
+        prepared.plan.steps.retain(|step| step.kind == pitstop::domain::StepKind::Health);
+        // The plan has lost its drain.
+        env.excuse("success/not-serviced");
+        let mut run = user.begin_prepared(&prepared).await.expect("a run").run;
         let state = loop {
             match run.events.recv().await.expect("an event").change {
                 RunChange::State { state: state @ RunState::Failed, .. }

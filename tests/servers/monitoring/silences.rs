@@ -8,6 +8,7 @@ use pitstop::domain::{Confirmation, GuardInput, Kind, Policy, Request, RunId, Ve
 use pitstop::engine::PlanInput;
 use pitstop::engine::health::check_alerts;
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::require;
 use pitstop_testkit::served::ServedCluster;
 use pitstop_testkit::terminal::Terminal;
 use serde_json::{Value, json};
@@ -45,6 +46,7 @@ impl Drop for Process {
 
 #[test]
 fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
+    require!("prometheus", "prometheus-alertmanager");
     let (server, served) = (Server::alertmanager(), ServedCluster::start("default"));
     let (hold, config) = (served.home().join("hold"), served.sim_dir().join("config.toml"));
     std::fs::write(&hold, "").expect("a file");
@@ -110,6 +112,7 @@ fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
 
 #[tokio::test]
 async fn only_a_persons_silence_excuses_an_alert() {
+    require!("prometheus", "prometheus-alertmanager");
     let (server, mut env) = (Server::alertmanager(), TestEnv::new("default"));
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = Request::new(Kind::Drain, vec!["worker-1".into()]);
@@ -147,6 +150,7 @@ async fn only_a_persons_silence_excuses_an_alert() {
 
 #[test]
 fn listed_silences_cover_ceph_spare_other_clusters_and_end_with_an_abort() {
+    require!("prometheus", "prometheus-alertmanager");
     let (server, served) = (Server::alertmanager(), ServedCluster::start("minimal"));
     let config = served.sim_dir().join("config.toml");
     let original = std::fs::read_to_string(&config).expect("a configuration");
@@ -184,6 +188,7 @@ fn listed_silences_cover_ceph_spare_other_clusters_and_end_with_an_abort() {
 
 #[tokio::test]
 async fn a_persons_silence_excuses_an_alert_that_is_pending_since_a_restart() {
+    require!("prometheus", "prometheus-alertmanager");
     let (alertmanager, port) = (Server::alertmanager(), pitstop_testkit::ports::free_port());
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\n\

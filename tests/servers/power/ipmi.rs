@@ -1,6 +1,7 @@
 //! Runs OpenIPMI's `ipmi_sim` as a BMC for one machine that is initially off.
 
 use pitstop_testkit::ports::free_port;
+use pitstop_testkit::requirements::has_programs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -17,24 +18,11 @@ pub struct Simulator {
     process: Child,
 }
 
-/// Returns whether `program` is installed, and prints a notice if it is not.
-#[expect(clippy::print_stderr, reason = "reports skipped tests")]
-fn is_installed(program: &str) -> bool {
-    let result = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
-    let found = result.is_ok_and(|output| output.status.success());
-    if !found {
-        eprintln!("skipped: {program} is not installed; tests/run installs it");
-    }
-    found
-}
-
 impl Simulator {
     /// Starts the simulator. Prints a notice and returns `None` if it is not installed (`tests/run` installs it).
     pub fn start() -> Option<Self> {
-        for program in ["ipmi_sim", "ipmitool"] {
-            if !is_installed(program) {
-                return None;
-            }
+        if !has_programs(&["ipmi_sim", "ipmitool"]) {
+            return None;
         }
         let dir = tempfile::tempdir().expect("dir");
         let port = free_port();

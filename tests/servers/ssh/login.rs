@@ -7,6 +7,7 @@ use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, SshOptions};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::SshPrompt;
+use pitstop_testkit::require;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -29,6 +30,7 @@ fn pending_passphrase_prompts(hosts: &Hosts) -> Vec<String> {
 
 #[tokio::test]
 async fn encrypted_key_prompts_once_and_never_leaks_passphrase() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     for (kind, format) in [("ed25519", "RFC4716"), ("rsa", "PEM"), ("ecdsa", "PKCS8")] {
         let key = generate_key(server.dir.path(), &format!("locked_{kind}"), kind, "");
@@ -66,6 +68,7 @@ fn sign_key(ca: &Path, public_key: &Path, principal: &str, extra_args: &[&str]) 
 
 #[tokio::test]
 async fn authenticates_with_user_certificate_from_file_or_agent() {
+    require!("sshd", "ssh", "ssh-keygen");
     let dir = tempfile::tempdir().expect("dir");
     let ca = generate_key(dir.path(), "ca", "ed25519", "");
     let server = Server::start(&format!("TrustedUserCAKeys {}", ca.with_extension("pub").display()));
@@ -107,6 +110,7 @@ type Case<'a> = (&'a Path, &'a str, &'a [&'a str], String, Result<(), &'a str>);
 
 #[tokio::test]
 async fn verifies_host_certificate_against_known_ca() {
+    require!("sshd", "ssh", "ssh-keygen");
     let dir = tempfile::tempdir().expect("dir");
     let ca = generate_key(dir.path(), "ca", "ed25519", "");
     let other = generate_key(dir.path(), "other", "ed25519", "");
@@ -155,6 +159,7 @@ async fn verifies_host_certificate_against_known_ca() {
 
 #[tokio::test]
 async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     server.set_known_hosts("");
     let record = server.path("state/known_hosts");

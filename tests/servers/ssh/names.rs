@@ -7,6 +7,7 @@ use pitstop::backend::error::Error;
 use pitstop::backend::host::{Hosts, OpenSsh, SshOptions};
 use pitstop::domain::host::SshPrompt;
 use pitstop::domain::node::NodeRow;
+use pitstop_testkit::require;
 use std::time::Duration;
 
 /// A loopback address on which nothing listens.
@@ -41,6 +42,7 @@ async fn run_echo(options: SshOptions, node: &NodeRow) -> Result<String, Error> 
 
 #[tokio::test]
 async fn resolves_host_by_name_and_by_each_address() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let key = read_public_key(&server.path("host_ed25519"));
     for (case, entry, recorded, node) in [
@@ -83,6 +85,7 @@ async fn resolves_host_by_name_and_by_each_address() {
 
 #[tokio::test]
 async fn shell_command_uses_route_that_worked() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let node = node_with_addresses("cp-1", &[UNUSED_ADDRESS]);
     let hosts = Hosts::new(options_with_config(&server, "Host cp-1\n  HostName 127.0.0.1"), Dialer::tcp());
@@ -97,6 +100,7 @@ async fn shell_command_uses_route_that_worked() {
 
 #[tokio::test]
 async fn rejects_other_machine_with_same_name() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("ForceCommand echo 0123456789abcdef");
     let key = read_public_key(&server.path("host_ed25519"));
     server.set_known_hosts(&format!("[localhost]:{} {key}\n", server.port));
@@ -113,6 +117,7 @@ async fn rejects_other_machine_with_same_name() {
 
 #[tokio::test]
 async fn a_host_found_by_name_is_rejected_if_its_machine_id_is_unreadable() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("ForceCommand false");
     let key = read_public_key(&server.path("host_ed25519"));
     server.set_known_hosts(&format!("[localhost]:{} {key}\n", server.port));
@@ -125,6 +130,7 @@ async fn a_host_found_by_name_is_rejected_if_its_machine_id_is_unreadable() {
 
 #[tokio::test]
 async fn a_host_found_by_name_is_rejected_if_reading_its_machine_id_times_out() {
+    require!("sshd", "ssh", "ssh-keygen");
     let dir = tempfile::tempdir().expect("dir");
     let marker = dir.path().join("reading");
     let server = Server::start(&format!("ForceCommand touch {}; sleep 3", marker.display()));
@@ -147,6 +153,7 @@ async fn a_host_found_by_name_is_rejected_if_reading_its_machine_id_times_out() 
 
 #[tokio::test]
 async fn a_command_that_reads_stdin_gets_end_of_input() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let output =
         server.hosts().run(&super::test_node(), &["sh", "-c", "read -r answer"]).await.expect("no hang");
@@ -155,6 +162,7 @@ async fn a_command_that_reads_stdin_gets_end_of_input() {
 
 #[tokio::test]
 async fn prompts_once_per_host_and_never_for_changed_key() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let (key, other) = (read_public_key(&server.path("host_ed25519")), read_public_key(&server.path("good")));
     let node = node_with_addresses("localhost", &["127.0.0.1"]);
@@ -180,6 +188,7 @@ async fn prompts_once_per_host_and_never_for_changed_key() {
 /// Runs many rounds, because whether a session is free in time for the next command depends on microseconds.
 #[tokio::test]
 async fn concurrent_commands_succeed_with_low_max_sessions() {
+    require!("sshd", "ssh", "ssh-keygen");
     for max_sessions in [1, 2] {
         let server = Server::start(&format!("MaxSessions {max_sessions}"));
         let node = node_with_addresses("cp-1", &["127.0.0.1"]);
@@ -207,6 +216,7 @@ async fn concurrent_commands_succeed_with_low_max_sessions() {
 
 #[tokio::test]
 async fn reports_output_of_shell_startup_files() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("ForceCommand echo Welcome to blue; sh -c \"$SSH_ORIGINAL_COMMAND\"");
     let error =
         server.hosts().boot_id(&node_with_addresses("cp-1", &["127.0.0.1"])).await.expect_err("noise");

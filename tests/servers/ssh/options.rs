@@ -9,6 +9,7 @@ use pitstop::backend::host::{Hosts, OpenSsh, SshOptions};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::{LoginFailure, SshPrompt};
 use pitstop::domain::node::NodeRow;
+use pitstop_testkit::require;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -70,6 +71,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn host_key_alias_is_matched_without_port() {
+    require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
     let (key, other) = (
         read_public_key(&fixture.server.path("host_ed25519")),
@@ -101,6 +103,7 @@ async fn host_key_alias_is_matched_without_port() {
 
 #[tokio::test]
 async fn expands_tokens_and_variables_in_known_hosts_paths() {
+    require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
     let known_hosts = std::fs::read_to_string(fixture.server.path("known_hosts")).expect("known hosts");
     std::fs::write(fixture.server.path(&format!("127.0.0.1-{}-al", fixture.server.port)), &known_hosts)
@@ -119,6 +122,7 @@ async fn expands_tokens_and_variables_in_known_hosts_paths() {
 
 #[tokio::test]
 async fn rejects_host_keys_revoked_by_list_or_krl() {
+    require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
     let (key, other) = (
         read_public_key(&fixture.server.path("host_ed25519")),
@@ -146,6 +150,7 @@ async fn rejects_host_keys_revoked_by_list_or_krl() {
 
 #[tokio::test]
 async fn supports_known_hosts_command() {
+    require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
     let known_hosts = std::fs::read_to_string(fixture.server.path("known_hosts")).expect("known hosts");
     fixture.server.set_known_hosts("");
@@ -164,6 +169,7 @@ async fn supports_known_hosts_command() {
 
 #[tokio::test]
 async fn supports_proxy_command() {
+    require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
     // ssh stops the proxy with SIGHUP. Its last bytes must still reach the server, which otherwise keeps waiting.
     let tunnel = format!(
@@ -192,6 +198,7 @@ fn write_script(path: &Path, text: &str) -> String {
 
 #[tokio::test]
 async fn public_key_file_selects_agent_key() {
+    require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
     let agent = Agent::start(fixture.server.dir.path());
     // Load more keys than the server allows attempts, so that only the right one may be offered.
@@ -220,6 +227,7 @@ async fn public_key_file_selects_agent_key() {
 
 #[tokio::test]
 async fn certificate_file_works_with_agent_key() {
+    require!("sshd", "ssh", "ssh-keygen");
     let dir = tempfile::tempdir().expect("dir");
     let ca = generate_key(dir.path(), "ca", "ed25519", "");
     let server = Server::start(&format!("TrustedUserCAKeys {}", ca.with_extension("pub").display()));
@@ -246,6 +254,7 @@ async fn certificate_file_works_with_agent_key() {
 
 #[tokio::test]
 async fn shell_command_uses_console_settings() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let record = server.path("record");
     std::fs::copy(server.path("known_hosts"), &record).expect("recorded by the console");

@@ -6,6 +6,7 @@ use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, OpenSsh, SshOptions};
 use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::SshPrompt;
+use pitstop_testkit::require;
 use std::path::PathBuf;
 
 fn openssh_with_config(config: PathBuf) -> OpenSsh {
@@ -14,6 +15,7 @@ fn openssh_with_config(config: PathBuf) -> OpenSsh {
 
 #[tokio::test]
 async fn uses_ssh_config_unless_overridden() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let config = server.path("ssh_config");
     let text = format!(
@@ -59,6 +61,7 @@ fn jump_options(jump: &Server, inner: &Server) -> SshOptions {
 
 #[tokio::test]
 async fn rejects_jump_host_with_changed_key() {
+    require!("sshd", "ssh", "ssh-keygen");
     let (jump, inner) = (Server::start(""), Server::start(""));
     let (inner_key, recorded) =
         (read_public_key(&inner.path("host_ed25519")), read_public_key(&jump.path("good")));
@@ -81,6 +84,7 @@ async fn rejects_jump_host_with_changed_key() {
 
 #[tokio::test]
 async fn connects_through_jump_host_and_verifies_both_keys() {
+    require!("sshd", "ssh", "ssh-keygen");
     let (jump, inner) = (Server::start(""), Server::start(""));
     inner.authorize(&jump.path("good"));
     let trust_hosts = |with_jump: bool, with_inner: bool| {
@@ -138,6 +142,7 @@ async fn connects_through_jump_host_and_verifies_both_keys() {
 
 #[tokio::test]
 async fn rejects_shell_and_option_injection_in_addresses() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let marker = server.path("mark");
     let config = server.path("ssh_config");

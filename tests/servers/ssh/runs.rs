@@ -3,20 +3,17 @@
 
 use super::machine::{RebootBehavior, SshHost};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use pitstop::domain::cluster::ClusterState;
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, PermitPurpose, Request, grant_for};
-use pitstop::domain::ids::OpId;
+use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunState, RunView};
+use pitstop::engine::Timing;
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::session::{self, Launch};
-use pitstop::engine::{PlanInput, Timing, plan};
 use pitstop::sim::machine::{Machine, RebootOutcome};
 use pitstop::sim::pace::Pace;
 use pitstop::sim::store::resources::{LEASES, NODES};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use pitstop_testkit::rows::permit;
+use pitstop_testkit::require;
 use serde_json::json;
 use std::time::Duration;
 
@@ -55,34 +52,14 @@ impl Fixture {
 
     async fn run_reboot(&self) -> RunView {
         let backends = &self.env.backends;
-        let plan_input = PlanInput::fetch(backends).await.expect("facts");
-        let run = session::begin(
-            backends.clone(),
-            plan(&reboot_request(), &plan_input),
-            permit(Kind::Reboot, &[NODE]),
-            Launch::new(OpId(1)).automatic(true),
-        );
+        let run = User::new(backends).begin(&reboot_request()).await.run;
         run_to_completion(run).await
     }
 
     async fn resume_run(&self) -> RunView {
         let record = self.journal_record().await;
-        let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
-        let run = session::resume(
-            self.env.backends.clone(),
-            &record,
-            self.permit(permit_for).await,
-            Launch::new(OpId(2)).automatic(true),
-        );
+        let run = User::new(&self.env.backends).resume(&record).await.map(|driver| driver.run);
         run_to_completion(run.expect("resumed")).await
-    }
-
-    async fn permit(&self, permit_for: PermitPurpose) -> Permit {
-        let cluster = ClusterState::from_nodes(self.env.backends.cluster.list_nodes().await.expect("nodes"));
-        let guard_input = GuardInput::from_cluster(&cluster);
-        let confirmation = Confirmation::Flag { context: None };
-        grant_for(permit_for, &Policy::default(), &reboot_request(), guard_input, confirmation)
-            .expect("a permit")
     }
 
     /// Returns the journal once the run's task has released it.
@@ -121,6 +98,7 @@ fn assert_step_contains(view: &RunView, kind: StepKind, expected: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reboot_is_requested_once_and_verified_by_boot_id() {
+    require!("sshd", "ssh", "ssh-keygen");
     for (behavior, expected) in [
         (RebootBehavior::Disconnects, "closed the connection after the request"),
         (RebootBehavior::Exits, "accepted the reboot request"),
@@ -149,6 +127,7 @@ async fn reboot_is_requested_once_and_verified_by_boot_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unchanged_boot_id_fails_run_without_second_request() {
+    require!("sshd", "ssh", "ssh-keygen");
     let cases = [
         (RebootOutcome::KeepsBootId, StepKind::Back, "has not rebooted yet"),
         (RebootOutcome::Ignored, StepKind::Down, "has not rebooted yet"),
@@ -175,6 +154,7 @@ async fn unchanged_boot_id_fails_run_without_second_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_host_stays_cordoned_and_run_resumes_when_it_returns() {
+    require!("sshd", "ssh", "ssh-keygen");
     let mut fixture = Fixture::new(RebootOutcome::NeverReturns, RebootBehavior::Disconnects);
     let view = fixture.run_reboot().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_steps(&view));

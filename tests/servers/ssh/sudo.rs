@@ -4,6 +4,7 @@
 use super::server::{Server, run_program};
 use super::test_node;
 use pitstop::domain::host::Privilege;
+use pitstop_testkit::require;
 
 const REBOOT: &str = "/usr/bin/systemctl reboot";
 
@@ -48,8 +49,9 @@ pub fn can_mount() -> bool {
 
 #[tokio::test]
 async fn classifies_sudoers_rules() {
+    require!("sshd", "ssh", "ssh-keygen");
     if !can_mount() {
-        eprintln!("skipped: the cases of sudo need sudo, root and a mount namespace");
+        pitstop_testkit::requirements::skip("needs sudo, root and a mount namespace");
         return;
     }
     assert_eq!(detect_privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
@@ -94,6 +96,7 @@ async fn classifies_sudoers_rules() {
 
 #[tokio::test]
 async fn reports_missing_sudo() {
+    require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start(
         "ForceCommand case \"$SSH_ORIGINAL_COMMAND\" in 'id -u') echo 1000;; *sudo*) exit 127;; *) exit 1;; esac",
     );

@@ -5,6 +5,7 @@ use super::server::Server;
 use super::test_node;
 use pitstop::domain::host::{HostFinding, RebootRequirement};
 use pitstop::domain::node::NodeRow;
+use pitstop_testkit::require;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
@@ -64,6 +65,7 @@ async fn needs_reboot(programs: &[(&str, &str)]) -> RebootRequirement {
 
 #[tokio::test]
 async fn locked_ostree_deployment_is_no_reason_to_reboot() {
+    require!("sshd", "ssh", "ssh-keygen");
     let staged = "echo '5 5 /run/ostree/staged-deployment'";
     let with_lock_file = format!("{staged}; echo '5 5 /run/ostree/staged-deployment-locked'");
     for (files, status, is_needed) in [
@@ -79,6 +81,7 @@ async fn locked_ostree_deployment_is_no_reason_to_reboot() {
 
 #[tokio::test]
 async fn slow_needs_restarting_hides_no_marker_and_is_not_taken_for_a_no() {
+    require!("sshd", "ssh", "ssh-keygen");
     let slow = ("dnf", "exec sleep 35");
     let (with_marker, without) = ([slow, ("stat", "echo '5 5 /run/reboot-needed'")], [slow]);
     let (with_marker, without) = tokio::join!(needs_reboot(&with_marker), needs_reboot(&without));
@@ -88,6 +91,7 @@ async fn slow_needs_restarting_hides_no_marker_and_is_not_taken_for_a_no() {
 
 #[tokio::test]
 async fn mutating_kubeadm_command_blocks_reboot() {
+    require!("sshd", "ssh", "ssh-keygen");
     for (line, verb) in [
         ("/usr/bin/kubeadm upgrade apply v1.34.3 --yes", Some("upgrade apply")),
         ("kubeadm -v 5 upgrade node", Some("upgrade node")),
@@ -105,6 +109,7 @@ async fn mutating_kubeadm_command_blocks_reboot() {
 
 #[tokio::test]
 async fn detects_package_transaction_on_each_distribution() {
+    require!("sshd", "ssh", "ssh-keygen");
     let paragraphs = "printf '     Who: RPM (UID 0/root, PID 77/dnf)\\n    What: idle:sleep:shutdown\\n     Why: Transaction running\\n    Mode: block\\n\\n1 inhibitors listed.\\n'";
     let table = "printf 'WHO UID USER PID COMM WHAT WHY MODE\\nRPM 0 root 77 dnf shutdown:sleep:idle Transaction running block\\n'";
     for (system, program, text, check) in [
@@ -131,6 +136,7 @@ async fn detects_package_transaction_on_each_distribution() {
 
 #[tokio::test]
 async fn ignores_idle_daemons_and_read_only_commands() {
+    require!("sshd", "ssh", "ssh-keygen");
     for (system, programs) in [
         (
             "Fedora CoreOS",
@@ -146,6 +152,7 @@ async fn ignores_idle_daemons_and_read_only_commands() {
 
 #[tokio::test]
 async fn detects_held_package_manager_lock() {
+    require!("sshd", "ssh", "ssh-keygen");
     let dir = tempfile::tempdir().expect("dir");
     let path = dir.path().join("lock");
     let file = std::fs::File::create(&path).expect("a file");
@@ -164,6 +171,7 @@ async fn detects_held_package_manager_lock() {
 
 #[tokio::test]
 async fn full_boot_partition_blocks_reboot_except_on_flatcar() {
+    require!("sshd", "ssh", "ssh-keygen");
     let full = (
         "df",
         "printf 'Filesystem 1024-blocks Used Available Capacity Mounted on\\n/dev/vda1 129039 128258 781 100%% /boot\\n'",
@@ -185,6 +193,7 @@ fn expired_certificate() -> String {
 
 #[tokio::test]
 async fn expired_certificate_does_not_block_if_reboot_renews_it() {
+    require!("sshd", "ssh", "ssh-keygen");
     let cat = format!(
         "case \"$1\" in *apiserver.crt) printf '%s' '{}' ;; *.crt|*.pem) echo \"cat: $1: No such file or directory\" >&2; exit 1 ;; *) exec /bin/cat \"$@\" ;; esac",
         expired_certificate()

@@ -3,6 +3,7 @@
 use super::snapshot_permit;
 use pitstop::backend::store::Recipient;
 use pitstop::backend::store::encryption::encrypt_file;
+use pitstop_testkit::require;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -39,6 +40,7 @@ fn write_backup(dir: &Path, length: usize) -> (PathBuf, Vec<u8>) {
 
 #[tokio::test]
 async fn age_decrypts_only_with_recipient_keys() {
+    require!("age", "age-keygen");
     let dir = tempfile::tempdir().expect("dir");
     let dir = dir.path();
     let (ann, for_ann) = generate_identity(dir, "ann.key");

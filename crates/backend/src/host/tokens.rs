@@ -115,6 +115,16 @@ mod tests {
     /// Socket paths must be shorter than 108 bytes.
     #[test]
     fn expansion_matches_openssh() {
+        if std::process::Command::new("ssh").arg("-V").output().is_err() {
+            assert!(std::env::var_os("CI").is_none_or(|value| value.is_empty()), "ssh is missing");
+            // The test harness would hide the output of `eprintln!`.
+            std::io::Write::write_all(
+                &mut std::io::stderr(),
+                b"skipped expansion_matches_openssh: missing ssh\n",
+            )
+            .unwrap();
+            return;
+        }
         let connection = Connection {
             destination: "Node.Lab",
             host: "127.0.0.1",
@@ -139,7 +149,7 @@ mod tests {
                 ])
                 .args(["-o", "HostKeyAlias=other", "-o", &format!("ControlPath={text}"), "Node.Lab"])
                 .output()
-                .expect("ssh is there: tests/run installs it");
+                .expect("ssh runs");
             let expanded = SshTokens::new(&connection).expand(text).expect("known");
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             assert!(stderr.contains(&format!("({expanded})")), "{expanded}: {stderr}");

@@ -351,6 +351,18 @@ impl Slice {
 pub type ServerReadiness = (String, Result<Duration>);
 
 impl Cluster {
+    /// Returns a handle that sends its requests to the current endpoint through `wrap`, so that a test can observe them.
+    #[doc(hidden)]
+    pub async fn with_middleware(&self, wrap: Arc<dyn Fn(Client) -> Client + Send + Sync>) -> Option<Self> {
+        let inner = &*self.inner;
+        let current = inner.routes.current().slot.lock().await.current.clone()?;
+        let connect = move || wrap((current.factory)().unwrap_or_else(|_| current.client.clone()));
+        let routes = Routes::new(Route::from_factory(Arc::new(connect)));
+        let inner =
+            super::ClusterInner::new(routes, inner.identity.clone(), inner.request_timeout, inner.read_only);
+        Some(Self { inner, ..self.clone() })
+    }
+
     /// Lists the API server addresses from the `default/kubernetes` EndpointSlices and registers them for failover.
     pub async fn discover_endpoints(&self) -> Result<Vec<String>> {
         let url = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices".into();

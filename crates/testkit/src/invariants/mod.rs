@@ -135,7 +135,8 @@ impl Checker {
             Fact::Ran(program) => self.check_program(program),
             Fact::Removed { node, is_member } => self.check_removal(&node, is_member),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
-                let nodes = nodes.iter().map(|node| (node.clone(), self.machines[node].0.reboots)).collect();
+                let reboots = |node| self.machines.get(node).map_or(0, |machine| machine.0.reboots);
+                let nodes = nodes.iter().map(|node| (node.clone(), reboots(node))).collect();
                 let new = Run {
                     goal,
                     nodes,

@@ -83,7 +83,10 @@ fn assert_contains_all(text: &str, parts: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn supports_kubectl_read_and_maintenance_commands() {
     if Command::new("kubectl").args(["version", "--client"]).output().await.is_err() {
-        println!("skipped: kubectl is not installed");
+        assert!(std::env::var_os("CI").is_none_or(|value| value.is_empty()), "kubectl is missing");
+        // The test harness would hide the output of `eprintln!`.
+        std::io::Write::write_all(&mut std::io::stderr(), b"skipped api::tests::kubectl: missing kubectl\n")
+            .unwrap();
         return;
     }
     let fixture = TestServer::new();
