@@ -1,0 +1,36 @@
+# Runs every test at its full size, and the simulation with fresh seeds. This workflow has not been run yet.
+name: Scheduled tests
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  test:
+    name: ${{ matrix.command }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - tests/run --full
+          - tests/simulate --release --seeds 3000
+          - tests/simulate --release --nights --seeds 50
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install Rust
+        run: |
+          rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+          rustup component add clippy rustfmt
+      - run: ${{ matrix.command }}

@@ -1,0 +1,32 @@
+# shellcheck shell=bash
+# What tests/run and tests/lint share: progress, programs, and the list of skipped checks.
+
+skipped=()
+
+step() { printf '\n== %s (at %dm%02ds)\n' "$*" $((SECONDS / 60)) $((SECONDS % 60)); }
+
+usage() {
+  sed -n '2,/^set/{/^#/s/^# \{0,1\}//p;}' "$1" >&2
+  exit 2
+}
+
+fetch_programs() {
+  step "programs"
+  PATH=$PATH:$(tests/tools)
+  python3 -c 'import yaml' 2>/dev/null || export PYTHONPATH=$PWD/target/tools/root/usr/lib/python3/dist-packages
+}
+
+# needs CHECK PROGRAM...: succeeds if the programs exist, and otherwise lists the check as skipped. In CI, it exits instead.
+needs() {
+  local program missing=()
+  for program in "${@:2}"; do command -v "$program" >/dev/null 2>&1 || missing+=("$program"); done
+  ((${#missing[@]})) || return 0
+  if [ -n "${CI:-}" ]; then
+    echo "$1: missing ${missing[*]}; CI is set, so no check may be skipped" >&2
+    exit 1
+  fi
+  skipped+=("$1: missing ${missing[*]}")
+  return 1
+}
+
+list_skipped() { ((${#skipped[@]} == 0)) || printf 'skipped %s\n' "${skipped[@]}"; }
