@@ -192,8 +192,6 @@ async fn roll_leaves_out_nodes_that_it_cannot_service() {
         [(FARGATE, true), (VIRTUAL, true), (AUTOPILOT, true), (EKS_AUTO, true), (WINDOWS, false)]
     {
         let env = TestEnv::new(&scenario(fields));
-        // The plan that the user confirms leaves those nodes out.
-        env.excuse("success/not-serviced");
         let prepared = plan(&env.backends, &roll(RollAction::Reboot, &WORKERS)).await;
         assert_eq!(prepared.readiness(), Readiness::Ready, "{fields}: {:?}", prepared.refusals);
         let excluded = prepared.plan.roll.expect("a roll").left_alone;
@@ -201,6 +199,8 @@ async fn roll_leaves_out_nodes_that_it_cannot_service() {
         assert_eq!(excluded[0].is_by_platform(), is_intended, "{fields}");
     }
     let env = TestEnv::new(&scenario(FARGATE));
+    // The plan that the user confirms leaves those nodes out.
+    env.excuse("success/not-serviced");
     assert_done(&execute(&env, &roll(RollAction::Reboot, &["worker-1", "worker-2"]), |_, _| {}).await);
     let reboots = WORKERS.map(|node| env.sim.machine(node).expect("a machine").reboots());
     assert_eq!(reboots, [0, 1, 0]);
