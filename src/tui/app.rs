@@ -220,8 +220,8 @@ where
                 let msg = self.executor.handle_connected(connected, &self.model);
                 self.dispatch(msg);
             }
-            TaskResult::TakenOver(op, taken) => {
-                if let Some(msg) = self.executor.handle_takeover(op, taken) {
+            TaskResult::Launched(op, taken) => {
+                if let Some(msg) = self.executor.handle_launch(op, taken) {
                     self.dispatch(msg);
                 }
             }

@@ -17,9 +17,9 @@ use crate::domain::{
 };
 use crate::engine;
 use crate::engine::report::{render_markdown, run_report};
-use crate::engine::session::{self, Launch};
+use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::setup::hosts::HostAccess;
-use crate::engine::{Backends, PlanInput, Run};
+use crate::engine::{Backends, Caller, Run};
 use futures::FutureExt as _;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -50,8 +50,8 @@ pub(super) enum TaskResult {
     Msg(Msg),
     /// The result of loading the kubeconfig.
     Connected(Result<Backends, Failure>),
-    /// The result of taking over a run that another process started.
-    TakenOver(OpId, Result<Run, Failure>),
+    /// The result of beginning or taking over a run.
+    Launched(OpId, Result<Run, Failure>),
     /// The result of rendering a run's report as Markdown.
     ReportRendered(RunId, Result<String, Failure>),
 }
@@ -213,10 +213,10 @@ impl Executor {
     pub(super) fn execute(&mut self, effect: Effect, model: &Model) -> Option<Msg> {
         match effect {
             Effect::Start { op, request, permit, automatic } => {
-                self.start(op, &request, permit, automatic, model)
+                self.start(op, request, permit, automatic, model)
             }
             Effect::TakeOver { op, run, permit, aborts, approval } => {
-                self.take_over(op, run, permit, aborts, approval)
+                self.take_over(op, run, permit, aborts, approval, model.setup.policy.clone())
             }
             Effect::Command { op, command } => self.send_command(op, command),
             Effect::Attach { .. } | Effect::Send { .. } => self.execute_remote(effect),
@@ -327,7 +327,7 @@ impl Executor {
     fn start(
         &mut self,
         op: OpId,
-        request: &Request,
+        request: Box<Request>,
         permit: Permit,
         automatic: bool,
         model: &Model,
@@ -336,12 +336,15 @@ impl Executor {
             return Some(Msg::RunLost(op, not_connected()));
         };
         self.preflight = None;
-        let input = PlanInput::new(&connection.backends, model.known.cluster.clone());
-        let plan = engine::plan(request, &input);
-        let run =
-            session::begin(connection.backends.clone(), plan, permit, Launch::new(op).automatic(automatic));
-        let task = tokio::spawn(forward_run_events(op, run.events, self.tx.clone()));
-        self.runs.insert(op, ActiveRun { commands: run.commands, cancel: run.cancel, task });
+        let backends = connection.backends.clone();
+        let policy = model.setup.policy.clone();
+        let runs = model.runs.iter().filter(|run| run.contact.is_none()).map(|run| run.id.clone()).collect();
+        let caller = Caller::Confirmed { cluster: Box::new(model.known.cluster.clone()), runs };
+        self.spawn_launch(op, async move {
+            let prepared = Box::pin(engine::prepare(&backends, &policy, &request, &caller)).await?;
+            let admitted = Proposal::begin(&prepared)?.grant_confirmed(&policy, permit)?;
+            Ok(session::begin(backends, admitted, Launch::new(op).automatic(automatic)))
+        });
         None
     }
 

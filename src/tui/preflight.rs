@@ -2,6 +2,7 @@
 
 use crate::console::preflight::PreflightResult;
 use crate::domain::{ClusterState, Policy, Request, Verdict};
+use crate::engine::gate::failed_gates;
 use crate::engine::prepare;
 use crate::engine::{Backends, Caller};
 
@@ -16,7 +17,12 @@ pub(super) async fn run(
         Ok(prepared) => prepared,
         Err(report) => return PreflightResult::Unknown(report),
     };
+    // The user can start the run to override a check, or to deal with pods in its forecast step.
+    let failing = failed_gates(&prepared.checks);
+    let may_override = (!failing.is_empty() || prepared.pod_refusal.is_some())
+        && failing.iter().all(|gate| gate.name.unacceptable(false).is_none());
     match prepared.refusals.into_iter().next() {
+        Some(report) if !may_override => PreflightResult::Blocked(report),
         Some(report) => PreflightResult::Refused(report),
         None => PreflightResult::Passed {
             checks: prepared.checks.iter().filter(|gate| gate.verdict == Verdict::Passed).count(),

@@ -167,9 +167,9 @@ async fn press_keys(
         Some(ConfirmLevel::Key) => "y".to_owned(),
         None => return Ok(Exit::Findings),
     };
-    let permit = Proposal::begin(&prepared)?.grant(&policy, Confirmation::Typed(typed))?;
+    let admitted = Proposal::begin(&prepared)?.grant(&policy, Confirmation::Typed(typed))?;
     let Run { commands, mut events, cancel, .. } =
-        session::begin(backends, prepared.plan.clone(), permit, Launch::new(OpId(1)).automatic(false));
+        session::begin(backends, admitted, Launch::new(OpId(1)).automatic(false));
     let (mut next_key, leaves_at) = (Instant::now(), Instant::now() + Duration::from_mins(15));
     loop {
         tokio::select! {

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// How old a result may become before an open dialog repeats the preflight.
 const REFRESH: Duration = Duration::from_secs(30);
+/// The same for a result that keeps the user from starting the run.
+const REFRESH_WHILE_BLOCKED: Duration = Duration::from_secs(5);
 
 /// What the engine's preflight found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,8 +18,10 @@ const REFRESH: Duration = Duration::from_secs(30);
 pub enum PreflightResult {
     /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be checked.
     Passed { checks: usize, warnings: Vec<String> },
-    /// The run would be refused.
+    /// The run would stop at a check that the user can override.
     Refused(Failure),
+    /// The run would be refused, whatever the user accepts.
+    Blocked(Failure),
     /// The cluster could not be read.
     Unknown(Failure),
 }
@@ -30,6 +34,24 @@ pub struct Preflight {
     pub result: Option<PreflightResult>,
     /// When the latest result arrived; `None` while a preflight is in progress.
     pub finished: Option<Stamp>,
+}
+
+impl Preflight {
+    fn is_blocked(&self) -> bool {
+        matches!(self.result, Some(PreflightResult::Blocked(_)))
+    }
+
+    fn lifetime(&self) -> Duration {
+        if self.is_blocked() { REFRESH_WHILE_BLOCKED } else { REFRESH }
+    }
+}
+
+/// Returns whether the dialog must not offer to start its run.
+pub fn blocks(model: &Model, confirm: &ConfirmDialog) -> bool {
+    model
+        .preflight
+        .as_ref()
+        .is_some_and(|preflight| preflight.request == confirm.request && preflight.is_blocked())
 }
 
 /// Returns whether the dialog starts a new run other than a remedy, which has its own diagnosis.
@@ -45,10 +67,9 @@ pub fn refresh(model: &mut Model) -> Option<Effect> {
     });
     let previous = model.preflight.take().filter(|preflight| Some(&preflight.request) == open);
     let request = open?.clone();
-    if previous
-        .as_ref()
-        .is_some_and(|preflight| preflight.finished.is_none_or(|at| model.now.since(at) < REFRESH))
-    {
+    if previous.as_ref().is_some_and(|preflight| {
+        preflight.finished.is_none_or(|at| model.now.since(at) < preflight.lifetime())
+    }) {
         model.preflight = previous;
         return None;
     }
@@ -81,7 +102,7 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
             facts.extend((*checks > 0).then(|| Fact::with_tone(FactTone::Good, "preflight", passed)));
             return;
         }
-        (Some(PreflightResult::Refused(failure)), _) => {
+        (Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)), _) => {
             (FactTone::Bad, format!("Preflight failed: {}", failure.message), failure.hint.clone())
         }
         (Some(PreflightResult::Unknown(failure)), _) => {

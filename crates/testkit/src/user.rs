@@ -81,10 +81,10 @@ impl User {
     }
 
     pub async fn begin_prepared(&self, prepared: &Prepared) -> Result<RunDriver, Failure> {
-        let permit = Proposal::begin(prepared)?.grant(&Policy::default(), self.confirmation.clone())?;
+        let admitted = Proposal::begin(prepared)?.grant(&Policy::default(), self.confirmation.clone())?;
         let process = RecordedProcess::start(&self.backends, &prepared.request, None);
         let backends = process.connect(&self.backends).await;
-        let run = session::begin(backends, prepared.plan.clone(), permit, self.launch(OpId(1)));
+        let run = session::begin(backends, admitted, self.launch(OpId(1)));
         Ok(RunDriver::new(process.follow(run)))
     }
 
@@ -102,15 +102,15 @@ impl User {
         } else {
             Box::pin(Proposal::resume(&self.backends, record, self.accept.clone(), |_| {})).await?
         };
-        let permit = proposal.grant(&Policy::default(), self.confirmation.clone())?;
+        let admitted = proposal.grant(&Policy::default(), self.confirmation.clone())?;
         let spawn = if aborts { session::abort } else { session::resume };
         // The history lacks the start of a run that a Job or a console began, so it cannot judge the rest.
         if Audit::of(&self.backends).find_run(&record.header.run).is_none() {
-            return spawn(self.backends.clone(), record, permit, self.launch(OpId(2))).map(RunDriver::new);
+            return spawn(self.backends.clone(), record, admitted, self.launch(OpId(2))).map(RunDriver::new);
         }
         let process = RecordedProcess::start(&self.backends, &record.request(), Some(&record.header.run));
         let backends = process.connect(&self.backends).await;
-        let run = spawn(backends, record, permit, self.launch(OpId(2)))?;
+        let run = spawn(backends, record, admitted, self.launch(OpId(2)))?;
         Ok(RunDriver::new(process.follow(run)))
     }
 }

@@ -16,7 +16,8 @@ pub async fn approve(
 ) -> Result<Option<Exit>, Failure> {
     let Some((run, node)) = brakes::find_awaited_approval(backends, id).await else { return Ok(None) };
     print_notice(&format!("run {run} in {} awaits approval of control-plane node {node}", policy.context));
-    let permit = confirm(Proposal::approve(&node), policy, options, &mut LinePrompt::new()).await?;
+    let permit =
+        confirm(Proposal::approve(&node), policy, options, &mut LinePrompt::new()).await?.into_permit();
     if !brakes::approve(backends, &run, &node, &permit).await? {
         print_notice("the run's process did not respond");
         return Ok(None);

@@ -176,7 +176,7 @@ async fn explain(
     let lock = crate::engine::prepare::lock_holder(
         backends,
         &Request::from_resolution(analysis.choose(Remedy::Wait)),
-        None,
+        &[],
     )
     .await;
     let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };

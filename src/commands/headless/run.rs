@@ -19,7 +19,7 @@ use crate::domain::{
 };
 use crate::engine::node_cache;
 use crate::engine::plan::select::prepare_selected;
-use crate::engine::session::{self, Launch, Proposal};
+use crate::engine::session::{self, Admitted, Launch, Proposal};
 use crate::engine::{Backends, Caller, Prepared, Run};
 use driver::RunFollower;
 use std::time::Duration;
@@ -107,10 +107,9 @@ pub(super) async fn run_with_rows(
     if options.shows_summary() || prepared.estimate.is_some() || prepared.plan.outage {
         summary.print();
     }
-    let permit = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
-    let plan = prepared.plan.clone();
+    let admitted = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
     drop(prepared);
-    let run = session::begin(backends, plan, permit, Launch::default());
+    let run = session::begin(backends, admitted, Launch::default());
     follow(run, options, policy.context.clone(), prompt).await
 }
 
@@ -132,7 +131,7 @@ pub(crate) async fn confirm_detached(
     if options.shows_summary() || prepared.plan.outage {
         summary.print();
     }
-    confirm(proposal, policy, options, &mut LinePrompt::new()).await
+    confirm(proposal, policy, options, &mut LinePrompt::new()).await.map(Admitted::into_permit)
 }
 
 /// Releases a stale maintenance lock (`pitstop runs unlock`).
@@ -166,19 +165,19 @@ async fn prepare_ssh(backends: &Backends, request: &Request, prompt: &mut LinePr
 }
 
 /// Obtains a permit, either from `--yes` or by prompting the user.
-pub(super) async fn confirm(
-    proposal: Proposal,
+pub(super) async fn confirm<Subject>(
+    proposal: Proposal<Subject>,
     policy: &Policy,
     options: &RunOptions,
     prompt: &mut LinePrompt,
-) -> Result<Permit, Failure> {
-    let (level, kind) = (proposal.level(policy)?, proposal.request.kind);
+) -> Result<Admitted<Subject>, Failure> {
+    let (level, kind) = (proposal.level(policy)?, proposal.kind());
     // A snapshot does not change the cluster and was requested explicitly.
     if options.is_confirmed || !kind.rules().changes_cluster {
         let flag = Confirmation::Flag { context: options.context.clone() };
         return proposal.grant(policy, flag);
     }
-    let verb = match proposal.purpose {
+    let verb = match proposal.purpose() {
         PermitPurpose::Begin => String::new(),
         PermitPurpose::Resume { .. } => "resume ".to_owned(),
         PermitPurpose::Undo => "undo ".to_owned(),

@@ -10,7 +10,7 @@ use crate::domain::run::text::step_name;
 use crate::domain::time::format_age;
 use crate::domain::undo::{UndoPlan, plan_undo};
 use crate::domain::{CommandTarget, Failure, FailureKind, Permit, Policy, RunState, RunView};
-use crate::engine::session::{self, Launch, Proposal};
+use crate::engine::session::{self, Admitted, Launch, Proposal};
 use crate::engine::{Backends, Record, verified_plan};
 
 /// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
@@ -66,8 +66,8 @@ pub async fn resume(
         summary.add("Changes", record.describe_leftovers());
         summary.print();
     }
-    let permit = confirm(proposal, policy, options, &mut prompt).await?;
-    let run = session::resume(backends, record, permit, Launch::default())?;
+    let admitted = confirm(proposal, policy, options, &mut prompt).await?;
+    let run = session::resume(backends, record, admitted, Launch::default())?;
     follow(run, options, policy.context.clone(), prompt).await
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn confirm_detached_resume(
         summary.add("Job", [job]);
         summary.print();
     }
-    confirm(proposal, policy, options, &mut LinePrompt::new()).await
+    confirm(proposal, policy, options, &mut LinePrompt::new()).await.map(Admitted::into_permit)
 }
 
 /// Confirms and undoes the leftover changes of the recorded run.
@@ -105,8 +105,8 @@ pub async fn abort(
         let plan = verified_plan(&backends, record)?.map(|(_, view)| plan_undo(&view));
         summarize_undo(record, plan.unwrap_or_default(), options.is_verbose).print();
     }
-    let permit = confirm(proposal, policy, options, &mut prompt).await?;
-    let run = session::abort(backends, record, permit, Launch::default())?;
+    let admitted = confirm(proposal, policy, options, &mut prompt).await?;
+    let run = session::abort(backends, record, admitted, Launch::default())?;
     follow(run, options, policy.context.clone(), prompt).await
 }
 

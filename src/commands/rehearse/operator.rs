@@ -12,8 +12,10 @@ use crate::domain::{
     Attendance, BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, Outcome, Policy, Remedy,
     Request, RunCommand, RunEvent, RunState, StepState,
 };
+use crate::engine::session::Proposal;
 use crate::engine::session::{self, Attendant, Launch};
 use crate::engine::{Backends, PlanInput};
+use crate::engine::{Caller, prepare};
 use crate::engine::{plan, resolve};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,19 +53,13 @@ struct AutoOperator<'a> {
 /// Simulates `request` on `sim` and returns the result.
 pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> Result<SimulatedRun, Failure> {
     let backends = &sim.backends;
-    let input = PlanInput::fetch(backends).await?;
     let policy = Policy { context: backends.settings.context.clone(), ..Policy::default() };
-    let permit = grant(
-        &policy,
-        request,
-        GuardInput::from_cluster(&input.cluster),
-        Confirmation::Flag { context: None },
-    )?;
+    let prepared = Box::pin(prepare(backends, &policy, request, &Caller::Unattended)).await?;
+    let admitted = Proposal::begin(&prepared)?.grant(&policy, Confirmation::Flag { context: None })?;
     let store = sim.cluster.store().clone();
     let (stop, stopped) = oneshot::channel();
     let watch = tokio::spawn(ClusterMonitor::new(&store).run(store, stopped));
-    let run =
-        session::begin(backends.clone(), plan(request, &input), permit, Launch::default().automatic(true));
+    let run = session::begin(backends.clone(), admitted, Launch::default().automatic(true));
     let operator = AutoOperator {
         backends,
         attendant: Attendant::new(run, Attendance::User),

@@ -2,8 +2,8 @@
 
 use super::{ActiveRun, Executor, TaskResult, catch_panic, forward_run_events, log_message, not_connected};
 use crate::console::{Model, Msg};
-use crate::domain::{Failure, Level, OpId, Permit, RunId};
-use crate::engine::session::{self, Launch};
+use crate::domain::{Failure, Level, OpId, Permit, Policy, RunId};
+use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::{Run, journal, remote_runs};
 use crate::tui::history;
 
@@ -15,6 +15,7 @@ impl Executor {
         permit: Permit,
         aborts: bool,
         approval: Option<String>,
+        policy: Policy,
     ) -> Option<Msg> {
         let Some(connection) = &self.connection else { return Some(Msg::RunLost(op, not_connected())) };
         let (backends, tx) = (connection.backends.clone(), self.tx.clone());
@@ -29,23 +30,31 @@ impl Executor {
                 .into_iter()
                 .for_each(log_progress);
             if aborts {
-                session::abort(backends, &record, permit, Launch::new(op))
+                let admitted = Proposal::abort(&backends, &record)?.grant_confirmed(&policy, permit)?;
+                session::abort(backends, &record, admitted, Launch::new(op))
             } else {
-                session::resume(backends, &record, permit, Launch::new(op))
+                let notify = |text: &str| log_progress(text.to_owned());
+                let proposal = Box::pin(Proposal::resume(&backends, &record, Vec::new(), notify)).await?;
+                session::resume(
+                    backends,
+                    &record,
+                    proposal.grant_confirmed(&policy, permit)?,
+                    Launch::new(op),
+                )
             }
         };
-        self.spawn_takeover(op, work);
+        self.spawn_launch(op, work);
         None
     }
 
-    /// Runs a takeover in the background. `op` gets a result even if the takeover panics.
-    pub(super) fn spawn_takeover(
+    /// Admits and spawns a run in the background. `op` gets a result even if that panics.
+    pub(super) fn spawn_launch(
         &mut self,
         op: OpId,
         work: impl Future<Output = Result<Run, Failure>> + Send + 'static,
     ) {
         let work = self.command_target().scope(work);
-        self.journal_tasks.spawn(async move { TaskResult::TakenOver(op, catch_panic(work).await) });
+        self.journal_tasks.spawn(async move { TaskResult::Launched(op, catch_panic(work).await) });
     }
 
     /// Fetches the steps of a run that another console or machine is executing.
@@ -62,8 +71,8 @@ impl Executor {
         tokio::spawn(self.command_target().scope(work));
     }
 
-    /// Starts tracking a run that was taken over, or reports it as lost if the takeover failed.
-    pub(in crate::tui) fn handle_takeover(&mut self, op: OpId, result: Result<Run, Failure>) -> Option<Msg> {
+    /// Starts tracking a run that has been spawned, or reports it as lost if that failed.
+    pub(in crate::tui) fn handle_launch(&mut self, op: OpId, result: Result<Run, Failure>) -> Option<Msg> {
         match result {
             Ok(run) => {
                 if self.shutdown_deadline.is_some() {

@@ -23,11 +23,11 @@ async fn next(executor: &mut Executor) -> TaskResult {
 #[tokio::test(start_paused = true)]
 async fn panicked_takeover_fails_its_operation() {
     let mut executor = executor();
-    executor.spawn_takeover(OpId(7), async { panic!("injected") });
-    let TaskResult::TakenOver(op, result) = next(&mut executor).await else {
+    executor.spawn_launch(OpId(7), async { panic!("injected") });
+    let TaskResult::Launched(op, result) = next(&mut executor).await else {
         panic!("no result for the takeover")
     };
-    let Some(Msg::RunLost(OpId(7), report)) = executor.handle_takeover(op, result) else {
+    let Some(Msg::RunLost(OpId(7), report)) = executor.handle_launch(op, result) else {
         panic!("the operation still waits")
     };
     assert_eq!(report.kind, FailureKind::Unexpected);

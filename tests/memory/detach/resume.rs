@@ -44,7 +44,7 @@ async fn confirm(chart: &Chart, id: &RunId) -> (DetachedResume, pitstop::domain:
     let flags = DetachFlags { detach: true, job_args: vec!["resume".to_owned()], ..DetachFlags::default() };
     let prepared = DetachedResume::prepare(chart.env.backends.clone(), id.as_str(), Vec::new(), &flags);
     let (resume, proposal) = Box::pin(prepared).await.expect("a stopped run");
-    (resume, proposal.grant(&chart.policy, YES).expect("a permit"))
+    (resume, proposal.grant(&chart.policy, YES).expect("a permit").into_permit())
 }
 
 async fn resume(chart: &Chart, id: &RunId) -> Result<Launched, Failure> {

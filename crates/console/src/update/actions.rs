@@ -131,6 +131,10 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
         model.dialogs.push(Dialog::Confirm(Box::new(ConfirmDialog { notice: Some(notice), ..fresh })));
         return Vec::new();
     }
+    if crate::preflight::blocks(model, &confirm) {
+        model.dialogs.push(Dialog::Confirm(confirm));
+        return Vec::new();
+    }
     match confirm.earlier.clone() {
         None => start(model, *confirm),
         Some(takeover) => take_over(model, *confirm, takeover),

@@ -10,16 +10,50 @@ use crate::store::journal::Record;
 use pitstop_domain::guard::{grant_for, required_level_for};
 use pitstop_domain::{
     ClusterState, ConfirmLevel, Confirmation, Failure, GuardInput, Kind, NodeName, Permit, PermitPurpose,
-    Plan, Policy, Request, StepKind,
+    Plan, Policy, Request, RunId, StepKind,
 };
 
-/// A request that has passed the checks which precede its confirmation.
+/// Proof that a run has passed admission and was confirmed. Only a [`Proposal`] can produce it.
 #[derive(Debug)]
-pub struct Proposal {
-    pub purpose: PermitPurpose,
-    pub request: Request,
+pub struct Admitted<Subject> {
+    subject: Subject,
+    purpose: PermitPurpose,
+    permit: Permit,
+}
+
+impl<Subject> Admitted<Subject> {
+    /// Returns the permit, for a run that another process drives and admits again.
+    pub fn into_permit(self) -> Permit {
+        self.permit
+    }
+}
+
+impl Admitted<Plan> {
+    pub(super) fn into_parts(self) -> (Plan, Permit) {
+        (self.subject, self.permit)
+    }
+}
+
+impl Admitted<RunId> {
+    /// Returns the permit if this admits exactly that takeover. An abort passes fewer checks than a resume.
+    pub(super) fn redeem(self, record: &Record, aborts: bool) -> Result<Permit, Failure> {
+        if self.subject != record.header.run || aborts != (self.purpose == PermitPurpose::Undo) {
+            bail!(Denied, "the confirmation does not cover this takeover of run {}", record.header.run);
+        }
+        Ok(self.permit)
+    }
+}
+
+/// A request that has passed the checks which precede its confirmation.
+///
+/// Its subject is the [`Plan`] of a new run, or the ID of the run to take over.
+#[derive(Debug)]
+pub struct Proposal<Subject = RunId> {
+    subject: Subject,
+    pub(super) purpose: PermitPurpose,
+    request: Request,
     /// Describes another holder of the maintenance lock, if there is one.
-    pub lock: Option<String>,
+    pub(super) lock: Option<String>,
     cluster: Option<ClusterState>,
     /// Whether the run has steps that a person performs, which no flag can confirm.
     has_manual_steps: bool,
@@ -29,13 +63,14 @@ fn has_manual_steps(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| step.kind == StepKind::ByHand)
 }
 
-impl Proposal {
+impl Proposal<Plan> {
     /// Proposes a new run. Fails with its first refusal, if it has one.
     pub fn begin(prepared: &Prepared) -> Result<Self, Failure> {
         if let Some(refusal) = prepared.refusals.first() {
             return Err(refusal.clone());
         }
         Ok(Self {
+            subject: prepared.plan.clone(),
             purpose: PermitPurpose::Begin,
             request: prepared.request.clone(),
             lock: prepared.lock.clone(),
@@ -43,7 +78,9 @@ impl Proposal {
             has_manual_steps: has_manual_steps(&prepared.plan),
         })
     }
+}
 
+impl Proposal<RunId> {
     /// Proposes to resume the run in `record`, accepting the findings in `accept` as well. `notify` is called if that has to
     /// wait for the API server.
     pub async fn resume(
@@ -68,8 +105,9 @@ impl Proposal {
         };
         history::check_against_cluster(record, backends, &input.cluster)?;
         Ok(Self {
+            subject: record.header.run.clone(),
             purpose: PermitPurpose::Resume { request_sent: record.may_have_sent_request() },
-            lock: lock_holder(backends, &request, Some(&record.header.run)).await,
+            lock: lock_holder(backends, &request, std::slice::from_ref(&record.header.run)).await,
             request,
             cluster: Some(input.cluster),
             has_manual_steps: record.plan().is_some_and(has_manual_steps),
@@ -81,6 +119,7 @@ impl Proposal {
         ensure_inactive(record)?;
         check_takeover(record, &backends.settings, true)?;
         Ok(Self {
+            subject: record.header.run.clone(),
             purpose: PermitPurpose::Undo,
             request: record.request(),
             lock: None,
@@ -88,11 +127,14 @@ impl Proposal {
             has_manual_steps: false,
         })
     }
+}
 
+impl Proposal<()> {
     /// Proposes to approve a control-plane node for the roll of another process, which repeats the checks itself.
     pub fn approve(node: &NodeName) -> Self {
         let request = Request::new(Kind::Roll, vec![node.clone()]);
         Self {
+            subject: (),
             purpose: PermitPurpose::Resume { request_sent: true },
             request,
             lock: None,
@@ -100,19 +142,40 @@ impl Proposal {
             has_manual_steps: false,
         }
     }
+}
+
+impl<Subject> Proposal<Subject> {
+    pub fn purpose(&self) -> PermitPurpose {
+        self.purpose
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.request.kind
+    }
 
     /// Returns how the request must be confirmed. Fails if `policy` denies it, or if it is unsafe.
     pub fn level(&self, policy: &Policy) -> Result<ConfirmLevel, Failure> {
         required_level_for(self.purpose, policy, &self.request, self.guard_input())
     }
 
-    /// Returns the permit if `confirmation` is sufficient. The cluster state is dropped, because it can be large.
-    pub fn grant(self, policy: &Policy, confirmation: Confirmation) -> Result<Permit, Failure> {
+    /// Admits the run if `confirmation` is sufficient. The cluster state is dropped, because it can be large.
+    pub fn grant(self, policy: &Policy, confirmation: Confirmation) -> Result<Admitted<Subject>, Failure> {
         if self.has_manual_steps && matches!(confirmation, Confirmation::Flag { .. }) {
             return Err(failure!(Local, "--yes cannot confirm the steps that you perform by hand")
                 .with_hint("remove --yes, and run the command in a terminal"));
         }
-        grant_for(self.purpose, policy, &self.request, self.guard_input(), confirmation)
+        let permit = grant_for(self.purpose, policy, &self.request, self.guard_input(), confirmation)?;
+        Ok(Admitted { subject: self.subject, purpose: self.purpose, permit })
+    }
+
+    /// Admits a run that the console's dialog has confirmed, if that confirmation is still sufficient.
+    pub fn grant_confirmed(self, policy: &Policy, permit: Permit) -> Result<Admitted<Subject>, Failure> {
+        if self.request.resolve.is_none() {
+            return self.grant(policy, permit.confirmation().clone());
+        }
+        // One confirmation can cover several remedies, and is then not the text that each would need by itself.
+        self.level(policy)?;
+        Ok(Admitted { subject: self.subject, purpose: self.purpose, permit })
     }
 
     fn guard_input(&self) -> GuardInput<'_> {

@@ -97,7 +97,9 @@ pub fn draw_confirm(
     let requires_name = confirm.level != ConfirmLevel::Key;
     let expected_name =
         confirm.confirmation_name().filter(|_| requires_name || !confirm.prompt.typed.is_empty());
-    if let Some(name) = expected_name {
+    if preflight::blocks(model, confirm) {
+        bottom.push(withdrawn_button_line(style, action));
+    } else if let Some(name) = expected_name {
         bottom.extend(name_field_lines(style, &confirm.prompt, input_label, name, max_width));
         if !is_compact {
             bottom.push(Line::default());
@@ -340,6 +342,14 @@ pub(super) fn name_field_lines<'a>(
         ]),
         Line::from(spans),
     ]
+}
+
+/// Renders the Cancel button without a confirming key, because a check fails.
+fn withdrawn_button_line<'a>(style: &FrameStyle, action: &str) -> Line<'a> {
+    let mut line = button_line(style, false, true, "", "");
+    line.spans.pop();
+    line.push_span(style.span(Tone::Faint, format!("cannot {action} now")));
+    line
 }
 
 /// Renders the Cancel button and the confirming key, which is dimmed until `armed`.

@@ -27,7 +27,8 @@ pub(super) async fn admit(
     let (mut permitted, mut lock) = (Ok(None), None);
     if request.kind.rules().needs_api {
         permitted = check_permissions(backends, &mut request, caller).await;
-        lock = lock_holder(backends, &request, None).await;
+        let own = if let Caller::Confirmed { runs, .. } = caller { &runs[..] } else { &[] };
+        lock = lock_holder(backends, &request, own).await;
     }
     let mut prepared = Prepared {
         plan: crate::plan::kinds::plan(&request, &facts),
@@ -190,13 +191,13 @@ async fn check_permissions(
     )))
 }
 
-/// Describes the holder of the maintenance lock if it blocks `request`, ignoring a lock held by the run `own`.
+/// Describes the holder of the maintenance lock if it blocks `request`, ignoring a lock held by one of the runs in `own`.
 ///
 /// Returns `None` if the Lease cannot be read; the run's `locks` check reports that.
-pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&RunId>) -> Option<String> {
+pub async fn lock_holder(backends: &Backends, request: &Request, own: &[RunId]) -> Option<String> {
     let settings = &backends.settings;
     let row = backends.cluster.fetch_lease(&settings.lease_namespace).await.ok()??;
-    let is_own = own.is_some() && row.run.as_ref() == own;
+    let is_own = row.run.as_ref().is_some_and(|run| own.contains(run));
     // a power cycle recovers the node for which our own run is waiting
     let is_recovery =
         request.kind.rules().cuts_power && row.is_held_for(&settings.holder, request.nodes.first());

@@ -27,7 +27,7 @@ use pitstop_domain::guard::required_level;
 use pitstop_domain::typo::unknown_node;
 use pitstop_domain::{
     ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GateId, GuardInput, NodeScope, Plan, Policy,
-    Request,
+    Request, RunId,
 };
 use serde::Serialize;
 
@@ -45,11 +45,13 @@ pub enum Caller {
     Detached,
     /// The console's dialog, with the watched cluster state. The dialog keeps its own live forecast, except for a roll.
     Console(Box<ClusterState>),
+    /// A run that the console's user has confirmed: evaluates admission only. It shares the lock of that console's `runs`.
+    Confirmed { cluster: Box<ClusterState>, runs: Vec<RunId> },
 }
 
 impl Caller {
     pub(crate) fn has_operator(&self) -> bool {
-        matches!(self, Self::Prompt | Self::Console(_))
+        matches!(self, Self::Prompt | Self::Console(_) | Self::Confirmed { .. })
     }
 }
 
@@ -136,7 +138,9 @@ pub async fn prepare(
 ) -> Result<Prepared, Failure> {
     let rules = request.kind.rules();
     let facts = match caller {
-        Caller::Console(cluster) => PlanInput::new(backends, (**cluster).clone()),
+        Caller::Console(cluster) | Caller::Confirmed { cluster, .. } => {
+            PlanInput::new(backends, (**cluster).clone())
+        }
         // a snapshot must work while the API server is down
         _ if !rules.needs_api => PlanInput::new(backends, ClusterState::default()),
         // a cordon needs etcd's location only to choose its prompt
@@ -150,6 +154,10 @@ pub async fn prepare(
         return Err(unknown_node(node, &facts.cluster.nodes));
     }
     let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
+    if matches!(caller, Caller::Confirmed { .. }) {
+        // The dialog has shown the rest.
+        return Ok(prepared);
+    }
     let is_query = prepared.plan.is_query();
     prepared
         .selection

@@ -269,8 +269,8 @@ impl Pod<'_> {
     pub(super) async fn resume_run(&self, record: &Record) -> Result<Beginning, Failure> {
         let Self { backends, policy, .. } = *self;
         if has_abort(record) {
-            let permit = Proposal::abort(backends, record)?.grant(policy, self.confirmation())?;
-            return session::abort(backends.clone(), record, permit, Launch::default())
+            let admitted = Proposal::abort(backends, record)?.grant(policy, self.confirmation())?;
+            return session::abort(backends.clone(), record, admitted, Launch::default())
                 .map(Beginning::Follow);
         }
         let accept = self.resumption.map(|resumption| resumption.accept.clone()).unwrap_or_default();
@@ -280,10 +280,10 @@ impl Pod<'_> {
             return Ok(Beginning::skip(format!("the maintenance lock is held by {holder}")));
         }
         // The cluster may still be recovering from whatever ended the previous pod, so a denial is retried.
-        let permit = proposal
+        let admitted = proposal
             .grant(policy, self.confirmation())
             .map_err(|failure| Failure { kind: FailureKind::Conflict, ..failure })?;
-        session::resume(backends.clone(), record, permit, Launch::default()).map(Beginning::Follow)
+        session::resume(backends.clone(), record, admitted, Launch::default()).map(Beginning::Follow)
     }
 
     /// Starts a new run.
@@ -298,9 +298,9 @@ impl Pod<'_> {
         {
             return Ok(Beginning::skip(format!("nothing started: {}", refusal.message)));
         }
-        let permit = Proposal::begin(&prepared)?.grant(policy, self.confirmation())?;
+        let admitted = Proposal::begin(&prepared)?.grant(policy, self.confirmation())?;
         let launch = Launch::default().with_id(self.run.clone());
-        Ok(Beginning::Follow(session::begin(backends.clone(), prepared.plan, permit, launch)))
+        Ok(Beginning::Follow(session::begin(backends.clone(), admitted, launch)))
     }
 
     /// A Job is bound to its cluster, so it counts as naming a protected context.

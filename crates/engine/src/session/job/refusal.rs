@@ -42,9 +42,9 @@ impl Pod<'_> {
     async fn uncordon(&self, node: &NodeName) -> Result<(), Failure> {
         let request = Request::new(Kind::Uncordon, vec![node.clone()]);
         let prepared = Box::pin(prepare(self.backends, self.policy, &request, &Caller::Unattended)).await?;
-        let permit = Proposal::begin(&prepared)?.grant(self.policy, self.confirmation())?;
+        let admitted = Proposal::begin(&prepared)?.grant(self.policy, self.confirmation())?;
         let launch = Launch::default().automatic(true);
-        let mut run = session::begin(self.backends.clone(), prepared.plan, permit, launch);
+        let mut run = session::begin(self.backends.clone(), admitted, launch);
         // Without a sender of commands, the run ends if its step fails.
         drop(run.commands);
         while run.events.recv().await.is_some() {}

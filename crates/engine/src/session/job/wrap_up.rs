@@ -73,7 +73,7 @@ pub(super) async fn begin(
         }
     };
     // A Job is bound to its cluster, so it counts as naming a protected context.
-    let permit = proposal.grant(policy, Confirmation::Flag { context: Some(policy.context.clone()) })?;
+    let admitted = proposal.grant(policy, Confirmation::Flag { context: Some(policy.context.clone()) })?;
     let takeover = Takeover { op: OpId(1), mode: Mode::Automatic, aborts, wrap_up: Some(wrap_up) };
-    take_over_run(backends.clone(), record, permit, takeover).map(Some)
+    take_over_run(backends.clone(), record, admitted.redeem(record, aborts)?, takeover).map(Some)
 }
