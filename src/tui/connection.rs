@@ -57,7 +57,12 @@ impl ClusterConnection {
                 // Covers the case where the API server is unreachable from the start.
                 restore(&backends);
                 let updates = observe_etcd(etcd.clone(), ETCD_POLL_INTERVAL, cancel.child_token());
-                tokio::spawn(forward_etcd_updates(updates, generation, tx.clone()));
+                tokio::spawn(forward_etcd_updates(
+                    updates,
+                    backends.settings.timing.ready_window(),
+                    generation,
+                    tx.clone(),
+                ));
             }
             None => report_absent(tx, generation, Source::Etcd, "disabled in the configuration"),
         }
@@ -267,13 +272,14 @@ async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Send
 
 async fn forward_etcd_updates(
     mut updates: mpsc::Receiver<EtcdUpdate>,
+    stability_window: Duration,
     generation: Generation,
     tx: mpsc::Sender<Msg>,
 ) {
     while let Some(updates) = updates.recv().await {
         let msg = match updates {
             EtcdUpdate::Hosts(hosts) => Msg::Seen(generation, Observation::EtcdHosts(hosts)),
-            EtcdUpdate::View(view) => Msg::Etcd(generation, view),
+            EtcdUpdate::View(view) => Msg::Etcd(generation, view.with_recoveries_within(stability_window)),
             EtcdUpdate::Liveness(liveness) => Msg::Source(generation, Source::Etcd, liveness),
         };
         if tx.send(msg).await.is_err() {

@@ -53,7 +53,9 @@ pub fn typical_duration(model: &Model, run: &RunView, view: &StepView) -> Estima
 /// the whole cluster is unreachable, because the step may have finished unobserved.
 pub fn slow_step_warning(model: &Model, run: &RunView, view: &StepView) -> Option<String> {
     let StepState::Running(since) = view.state else { return None };
-    if view.step.kind == StepKind::NodeRun || run.keeps_surge() || crate::phase::is_isolated(model) {
+    let is_held = view.step.kind == StepKind::Reboot && !view.request_sent;
+    if is_held || view.step.kind == StepKind::NodeRun || run.keeps_surge() || crate::phase::is_isolated(model)
+    {
         return None;
     }
     let (elapsed, typical) = (model.now.since(since), typical_duration(model, run, view));

@@ -106,6 +106,7 @@ fn phase_from_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
                 |get: fn(&pitstop_domain::run::Progress) -> Option<u64>| progress.and_then(get).unwrap_or(0);
             Some(NodePhase::Draining { done: count(|p| p.done), total: count(|p| p.total) })
         }
+        StepKind::Reboot if !view.request_sent => None,
         StepKind::Reboot | StepKind::Down | StepKind::Back => {
             let earlier_steps: Duration = run
                 .steps

@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod discovery;
 mod hash;
+pub mod peers;
 mod quorum;
 mod removal;
 pub mod scheduled;
@@ -217,6 +218,9 @@ pub struct EtcdView {
     pub disagreement: Option<String>,
     /// The reason why the member list may be incomplete. If set, quorum cannot be determined.
     pub unseen: Option<String>,
+    /// The members of all clusters that have recovered from a failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recoveries: Vec<peers::Recovery>,
     /// Descriptions of the connection attempts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tried: Vec<String>,

@@ -300,6 +300,10 @@ pub enum RunChange {
     #[serde(rename = "asked")]
     RequestSent {
         step: usize,
+        /// Whether this takes back the previous event, because the request never left. Versions that do not know the field
+        /// keep assuming that it has.
+        #[serde(default, rename = "withdrawn", skip_serializing_if = "std::ops::Not::not")]
+        is_withdrawn: bool,
     },
     /// A change that is relevant for undo is about to be requested or has been made. The journal stores it in separate
     /// records.

@@ -335,7 +335,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
             } else if history.is_unverified() {
                 let description = format!(
                     "a reboot of {node} was requested but its return was not verified; uncordon it only once it is \
-                     Ready"
+                     Ready with a new boot ID"
                 );
                 leftovers.push(Leftover::from_description(description));
             }

@@ -227,7 +227,7 @@ fn reboot_counts_once_request_is_sent() {
     let mut view = run(Kind::Reboot, vec![done(StepKind::Lock), done(StepKind::Cordon), failed]);
     assert_eq!(kinds(&plan_undo(&view)), [StepKind::Uncordon, StepKind::Unlock]);
     assert!(!leftover_descriptions(&view, RunState::Failed).iter().any(|line| line.contains("reboot")));
-    apply_change(&mut view, RunChange::RequestSent { step: 2 });
+    apply_change(&mut view, RunChange::RequestSent { step: 2, is_withdrawn: false });
     assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock]);
     assert!(
         leftover_descriptions(&view, RunState::Failed)

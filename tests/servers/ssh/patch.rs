@@ -30,7 +30,11 @@ impl PatchHost {
     /// Starts a script over a connection that is dropped right away.
     async fn start(&self, script: &str) -> Result<PatchLaunch, Error> {
         let (hosts, permit) = (self.host.server.hosts(), permit(Kind::Reboot, &["cp-1"]));
-        hosts.start_patch(&test_node(), &self.name, &["sh", "-c", script], &permit, async { Ok(()) }).await
+        hosts
+            .start_patch(&test_node(), &self.name, &["sh", "-c", script], &permit, async {
+                Ok(pitstop::backend::Clearance::issue(test_node().name))
+            })
+            .await
     }
 
     async fn poll_until(&self, is_over: impl Fn(PatchProcess, &str) -> bool) -> (PatchProcess, String) {

@@ -35,8 +35,10 @@ impl Etcd {
         let others =
             others.iter().map(|other| async move { other.named_view(other.fetch_cluster_view().await) });
         let (own, others) = futures::join!(self.fetch_cluster_view(), futures::future::join_all(others));
-        let view = EtcdView { name: self.name(), others, ..own? };
-        self.inner.history.lock().record(requested, &view);
+        let mut view = EtcdView { name: self.name(), others, ..own? };
+        let mut history = self.inner.history.lock();
+        view.recoveries = history.track_failures(&view);
+        history.record(requested, &view);
         Ok(view)
     }
 

@@ -14,6 +14,7 @@
 //! The scripts are single lines so that any login shell can pass them on.
 
 use super::{CommandOutput, HostTarget, Hosts, quote, unit};
+use crate::Clearance;
 use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 
@@ -102,7 +103,7 @@ pub fn patch_directory(name: &str) -> String {
 impl Hosts {
     /// Starts a patch command under a unit name, and returns without waiting for it. Each name can be used only once.
     ///
-    /// `go` is awaited immediately before the request is sent. After an error that is not [`FailureKind::Refused`], the command
+    /// `cleared` is awaited immediately before the request is sent. After an error that is not [`FailureKind::Refused`], the command
     /// may have started; use [`Self::patch_status`] to find out.
     pub async fn start_patch(
         &self,
@@ -110,7 +111,7 @@ impl Hosts {
         name: &str,
         argv: &[&str],
         permit: &Permit,
-        go: impl Future<Output = Result<()>> + Send,
+        cleared: impl Future<Output = Result<Clearance>> + Send,
     ) -> Result<PatchLaunch> {
         permit.check(&Change::Patch { node: node.name.clone(), command: argv.join(" ") })?;
         let target = self.target(node);
@@ -126,6 +127,7 @@ impl Hosts {
         if self.check_privilege(&target).await?.can_read_as_root() {
             script.extend(self.as_root(&target, &launcher).await?);
         }
+        let go = async { cleared.await?.redeem(&node.name) };
         let result = self.run_with_hook(&target, &script, go).await;
         let stdout = stdout_of("start the patch command on", &target, result)?;
         let is_unit = stdout.trim_end().ends_with("pitstop-unit");

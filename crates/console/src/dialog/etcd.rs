@@ -11,7 +11,7 @@ use crate::model::Model;
 use crate::phase::{SourceState, source_state};
 
 /// Returns the state of etcd unless it is unknown or out of date.
-fn current(model: &Model) -> Option<&EtcdView> {
+pub(super) fn current(model: &Model) -> Option<&EtcdView> {
     let is_stale = matches!(source_state(model, Source::Etcd), SourceState::Lost(_));
     model.known.cluster.etcd.as_ref().filter(|etcd| !is_stale && !etcd.is_unreachable())
 }

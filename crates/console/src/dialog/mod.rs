@@ -223,6 +223,9 @@ pub struct StepDialog {
     pub verb: String,
     #[serde(default)]
     pub is_irreversible: bool,
+    /// Whether the confirming key is not offered, because the final check would fail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_withdrawn: bool,
     /// The step's description, command, checks, undo action and unchecked conditions, or the undo plan for an abort.
     pub facts: Vec<Fact>,
     pub notice: Option<String>,

@@ -2,7 +2,9 @@
 
 use super::confirm::control_plane_down_fact;
 use super::{Fact, FactTone, Prompt, StepDialog, VERDICT, etcd};
+use crate::phase::{SourceState, source_state};
 use crate::{Command, Model};
+use pitstop_domain::Source;
 use pitstop_domain::kinds::Kind;
 use pitstop_domain::run::prompt::ActionPrompt;
 use pitstop_domain::text::pluralize;
@@ -25,7 +27,7 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
     let is_irreversible = starts_step && prompt.as_ref().is_some_and(|prompt| prompt.is_irreversible);
     let start_facts =
         || index.map(|index| action_facts(model, run, target, index, is_irreversible)).unwrap_or_default();
-    let (title, verb, facts) = match (command, &prompt) {
+    let (title, verb, mut facts) = match (command, &prompt) {
         (Command::Automatic, _) => {
             ("Run the remaining steps automatically?".to_owned(), "run", automatic_facts(run, name))
         }
@@ -49,7 +51,15 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
         (_, Some(prompt)) => (prompt.question(), prompt.verb, start_facts()),
         (_, None) => ("Continue?".to_owned(), "continue", Vec::new()),
     };
+    let obstacle =
+        index.filter(|_| starts_step).and_then(|index| find_obstacle(model, target.steps.get(index)?));
+    if let Some(obstacle) = &obstacle {
+        // What has passed earlier no longer counts.
+        facts.retain(|fact| fact.tone != FactTone::Good && fact.label != VERDICT);
+        facts.insert(0, Fact::with_tone(FactTone::Bad, VERDICT, format!("Not safe now: {obstacle}")));
+    }
     StepDialog {
+        is_withdrawn: obstacle.is_some(),
         op: run.op,
         step,
         command,
@@ -61,6 +71,34 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
         prompt: Prompt::new(model.now),
         scroll: 0,
     }
+}
+
+/// Returns why the final check would hold the step, as far as the watches show it.
+fn find_obstacle(model: &Model, view: &StepView) -> Option<String> {
+    let disrupts = match view.step.kind {
+        // If the request may have left, a retry only finds out what has become of it.
+        StepKind::Reboot | StepKind::Patch | StepKind::Command | StepKind::RemoveMember => !view.request_sent,
+        StepKind::Kubeadm => view.attempts == 0,
+        _ => false,
+    };
+    let node = view.step.node.as_ref().filter(|_| disrupts && !view.is_undo)?;
+    let cluster = &model.known.cluster;
+    if let Some(down) = cluster.unready_control_plane(node) {
+        return Some(format!("control-plane node {} is not Ready", down.name));
+    }
+    if let Some(other) = cluster.control_planes().find(|row| row.name != *node && row.is_reboot_pending) {
+        return Some(format!("control-plane node {} has a pending reboot", other.name));
+    }
+    if cluster.hosts_control_plane_or_etcd(node)
+        && let Some(problem) = etcd::current(model).and_then(|etcd| etcd.unreliable_peer(node))
+    {
+        return Some(problem);
+    }
+    if view.step.kind != StepKind::RemoveMember && cluster.nodes.get(node).is_some_and(|row| !row.cordoned) {
+        return Some(format!("{node} is no longer cordoned"));
+    }
+    let is_api_lost = matches!(source_state(model, Source::Api), SourceState::Lost(_));
+    is_api_lost.then(|| "the API server does not respond".to_owned())
 }
 
 /// Returns whether confirming step `index` also moves etcd's leadership away from its node.

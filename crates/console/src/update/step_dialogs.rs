@@ -39,6 +39,12 @@ fn update_open_dialog(model: &mut Model) {
     if let Some(Dialog::Step(shown)) = model.dialogs.last_mut() {
         shown.title = fresh.title;
         shown.facts = fresh.facts;
+        if shown.is_withdrawn != fresh.is_withdrawn {
+            // A key that was pressed for the previous state must not confirm the new one.
+            shown.is_withdrawn = fresh.is_withdrawn;
+            shown.prompt.shown = fresh.prompt.shown;
+            shown.notice = None;
+        }
     }
 }
 
@@ -83,11 +89,15 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     let command = command_for_key(model.setup.preset, Pane::Run, key);
     let Some(Dialog::Step(dialog)) = model.dialogs.last_mut() else { return Vec::new() };
     let confirm_key = dialog.key();
+    let is_usual_key = matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm);
+    if dialog.is_withdrawn && (is_usual_key || key.code == Code::Char(confirm_key)) {
+        return Vec::new();
+    }
     if key.code == Code::Char(confirm_key) {
         let is_accepted = accept_confirm_key(&mut dialog.prompt, &mut dialog.notice, key, now);
         return if is_accepted { runs::submit(model) } else { Vec::new() };
     }
-    if matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm) {
+    if is_usual_key {
         // The usual keys do not confirm an action that has a key of its own.
         dialog.notice = Some(format!("Press {confirm_key} to {}, or Esc to cancel", dialog.verb));
     } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {

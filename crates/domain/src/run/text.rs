@@ -108,7 +108,10 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
             LogEntry::for_step(*step, &progress.text).with_lines(progress.items.clone())
         }
         RunChange::GateRead { step, gate } => gate_entry(*step, gate),
-        RunChange::RequestSent { step } => {
+        RunChange::RequestSent { step, is_withdrawn: true } => {
+            LogEntry::for_step(*step, "the request was not sent")
+        }
+        RunChange::RequestSent { step, is_withdrawn: false } => {
             LogEntry::for_step(*step, "sending the request (cannot be undone)").into_detail()
         }
         RunChange::Deleted { step, pods } => {

@@ -362,7 +362,9 @@ impl RunView {
                     self.held = None;
                 }
             }
-            RunChange::RequestSent { step } => self.update_step(*step, |view| view.request_sent = true),
+            RunChange::RequestSent { step, is_withdrawn } => {
+                self.update_step(*step, |view| view.request_sent = !is_withdrawn);
+            }
             RunChange::Recorded { what, patch: Some(state), .. } => self.record_patch(what, *state),
             RunChange::Recorded { step, what, is_made, patch: None } => self.record(*step, what, *is_made),
             RunChange::Deleted { step, pods } => {

@@ -151,14 +151,15 @@ fn a_power_request_is_reported_once_it_may_have_been_sent() {
     let power = |kind| started(run(kind, &[S::Power]), 0);
     let remaining = |view: RunView| plan_undo(&view).remaining.concat();
     assert_eq!(remaining(power(Kind::PowerOff)), "");
-    let sent = power(Kind::PowerOff).with(RunChange::RequestSent { step: 0 });
+    let sent = power(Kind::PowerOff).with(RunChange::RequestSent { step: 0, is_withdrawn: false });
     assert!(remaining(sent).starts_with("w1 may have been powered off"));
     assert!(remaining(power(Kind::PowerCycle).ran(0, done())).starts_with("w1 was power-cycled"));
 }
 
 #[test]
 fn only_a_failed_defragmentation_may_have_left_files() {
-    let sent = || run(Kind::Defrag, &[S::Defragment]).with(RunChange::RequestSent { step: 0 });
+    let sent =
+        || run(Kind::Defrag, &[S::Defragment]).with(RunChange::RequestSent { step: 0, is_withdrawn: false });
     assert_eq!(defrag::left(&sent().ran(0, done())), []);
     assert_eq!(defrag::left(&sent().ran(0, failed(FailureKind::Timeout))).len(), 1);
     let stored = vec![Leftover::from_description("stored".to_owned())];

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::roll::RollGroup;
 use pitstop_domain::run::policy::{Role, WrapUp};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
@@ -136,6 +137,8 @@ impl RunContext {
 
     /// Returns the context that this roll passes to its node runs.
     pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
+        let nodes = self.plan.roll.iter().flat_map(|roll| &roll.nodes);
+        siblings.workers.get_or_init(|| nodes.filter(|node| node.group != RollGroup::ControlPlane).count());
         let hand_over = self.hand_over.clone();
         let (copier, doubts) = (self.copier.get().cloned(), Arc::clone(&self.doubts));
         RollContext { siblings, renewer: self.renewer(), copier, hand_over, doubts, wrap_up: self.wrap_up }
@@ -208,6 +211,7 @@ impl RunContext {
             deadline,
             extension: Arc::default(),
             caveat: Arc::default(),
+            held_by: watch::Sender::default(),
         })
     }
 
@@ -293,6 +297,8 @@ pub struct StepContext {
     pub extension: Arc<Mutex<Duration>>,
     /// What the result must say about this attempt, even if it succeeds.
     pub caveat: Arc<Mutex<Option<Caveat>>>,
+    /// The last problem for which this attempt has had to wait.
+    pub held_by: watch::Sender<Option<String>>,
 }
 
 impl StepContext {
@@ -354,6 +360,11 @@ impl StepContext {
         self.progress(Progress { text: text.into(), ..Progress::default() });
     }
 
+    /// Records that the step is about to wait for `problem` to clear.
+    pub fn mark_held(&self, problem: impl Into<String>) {
+        self.held_by.send_replace(Some(problem.into()));
+    }
+
     /// Reports the step's progress, filling in the deadline if it is unset.
     pub fn progress(&self, progress: Progress) {
         let deadline = progress.deadline.or_else(|| Some(self.deadline?.plus(self.extra_time())));
@@ -405,7 +416,7 @@ impl StepContext {
 
     /// Records that the step's irreversible request may have been delivered from this point on.
     pub async fn mark_request_sent(&self) {
-        self.shared.events.emit(RunChange::RequestSent { step: self.index }).await;
+        self.shared.events.emit(RunChange::RequestSent { step: self.index, is_withdrawn: false }).await;
     }
 
     /// Adds a warning to the run's log.
@@ -466,6 +477,10 @@ impl StepContext {
                 Err(error) => return Err(error.into()),
             };
             let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));
+            // One quick repeat, as after a conflict, is not a wait that the user would notice.
+            if tries > 0 || error.retry_after.is_some() {
+                self.mark_held(error.to_string());
+            }
             tries += 1;
             self.set_status(format!("{operation}: {error}; retrying in {}", format_duration(delay)));
             tokio::time::sleep(delay).await;

@@ -25,6 +25,8 @@ pub struct RollState {
     apps: Mutex<ReadyPods>,
     /// Findings accepted when the roll was resumed, as name and reason.
     accepted: Mutex<BTreeMap<String, String>>,
+    /// The number of workers in the roll, to which a percentage of `--max-unavailable` refers.
+    pub(crate) workers: std::sync::OnceLock<usize>,
     /// Whether every node has been started.
     pub(crate) is_queue_empty: AtomicBool,
     /// The first pass of the roll's final check, made while the last node was verified.

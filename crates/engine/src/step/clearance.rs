@@ -4,15 +4,15 @@
 //! `confirm` repeats whatever has become stale since.
 
 use super::{defragment, gates, node_check, power_check, recheck, residual};
-use crate::check::gate::DetailCache;
-use crate::context::StepContext;
+use crate::check::gate::GateInput;
+use crate::context::host_access::reach_etcd;
+use crate::context::{BeforeSend, StepContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Clearance;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Failure, GateId, NodeName, Stamp};
+use pitstop_domain::{Failure, GateId, NodeName, RunChange, Stamp};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// How long after [`check`] a request may leave without another one.
 const MAX_DELAY: Duration = Duration::from_secs(2);
@@ -20,6 +20,8 @@ const MAX_DELAY: Duration = Duration::from_secs(2);
 const MAX_REPEATS: u32 = 2;
 /// How old the cluster's checks may be once the node has been read. Beyond that, a wait or a retry came in between.
 const MAX_AGE: Duration = Duration::from_secs(25);
+/// The time that is reserved for withdrawing a request that was journaled and not sent.
+const WITHDRAWAL_TIME: Duration = Duration::from_secs(15);
 
 /// What a request does, which decides what must hold before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(super) enum Disruption<'a> {
     Service,
     /// Restarts the kubelet, which restarts the static pods. A retry must be able to repair an unhealthy node.
     KubeletRestart,
+    /// Runs the patch command, which can restart the runtime and the kubelet. A retry must be able to repair the host.
+    Patch,
     /// Removes a lost node, which was never cordoned or drained.
     Removal,
     /// Cuts the power of a node that may hang, and so cannot be drained. The API server may be down with it.
@@ -40,7 +44,7 @@ impl<'a> Disruption<'a> {
     fn node(self, ctx: &'a StepContext) -> Result<&'a NodeName, Failure> {
         match self {
             Self::Defragmentation { node, .. } => Ok(node),
-            Self::Service | Self::KubeletRestart | Self::Removal | Self::PowerCut => ctx.node(),
+            Self::Service | Self::Patch | Self::KubeletRestart | Self::Removal | Self::PowerCut => ctx.node(),
         }
     }
 }
@@ -83,6 +87,8 @@ pub(super) struct Checked<'a> {
     ctx: &'a StepContext,
     disruption: Disruption<'a>,
     at: Stamp,
+    /// Whether an earlier attempt may have sent the request. That cannot be taken back.
+    was_sent_before: bool,
 }
 
 /// Fails unless the cluster can spare the node and, if it was drained, the node is still cordoned and empty.
@@ -103,67 +109,168 @@ pub(super) fn check<'a>(
         if round.has_expired(now()) {
             return Err(expired_failure(disruption.node(ctx)?));
         }
-        Ok(Checked { ctx, disruption, at: now() })
+        ensure_confirmation_is_current(ctx)?;
+        Ok(Checked { ctx, disruption, at: now(), was_sent_before: is_marked_sent(ctx) })
     }
     .boxed()
 }
 
-/// Runs every check for `disruption` once.
+/// Runs every check for `disruption`, and waits for a limited time while other nodes have a problem.
 async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Round, Failure> {
-    let mut started = now();
+    let started = now();
     match disruption {
-        Disruption::Service | Disruption::Removal => {
-            recheck::recheck_if_stale(ctx).await?;
-            started = ctx.checkpoint().rechecked.unwrap_or_else(now);
+        Disruption::Service | Disruption::Removal | Disruption::Patch => {
+            return wait_for_peers(ctx, disruption, gates::POST_CHANGE_GRACE).boxed().await;
         }
-        Disruption::KubeletRestart => started = wait_for_other_control_planes(ctx).boxed().await?,
+        // kubeadm has just restarted an API server, and the kubelets that used it report late.
+        Disruption::KubeletRestart => {
+            return wait_for_peers(ctx, disruption, ctx.settings().timing.ready_timeout).boxed().await;
+        }
         Disruption::PowerCut => power_check::ensure_expendable(ctx).boxed().await?,
         Disruption::Defragmentation { node, cluster } => {
             defragment::ensure_expendable(ctx, node, cluster).boxed().await?;
         }
     }
-    let read = now();
-    if matches!(disruption, Disruption::Service | Disruption::KubeletRestart) {
+    Ok(Round { started, read: now() })
+}
+
+async fn wait_for_peers(
+    ctx: &StepContext,
+    disruption: Disruption<'_>,
+    grace: Duration,
+) -> Result<Round, Failure> {
+    let mut patience = recheck::Patience::new(ctx, grace);
+    loop {
+        let mut started = now();
+        if matches!(disruption, Disruption::Service | Disruption::Removal) {
+            recheck::recheck_if_stale(ctx).await?;
+            started = ctx.checkpoint().rechecked.unwrap_or_else(now);
+        }
+        let read = now();
+        match find_obstacle(ctx, disruption).boxed().await? {
+            None => return Ok(Round { started, read }),
+            Some(failure) => patience.wait(failure).await?,
+        }
+    }
+}
+
+/// Reads the nodes, the node's pods and etcd now, whatever earlier checks have found. Returns a problem of the other nodes,
+/// which may clear. Fails on a problem of the node itself.
+async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Option<Failure>, Failure> {
+    let is_control_plane = ctx.shared.plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdQuorum));
+    if is_control_plane {
+        reach_etcd(ctx).boxed().await?;
+    }
+    let mut input =
+        GateInput::fetch_peers(ctx.backends(), ctx.node()?, gates::pre_service_purpose(ctx)).await;
+    input.is_control_plane = is_control_plane;
+    input.sibling_nodes = ctx.shared.siblings();
+    if disruption != Disruption::Removal {
         // In this order, a node that is still cordoned cannot have received pods since they were listed.
         let empty = residual::ensure_empty(ctx).await;
         node_check::recheck_node(ctx).await?;
         empty?;
     }
-    Ok(Round { started, read })
+    // etcd comes last, because it shows a failure at once. A Node stays Ready for 40s.
+    if is_control_plane {
+        input.sample_etcd_once(ctx.backends()).await;
+    }
+    let results = input.evaluate_peers();
+    let failure = gates::checks_failure(&results);
+    let was_held = ctx.held_by.borrow().is_some();
+    if failure.is_some() || was_held {
+        ctx.emit_gates(&results).await;
+    }
+    let mut obstacle = failure.or_else(|| recheck::ensure_stable_peers(ctx, &input).err());
+    if obstacle.is_none() && disruption == Disruption::Service {
+        obstacle = recheck::ensure_within_quota(ctx, &input).err();
+    }
+    Ok(obstacle)
 }
 
-/// Waits until the control plane and etcd can spare the node, whatever its own state. Returns when that round started.
-async fn wait_for_other_control_planes(ctx: &StepContext) -> Result<Stamp, Failure> {
-    // kubeadm has just restarted an API server, and the kubelets that used it report late.
-    let deadline = Instant::now() + ctx.settings().timing.ready_timeout;
-    let mut details = DetailCache::default();
-    loop {
-        let (started, purpose, checks) = (now(), gates::pre_service_purpose(ctx), gates::checks(ctx));
-        checks.start_host_pods(ctx, &purpose).boxed().await?;
-        let (_, mut results) = checks.read(purpose, &mut details).boxed().await?;
-        results.retain(|gate| matches!(gate.name, GateId::ControlPlanes | GateId::EtcdQuorum));
-        ctx.emit_gates(&results).await;
-        match gates::checks_failure(&results) {
-            None => return Ok(started),
-            Some(failure) if Instant::now() >= deadline => return Err(failure),
-            Some(failure) => ctx.set_status(format!("waiting to restart the kubelet: {}", failure.message)),
+/// Fails if a user has confirmed just this step, and it has had to wait since. That user may no longer be watching.
+fn ensure_confirmation_is_current(ctx: &StepContext) -> Result<(), Failure> {
+    let Some(problem) = ctx.held_by.borrow().clone() else { return Ok(()) };
+    let is_automatic = ctx.shared.events.with_view(|view| view.automatic) == Some(true);
+    if ctx.shared.attendance.is_unattended() || is_automatic || !ctx.step.kind.is_action() {
+        return Ok(());
+    }
+    Err(failure!(Denied, "nothing was sent, because the checks failed after your confirmation")
+        .with_cause(problem)
+        .with_hint("they pass again; retry to confirm the request once more"))
+}
+
+/// Returns whether the run's record shows that the step's request may have left.
+pub(super) fn is_marked_sent(ctx: &StepContext) -> bool {
+    ctx.shared.events.with_step(ctx.index, |step| step.request_sent)
+}
+
+/// Completes when the step is stopped or about to time out, while it can still withdraw its request.
+async fn until_stopped(ctx: &StepContext) -> Failure {
+    let times_out = async {
+        let Some(deadline) = ctx.deadline else { return std::future::pending().await };
+        // The step can be extended meanwhile.
+        while now().plus(WITHDRAWAL_TIME) < deadline.plus(ctx.extra_time()) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        ctx.sleep_poll_interval().await;
+    };
+    match ctx.cancel.run_until_cancelled(times_out).await {
+        None => failure!(Cancelled, "stopped before the request was sent"),
+        Some(()) => failure!(Timeout, "timed out before the request was sent")
+            .with_hint("retry once the API server responds"),
     }
 }
 
 impl Checked<'_> {
     /// Returns the token for the request, which must be sent next.
     pub(super) async fn confirm(self) -> Result<Clearance, Failure> {
+        self.confirm_after(std::future::ready(Ok(())).boxed()).await
+    }
+
+    /// Like [`Self::confirm`], but first awaits `record`, which announces the request. On any failure, the run's record
+    /// shows again that nothing was sent.
+    pub(super) async fn confirm_after(self, record: BeforeSend<'_>) -> Result<Clearance, Failure> {
         let ctx = self.ctx;
-        let (mut checked, mut repeats) = (self.at, 0);
+        ctx.extend(WITHDRAWAL_TIME);
+        let work = async {
+            record.await?;
+            self.repeat_if_delayed().await
+        };
+        let result = tokio::select! {
+            biased;
+            result = work.boxed() => result,
+            failure = until_stopped(ctx) => Err(failure),
+        };
+        if result.is_err() && self.has_marked_sent() {
+            ctx.shared.events.emit(RunChange::RequestSent { step: ctx.index, is_withdrawn: true }).await;
+        }
+        result
+    }
+
+    fn has_marked_sent(&self) -> bool {
+        !self.was_sent_before && is_marked_sent(self.ctx)
+    }
+
+    async fn repeat_if_delayed(&self) -> Result<Clearance, Failure> {
+        let ctx = self.ctx;
+        let mut checked = self.at;
+        let mut repeats = 0;
         // Renewing the lock can itself wait out an outage of the API server.
         while is_delayed(checked, now()) {
             if repeats == MAX_REPEATS {
                 return Err(expired_failure(self.disruption.node(ctx)?));
             }
             repeats += 1;
-            checked = check(ctx, self.disruption).await?.at;
+            let mut held_by = ctx.held_by.subscribe();
+            checked = tokio::select! {
+                biased;
+                // During a wait, users and other runs would take the node for one that is going down.
+                Ok(()) = held_by.changed(), if self.has_marked_sent() => {
+                    let problem = held_by.borrow().clone().unwrap_or_default();
+                    return Err(failure!(Conflict, "nothing was sent, because {problem}").with_hint("fix the problem, then retry"));
+                }
+                result = check(ctx, self.disruption) => result?.at,
+            };
             ctx.ensure_lock().await?;
         }
         if ctx.cancel.is_cancelled() {

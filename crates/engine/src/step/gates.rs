@@ -113,7 +113,10 @@ pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, Gate
             // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and its new
             // pods may still be starting.
             Some(failure) if should_fail && !super::upgrade::has_kubeadm_started(ctx) => return Err(failure),
-            Some(_) => report_failing(ctx, &failing),
+            Some(failure) => {
+                report_failing(ctx, &failing);
+                report_hold(ctx, &failure).await;
+            }
         }
         ctx.sleep_poll_interval().await;
     }
@@ -159,6 +162,15 @@ pub(super) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) -> Result
         Err(super::node_check::deleted_failure(node))
     } else {
         Ok(())
+    }
+}
+
+/// Records that the step waits for `failure` to clear. Logs the first one, because not every front end shows progress.
+pub(super) async fn report_hold(ctx: &StepContext, failure: &Failure) {
+    let is_first = ctx.held_by.borrow().is_none();
+    ctx.mark_held(&failure.message);
+    if is_first && ctx.step.kind != StepKind::Preflight {
+        ctx.warn(format!("waiting because {}", failure.message)).await;
     }
 }
 

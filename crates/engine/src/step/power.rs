@@ -83,8 +83,7 @@ pub(crate) async fn run_power_action(ctx: &StepContext) -> StepResult {
 }
 
 async fn clear(journal: BeforeSend<'_>, checked: Checked<'_>) -> Result<Clearance, Error> {
-    journal.await?;
-    Ok(checked.confirm().await?)
+    Ok(checked.confirm_after(journal).await?)
 }
 
 async fn power_off(ctx: &StepContext) -> StepResult {

@@ -1,7 +1,7 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
 use super::boot_id::{BootPace, fetch_boot_id, fetch_boot_id_after_request, has_ssh};
-use super::clearance::{self, Disruption};
+use super::clearance::{self, Checked, Disruption};
 use super::patch::run_logged;
 use super::{reboot_check, reboot_record};
 use crate::context::{StepContext, StepResult};
@@ -98,37 +98,62 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
             "not the same machine: the host reports boot ID {host}, but Node {node} reports {reported}"
         );
     }
-    if method == RebootMethod::Ssh {
-        crate::context::host_access::hold(ctx, &row.name).await?;
+    loop {
+        if method == RebootMethod::Ssh {
+            crate::context::host_access::hold(ctx, &row.name).await?;
+        }
+        let checked = clearance::check(ctx, Disruption::Service).await?;
+        match Box::pin(record_and_send(ctx, &method, &row, &boot, checked)).await {
+            // A check failed after the request was journaled. It has been withdrawn, so the wait can start over.
+            Err(failure) if failure.kind == FailureKind::Conflict && !clearance::is_marked_sent(ctx) => {
+                ctx.sleep_poll_interval().await;
+                if ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await? != boot {
+                    return Err(failure);
+                }
+            }
+            result => return result,
+        }
     }
-    let checked = clearance::check(ctx, Disruption::Service).await?;
+}
+
+/// Records the request in the journal and on the Node, and sends it. Removes both records if it does not leave.
+async fn record_and_send(
+    ctx: &StepContext,
+    method: &RebootMethod,
+    row: &NodeRow,
+    boot: &str,
+    checked: Checked<'_>,
+) -> StepResult {
+    let is_recorded = AtomicBool::new(false);
+    let is_cleared = AtomicBool::new(false);
     let save = |checkpoint: &mut crate::store::checkpoint::Checkpoint| {
         checkpoint.node = Some(row.clone());
-        checkpoint.boot_before = Some(boot.clone());
+        checkpoint.boot_before = Some(boot.to_owned());
         checkpoint.heartbeat_before = row.heartbeat;
         checkpoint.reboot_requested = Some(now());
         checkpoint.is_reboot_presumed = false;
-    };
-    let (is_recorded, is_cleared) = (AtomicBool::new(false), AtomicBool::new(false));
-    let change = Change::Reboot(row.name.clone());
-    let before_send = async {
-        ctx.begin_irreversible(&change, save).await?;
         is_recorded.store(true, Ordering::Relaxed);
-        reboot_record::set(ctx, &row).await?;
-        let clearance = checked.confirm().await?;
+    };
+    let change = Change::Reboot(row.name.clone());
+    let record = async {
+        ctx.begin_irreversible(&change, save).await?;
+        Ok(reboot_record::set(ctx, row).await?)
+    };
+    let before_send = async {
+        let clearance = checked.confirm_after(Box::pin(record)).await?;
         is_cleared.store(true, Ordering::Relaxed);
         Ok::<_, Error>(clearance)
     };
-    let response = send_reboot_request(ctx, &method, &row, Box::pin(before_send)).await;
+    let response = send_reboot_request(ctx, method, row, Box::pin(before_send)).await;
     ctx.record_result(&change, &response);
     let is_recorded = is_recorded.load(Ordering::Relaxed);
     if is_recorded && !is_cleared.load(Ordering::Relaxed) {
         ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
     }
-    let result = handle_reboot_response(ctx, &method, response, &row, short_boot_id(&boot)).await;
+    let result = handle_reboot_response(ctx, method, response, row, short_boot_id(boot)).await;
     // An earlier request can still take effect, whatever has become of this one.
     if is_recorded && !row.is_reboot_pending && ctx.checkpoint().reboot_requested.is_none() {
-        reboot_record::withdraw(ctx, &row).await;
+        reboot_record::withdraw(ctx, row).await;
     }
     result
 }

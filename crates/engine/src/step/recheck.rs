@@ -28,16 +28,14 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     Box::pin(super::backup::refresh_snapshot(ctx)).await?;
     ctx.set_status("rerunning checks");
-    let deadline = Instant::now() + POST_CHANGE_GRACE;
+    let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
     let (started, input, gates) = loop {
         let results = wait_until_passing(ctx).await?;
-        match ensure_within_quota(ctx, &results.1) {
+        match ensure_stable_peers(ctx, &results.1).and_then(|()| ensure_within_quota(ctx, &results.1)) {
             Ok(()) => break results,
-            Err(failure) if Instant::now() >= deadline => return Err(failure),
             // A kubelet may have lost contact with its API server only briefly.
-            Err(failure) => ctx.set_status(failure.message),
+            Err(failure) => patience.wait(failure).await?,
         }
-        ctx.sleep_poll_interval().await;
     };
     match input.target() {
         // A lost node was never cordoned.
@@ -55,9 +53,56 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     Ok(Outcome::Done(leader_note.into_iter().fold(passed, |message, note| message + "; " + &note)))
 }
 
+/// Limits how long a step waits until the cluster can spare its node.
+pub(super) struct Patience<'a> {
+    ctx: &'a StepContext,
+    deadline: Instant,
+    has_waited: bool,
+}
+
+impl<'a> Patience<'a> {
+    /// Allows `grace` for a problem to clear, and the stability window after that.
+    pub(super) fn new(ctx: &'a StepContext, grace: Duration) -> Self {
+        Self {
+            ctx,
+            deadline: Instant::now() + grace + ctx.settings().timing.ready_window(),
+            has_waited: false,
+        }
+    }
+
+    /// Sleeps until the next reading, or returns `failure` if the time is up.
+    pub(super) async fn wait(&mut self, failure: Failure) -> Result<(), Failure> {
+        let ctx = self.ctx;
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
+            return Err(failure);
+        }
+        if !self.has_waited {
+            self.has_waited = true;
+            ctx.extend(remaining);
+        }
+        super::gates::report_hold(ctx, &failure).await;
+        ctx.set_status(failure.message);
+        ctx.sleep_poll_interval().await;
+        Ok(())
+    }
+}
+
+/// For a control-plane node, fails unless every other etcd member is healthy. One that was seen failing must have been so
+/// for the stability window.
+pub(super) fn ensure_stable_peers(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let Some(view) = input.etcd_view().filter(|_| input.is_control_plane) else { return Ok(()) };
+    let window = ctx.settings().timing.ready_window();
+    let Some(problem) = view.clone().with_recoveries_within(window).unreliable_peer(ctx.node()?) else {
+        return Ok(());
+    };
+    let hint = format!("check its log, and retry once it has been healthy for {}", format_duration(window));
+    Err(failure!(Denied, "{problem}").with_hint(hint))
+}
+
 /// In a roll, fails if workers have become NotReady since it started and servicing this node would exceed the
 /// max-unavailable quota.
-fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+pub(super) fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
     let is_worker_run = !input.is_control_plane && plan.parent.is_some();
     let (Some(roll), Ok(nodes), true) = (&plan.roll, input.nodes(), is_worker_run) else { return Ok(()) };
@@ -66,7 +111,8 @@ fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failu
     let is_known =
         |row: &NodeRow| row.name == *node || concurrent.contains(&row.name) || baseline.contains(&row.name);
     let mut unready = workers().filter(|row| !row.is_ready() && !is_known(row));
-    let max_unavailable = roll.options.max_unavailable.resolve(workers().count());
+    let in_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.workers.get().copied());
+    let max_unavailable = roll.options.max_unavailable.resolve(in_roll.unwrap_or(1));
     let Some(first) = unready.next().map(|row| &row.name) else { return Ok(()) };
     if concurrent.len() + 2 + unready.count() <= max_unavailable {
         return Ok(());

@@ -167,7 +167,9 @@ pub fn draw_step_prompt(
     let armed = question.prompt.is_armed(model.now);
     let mut bottom = notice_lines(style, question.notice.as_deref(), max_width);
     let mut buttons = button_line(style, armed, true, &question.key().to_string(), &question.verb);
-    if question.is_irreversible && armed {
+    if question.is_withdrawn {
+        buttons = withdrawn_button_line(style, &question.verb);
+    } else if question.is_irreversible && armed {
         buttons.spans.truncate(2);
         buttons.push_span(Span::styled(
             format!(" {} {} now ", question.key(), question.verb),

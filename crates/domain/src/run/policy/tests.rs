@@ -210,7 +210,7 @@ fn reboot() -> RunView {
 /// Returns a reboot whose first `count` steps have succeeded.
 fn reboot_after(count: usize) -> RunView {
     let view = (0..count).fold(reboot(), |view, step| view.ran(step, done()));
-    if count > 2 { view.with(RunChange::RequestSent { step: 2 }) } else { view }
+    if count > 2 { view.with(RunChange::RequestSent { step: 2, is_withdrawn: false }) } else { view }
 }
 
 fn workers() -> RunView {

@@ -388,7 +388,7 @@ impl GateInput {
     }
 }
 
-async fn fetch_nodes(backends: &Backends) -> ClusterState {
+pub(super) async fn fetch_nodes(backends: &Backends) -> ClusterState {
     let result = backends.cluster.list_nodes_with_leases().await;
     if let Ok((rows, _)) = &result {
         crate::setup::locate::locate_etcd(backends, rows).boxed().await;

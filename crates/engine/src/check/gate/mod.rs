@@ -24,6 +24,7 @@ mod node_state;
 mod nodes;
 mod nospace;
 pub(crate) mod patch_access;
+mod peers;
 mod pods;
 mod table;
 mod watched;

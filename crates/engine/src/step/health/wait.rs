@@ -186,6 +186,7 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
         if remaining.is_zero() {
             return Err(timeout_failure(ctx, &scope, &failing, started.elapsed()));
         }
+        ctx.mark_held("a health check failed");
         report_progress(ctx, &failing, now().plus(remaining));
         tokio::time::sleep(remaining.min((ctx.settings().timing.poll * 5).max(MIN_INTERVAL))).await;
     }

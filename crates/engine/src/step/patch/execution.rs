@@ -2,8 +2,9 @@
 
 use crate::context::StepContext;
 use crate::context::output::excerpt;
+use crate::step::clearance::{self, Disruption};
 use crate::step::reboot::require_hosts;
-use crate::step::{node_check, recheck};
+use crate::step::recheck;
 use futures::FutureExt as _;
 use pitstop_backend::host::{
     PatchLaunch, PatchProcess, PatchStatus, PolledOutput, patch_directory, unit_name,
@@ -61,7 +62,6 @@ impl<'a> PatchExecution<'a> {
                 // a resume skips the preflight to get here
                 recheck::recheck_if_stale(ctx).boxed().await?;
             }
-            node_check::recheck_node(ctx).await?;
             return self.start().boxed().await;
         }
         // any user of the host can create a directory in /var/tmp
@@ -86,7 +86,19 @@ impl<'a> PatchExecution<'a> {
         };
         let argv: Vec<&str> = patch.argv.iter().map(String::as_str).collect();
         let change = Change::Patch { node: node.clone(), command: redact(&argv.join(" ")) };
-        let go = ctx.begin_irreversible(&change, |_| {});
+        let checked = clearance::check(ctx, Disruption::Patch).await?;
+        let was_in_flight = history(ctx).is_in_flight();
+        let go = async {
+            let cleared = checked.confirm_after(ctx.begin_irreversible(&change, |_| {})).await;
+            if let Err(failure) = &cleared
+                && !was_in_flight
+                && history(ctx).is_in_flight()
+            {
+                self.finish(PatchState::NotStarted, Some(failure)).await;
+            }
+            Ok(cleared?)
+        }
+        .boxed();
         let launch = match self.hosts.start_patch(self.row, &self.name, &argv, ctx.permit(), go).await {
             Ok(launch) => Some(launch),
             Err(error) if !history(ctx).is_in_flight() => return Err(error.into()),

@@ -62,10 +62,7 @@ async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<S
     let checked = clearance::check(ctx, Disruption::Removal).await?;
     let change = Change::RemoveMember { node: node.clone(), member: id };
     ctx.set_status(format!("removing member {id:x}"));
-    let before_send = async {
-        ctx.begin_irreversible(&change, |_| {}).await?;
-        checked.confirm().await.map_err(pitstop_backend::Error::from)
-    };
+    let before_send = async { Ok(checked.confirm_after(ctx.begin_irreversible(&change, |_| {})).await?) };
     let result = etcd.remove_member(node, id, ctx.permit(), Box::pin(before_send)).await;
     ctx.record_result(&change, &result);
     Ok(match result? {

@@ -126,7 +126,10 @@ async fn ensure_checks_pass(ctx: &StepContext) -> Result<(), Failure> {
     let deadline = Instant::now() + if is_retry { timing.ready_timeout } else { Duration::ZERO };
     loop {
         match recheck::recheck_if_stale(ctx).await {
-            Err(failure) if Instant::now() < deadline => ctx.set_status(failure.to_line()),
+            Err(failure) if Instant::now() < deadline => {
+                ctx.mark_held(&failure.message);
+                ctx.set_status(failure.to_line());
+            }
             result => return result,
         }
         tokio::time::sleep(timing.poll).await;
