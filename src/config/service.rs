@@ -210,6 +210,9 @@ pub struct CommandConfig {
     /// A command that exits 0 if running `argv` would change nothing further. Skipped if empty.
     #[serde(default)]
     pub check: Vec<String>,
+    /// Whether the command reboots the node.
+    #[serde(default)]
+    pub reboots: bool,
     #[serde(default = "default_command_timeout")]
     pub timeout: Span,
 }
@@ -241,6 +244,12 @@ impl ClusterConfig {
             command_timeout: reboot.command_timeout.0,
             patch: command_spec(&reboot.patch, reboot.patch_timeout),
             commands: self.command.iter().map(|(name, command)| (name.clone(), to_spec(command))).collect(),
+            rebooting_commands: self
+                .command
+                .iter()
+                .filter(|(_, command)| command.reboots)
+                .map(|(name, _)| name.clone())
+                .collect(),
             guards: self.command_hooks(|command| &command.before),
             checks: self.command_hooks(|command| &command.check),
             bmc: self.bmc.iter().map(|(node, bmc)| (node.clone(), bmc.to_bmc())).collect(),

@@ -87,7 +87,7 @@ cluster:
       timeout: string
     upgrade: {flags: strings, images: string}
     command:
-      NAME: {argv: strings, before: strings, check: strings, timeout: string}
+      NAME: {argv: strings, before: strings, check: strings, reboots: boolean, timeout: string}
     bmc:
       NAME:
         kind: string

@@ -27,6 +27,8 @@ const PREPARING_FOR_SHUTDOWN_QUERY: [&str; 6] = [
 
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
+const SCHEDULED_SHUTDOWN_QUERY: [&str; 2] = ["cat", "/run/systemd/shutdown/scheduled"];
+
 impl Hosts {
     /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not installed are
     /// skipped.
@@ -119,10 +121,21 @@ impl Hosts {
         Ok(findings)
     }
 
+    /// Describes the shutdown that is scheduled, queued or in progress on the host, if there is one.
+    pub async fn find_pending_shutdown(&self, node: &NodeRow) -> Result<Option<String>> {
+        let target = self.target(node);
+        // In this order, a scheduled shutdown that begins between the two reads is still seen.
+        let scheduled = self.run_in_c_locale(&target, &SCHEDULED_SHUTDOWN_QUERY).await?;
+        if successful_stdout(&scheduled)?.is_some() {
+            return Ok(Some("has a scheduled shutdown".to_owned()));
+        }
+        Ok(self.describe_shutdown_delay(node).await?.map(|delay| format!("is shutting down ({delay})")))
+    }
+
     /// Checks for scheduled or running shutdowns, inhibitor locks and a degraded system.
     async fn check_shutdown_state(&self, target: &HostTarget) -> Result<Vec<HostFinding>> {
         let (scheduled, inhibitors, state, jobs) = tokio::join!(
-            self.run_in_c_locale(target, &["cat", "/run/systemd/shutdown/scheduled"]),
+            self.run_in_c_locale(target, &SCHEDULED_SHUTDOWN_QUERY),
             self.run_in_c_locale(target, &["systemd-inhibit", "--list", "--no-pager", "--mode=block"]),
             self.run_in_c_locale(target, &["systemctl", "is-system-running"]),
             self.run_in_c_locale(target, &["systemctl", "list-jobs", "--no-legend", "--no-pager"]),

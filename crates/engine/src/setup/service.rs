@@ -6,7 +6,7 @@ use pitstop_backend::{Bmc, local};
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::prefixed;
 use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, cmd, shell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
@@ -44,6 +44,8 @@ pub struct ServiceOptions {
     pub patch: Option<CommandSpec>,
     /// Commands that a roll can run instead of a reboot, by name.
     pub commands: BTreeMap<String, CommandSpec>,
+    /// The names of the commands that are declared to reboot their node.
+    pub rebooting_commands: BTreeSet<String>,
     /// Programs that must exit 0 before a command runs for a node, by command name.
     pub guards: BTreeMap<String, Vec<String>>,
     /// Programs that must exit 0 after a command has run for a node, by command name.
@@ -93,6 +95,7 @@ impl Default for ServiceOptions {
             program: vec!["pitstop".to_owned()],
             patch: None,
             commands: BTreeMap::new(),
+            rebooting_commands: BTreeSet::new(),
             guards: BTreeMap::new(),
             checks: BTreeMap::new(),
             bmc: BTreeMap::new(),

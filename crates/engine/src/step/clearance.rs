@@ -231,7 +231,6 @@ impl Checked<'_> {
     /// shows again that nothing was sent.
     pub(super) async fn confirm_after(self, record: BeforeSend<'_>) -> Result<Clearance, Failure> {
         let ctx = self.ctx;
-        ctx.extend(WITHDRAWAL_TIME);
         let work = async {
             record.await?;
             self.repeat_if_delayed().await

@@ -2,11 +2,13 @@
 
 use super::clearance::{self, Checked, Disruption};
 use super::patch::{log_output, run_logged};
+use super::reboot_record;
+use super::return_evidence::{Missing, ReturnEvidence};
 use crate::context::output::excerpt;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::CommandSpec;
-use crate::setup::settings::Backends;
+use crate::setup::settings::{Backends, Timing};
 use crate::setup::text::join;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
@@ -42,19 +44,55 @@ pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>,
     }
 }
 
+/// Turns the built-in `reboot` step into one that runs the command `name`, which is declared to reboot its node.
+pub(crate) fn plan_as_reboot(
+    reboot: Step,
+    node: &NodeName,
+    name: &str,
+    position: Option<&RollPosition>,
+    input: &PlanInput,
+) -> Step {
+    let Step { command, timeout, .. } = plan(node, name, position, input);
+    let what = format!("reboot {node} by running command {name} locally");
+    Step { what, command, timeout: reboot.timeout + timeout, ..reboot }
+}
+
+/// Returns the roll's command, if the steps of the built-in reboot run it. Only `{node}` and `{address}` remain to be filled.
+pub(super) fn rebooting_command(ctx: &StepContext) -> Result<Option<CommandSpec>, Failure> {
+    if !matches!(ctx.shared.plan.roll_action(), Some(RollAction::Command(_))) {
+        return Ok(None);
+    }
+    let (_, command) = configured_command(ctx)?;
+    Ok(Some(CommandSpec { argv: fill_position(&command.argv, position(ctx)), ..command }))
+}
+
+/// Runs the check of the roll's command after the reboot that it has caused, if there is such a check.
+pub(super) async fn check_after_reboot(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    let Some(RollAction::Command(name)) = ctx.shared.plan.roll_action() else { return Ok(()) };
+    let Some(check) = ctx.settings().service.checks.get(name) else { return Ok(()) };
+    let argv = local::expand_template(
+        &fill_position(check, position(ctx)),
+        row.name.as_str(),
+        row.address.as_deref(),
+    )?;
+    ctx.extend(CHECK_TIMEOUT);
+    let checked = run_post_check(ctx, name, &argv).await;
+    checked.map_err(|failure| failure.with_hint("see the log for its output; a retry reruns only the check"))
+}
+
+fn position(ctx: &StepContext) -> Option<&RollPosition> {
+    ctx.shared.plan.roll.as_ref()?.place.as_ref()
+}
+
 const NO_CHANGE_MESSAGE: &str = "no change detected in Node object, boot ID, kubelet, kernel or OS image";
 
 /// Runs the command, waits for the node to be Ready and then runs the command's check, if it has one.
 pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
-    let Some((name, command)) = configured_command(ctx) else {
-        return Err(failure!(Local, "this roll's command is no longer configured")
-            .with_hint("set [cluster.CONTEXT.command.NAME] in the configuration"));
-    };
+    let (name, command) = configured_command(ctx)?;
     ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
-    let checked = clearance::check(ctx, Disruption::Service).await?;
     let row = ctx.fetch_node(node).await?;
-    let position = ctx.shared.plan.roll.as_ref().and_then(|roll| roll.place.as_ref());
+    let position = position(ctx);
     let fill = |argv: &[String]| {
         local::expand_template(&fill_position(argv, position), node.as_str(), row.address.as_deref())
     };
@@ -66,8 +104,9 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     ctx.permit().check(&change)?;
     // Keep the node state from before the first attempt as the baseline for retries.
     ctx.save(|checkpoint| {
-        checkpoint.node.get_or_insert(row);
+        checkpoint.node.get_or_insert_with(|| row.clone());
     })?;
+    let checked = clearance::check(ctx, Disruption::Service).await?;
     let started = Instant::now();
     let on_exit = |checkpoint: &mut Checkpoint, _| checkpoint.serviced = Some(name.clone());
     let status = run_journaled(ctx, &change, Some(checked), &argv, command.timeout, on_exit).await?;
@@ -76,7 +115,7 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
             .with_hint("see the log for its output; a retry reruns it"));
     }
     let elapsed = format_duration(started.elapsed());
-    let row = wait_for_ready(ctx).await?;
+    let row = Box::pin(wait_until_back(ctx, &row)).await?;
     let changed = record_node_changes(ctx, &row)?.unwrap_or_default();
     if let Some(argv) = check {
         run_post_check(ctx, &name, &argv).await?;
@@ -216,29 +255,76 @@ pub(super) fn record_node_changes(ctx: &StepContext, row: &NodeRow) -> Result<Op
     Ok(Some(message))
 }
 
-fn configured_command(ctx: &StepContext) -> Option<(String, CommandSpec)> {
-    let RollAction::Command(name) = ctx.shared.plan.roll_action()? else { return None };
-    let command = ctx.settings().service.commands.get(name)?;
-    Some((name.clone(), command.clone()))
+fn configured_command(ctx: &StepContext) -> Result<(String, CommandSpec), Failure> {
+    if let Some(RollAction::Command(name)) = ctx.shared.plan.roll_action()
+        && let Some(command) = ctx.settings().service.commands.get(name)
+    {
+        return Ok((name.clone(), command.clone()));
+    }
+    Err(failure!(Local, "this roll's command is no longer configured")
+        .with_hint("set [cluster.CONTEXT.command.NAME] in the configuration"))
 }
 
-async fn wait_for_ready(ctx: &StepContext) -> Result<NodeRow, Failure> {
+/// Returns how long a node is observed if it shows no new boot after its command, which may have scheduled one unseen.
+pub(crate) fn observation_period(timing: &Timing) -> Duration {
+    timing.verify_interval * 12
+}
+
+/// Waits until the node is back. A command can return before its effect, so the first Ready status proves nothing.
+async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow, Failure> {
     let node = ctx.node()?;
     let timing = &ctx.settings().timing;
-    let deadline = Instant::now() + timing.ready_timeout;
+    let started = Instant::now();
+    let period = observation_period(timing);
+    let mut timeout = period + timing.ready_timeout;
+    ctx.extend(period);
+    let mut evidence: Option<ReturnEvidence> = None;
+    let mut is_going_down = false;
     loop {
         let text = match ctx.cluster().fetch_node(node).await {
-            Ok(row) if row.is_ready() => return adopt_node(ctx, &row).map(|()| row),
-            Ok(_) => format!("{node} is not Ready yet"),
             Err(error) => format!("could not get node {node}: {error}"),
+            Ok(row) => {
+                let evidence = evidence.get_or_insert_with(|| ReturnEvidence::new(&row));
+                let has_booted = row.boot_id != before.boot_id || row.uid != before.uid;
+                let is_observing = !has_booted && started.elapsed() < period;
+                if is_observing {
+                    evidence.discard_heartbeat(&row);
+                }
+                let Some(missing) = evidence.find_missing(ctx.backends().hosts_of(&row), &row).await else {
+                    adopt_node(ctx, &row)?;
+                    if is_going_down {
+                        reboot_record::close(ctx, &row).await;
+                    }
+                    return Ok(row);
+                };
+                if matches!(missing, Missing::Shutdown(_)) && !is_going_down {
+                    is_going_down = true;
+                    timeout += timing.shutdown_timeout + timing.boot_timeout;
+                    ctx.extend(timing.shutdown_timeout + timing.boot_timeout);
+                    ctx.note(format!("{}; waiting for its return", missing.describe(&row))).await;
+                    Box::pin(reboot_record::set_observed(ctx, &row)).await;
+                }
+                if is_observing && missing == Missing::Heartbeat {
+                    format!(
+                        "observing {node} for {}, in case the command reboots it",
+                        format_duration(period)
+                    )
+                } else {
+                    missing.describe(&row)
+                }
+            }
         };
-        if Instant::now() >= deadline {
-            let timeout = format_duration(timing.ready_timeout);
-            let message = format!("{node} is still not Ready {timeout} after the command");
-            return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
+        if started.elapsed() >= timeout {
+            return Err(failure!(
+                Timeout,
+                "{node} is not back {} after the command",
+                format_duration(timeout)
+            )
+            .with_cause(text)
+            .with_hint("inspect the machine; a retry reruns the command"));
         }
         ctx.set_status(text);
-        tokio::time::sleep(timing.poll).await;
+        ctx.sleep_poll_interval().await;
     }
 }
 

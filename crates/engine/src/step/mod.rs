@@ -39,6 +39,7 @@ pub(crate) mod replace;
 pub(crate) mod residual;
 pub mod resolve;
 pub(crate) mod restore;
+mod return_evidence;
 pub(crate) mod settle;
 pub(crate) mod stale_marks;
 pub(crate) mod taint;

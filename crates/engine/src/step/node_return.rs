@@ -50,6 +50,7 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     *ctx.shared.seen_ready.lock() = Some((current.boot_id.clone(), tokio::time::Instant::now()));
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
     super::reboot_record::close(ctx, &current).await;
+    Box::pin(super::command::check_after_reboot(ctx, &current)).await?;
     let message =
         format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
     let external_change = super::node_check::describe_external_change(ctx, &current);

@@ -3,7 +3,7 @@
 use super::boot_id::{BootPace, fetch_boot_id, fetch_boot_id_after_request, has_ssh};
 use super::clearance::{self, Checked, Disruption};
 use super::patch::run_logged;
-use super::{reboot_check, reboot_record};
+use super::{command, reboot_check, reboot_record};
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::RebootMethod;
@@ -79,7 +79,10 @@ pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
 /// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
 /// host that was rebooted externally since the run started.
 pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
-    let method = ctx.settings().service.reboot_method.clone();
+    let method = match command::rebooting_command(ctx)? {
+        Some(command) => RebootMethod::Command(command.argv),
+        None => ctx.settings().service.reboot_method.clone(),
+    };
     if method == RebootMethod::Ssh {
         require_hosts(ctx)?;
     }
@@ -98,6 +101,8 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
             "not the same machine: the host reports boot ID {host}, but Node {node} reports {reported}"
         );
     }
+    command::ensure_no_interrupted_command(ctx, "the roll's command")?;
+    Box::pin(command::run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone())).await?;
     loop {
         if method == RebootMethod::Ssh {
             crate::context::host_access::hold(ctx, &row.name).await?;
@@ -216,9 +221,24 @@ async fn send_reboot_request(
         RebootMethod::Command(template) => {
             ctx.permit().check(&Change::Reboot(row.name.clone()))?;
             let argv = local::expand_template(template, row.name.as_str(), row.address.as_deref())?;
+            let of_roll = command::rebooting_command(ctx)?;
+            let timeout =
+                of_roll.as_ref().map_or(ctx.settings().service.command_timeout, |command| command.timeout);
             before_send.await?.redeem(&row.name)?;
-            let timeout = ctx.settings().service.command_timeout;
-            let (status, last_line) = run_logged(ctx, &argv, || timeout + ctx.extra_time()).await?;
+            // Only the user's extensions of the step, from here on, apply to the command.
+            let granted = ctx.extra_time();
+            if of_roll.is_some() {
+                // It can do more than reboot, so a resume must not start it a second time unnoticed.
+                ctx.save(|checkpoint| checkpoint.command_started = Some(now()))?;
+            }
+            let (status, last_line) =
+                run_logged(ctx, &argv, || timeout + ctx.extra_time().saturating_sub(granted)).await?;
+            if of_roll.is_some() {
+                ctx.save(|checkpoint| {
+                    checkpoint.command_started = None;
+                    checkpoint.reboot_requested = Some(now());
+                })?;
+            }
             if status == 0 {
                 return Ok(RebootResponse::Requested { status: Some(0) });
             }

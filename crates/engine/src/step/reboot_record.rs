@@ -17,6 +17,14 @@ pub(super) async fn set(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure>
     })
 }
 
+/// Sets the record for a shutdown that a command has scheduled. The host goes down either way, so a failure is only a warning.
+pub(super) async fn set_observed(ctx: &StepContext, row: &NodeRow) {
+    let request = ctx.cluster().set_reboot_requested(row, true, ctx.permit());
+    if let Err(error) = ctx.apply_change(&Change::Annotate(row.name.clone()), request).await {
+        ctx.warn(format!("could not mark {} as rebooting: {error}", row.name)).await;
+    }
+}
+
 /// Returns whether the record shows that a reboot was requested in boot `boot`. It stays until the node is uncordoned.
 pub(super) async fn was_requested_in(ctx: &StepContext, row: &NodeRow, boot: &str) -> Result<bool, Failure> {
     let fetch = || ctx.cluster().fetch_node_annotation(&row.name, REBOOT_REQUESTED);

@@ -5,6 +5,7 @@ use super::gates::{
     concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_failing,
     summarize_passed,
 };
+use super::return_evidence::ReturnEvidence;
 use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
 use crate::check::gate::{GatePhase, detect_data_loss, failed_gates, gate_names};
 use crate::context::run_state::StabilitySnapshot;
@@ -37,6 +38,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut last_warning: Option<String> = None;
     let mut details = DetailCache::default();
     let mut timer = ReadyTimer::new(ctx.checkpoint().returned, ctx.shared.seen_ready.lock().take());
+    let mut evidence: Option<ReturnEvidence> = None;
     // No sample from before the node's return may count.
     if let Some(etcd) = &ctx.backends().etcd {
         etcd.discard_samples();
@@ -50,6 +52,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
         ensure_node_exists(ctx, &input)?;
         timer.observe(input.target());
         if let Some(row) = input.target() {
+            evidence.get_or_insert_with(|| ReturnEvidence::new(row));
             super::node_check::ensure_same_node(ctx, row)?;
             if let Some(message) = super::node_check::describe_external_change(ctx, row)
                 .filter(|message| last_warning.as_ref() != Some(message))
@@ -64,6 +67,13 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 remaining_stability_wait(ctx, &input, began.saturating_duration_since(timer.since));
             let first = *passed_since.get_or_insert_with(Instant::now);
             if steady.is_some() && began >= first + interval && unproven.is_none() {
+                if let Some((evidence, row)) = evidence.as_mut().zip(input.target())
+                    && let Some(missing) = evidence.find_missing(ctx.backends().ssh_hosts_of(row), row).await
+                {
+                    ctx.set_status(missing.describe(row));
+                    tokio::time::sleep(poll).await;
+                    continue;
+                }
                 let qualifier = format!(" twice, {} apart", format_duration(first.elapsed()));
                 return conclude(ctx, &input, summarize_passed(&gates, &qualifier), last_warning).await;
             }

@@ -157,12 +157,16 @@ fn pending_reboot_offenders<'a>(
     }
     let is_other = |row: &&NodeRow| input.node.as_ref() != Some(&row.name) && !input.is_concurrent(&row.name);
     let pending = rows.filter(|row| row.is_reboot_pending && row.is_ready()).filter(is_other);
-    let offender = |row: &NodeRow| {
-        let clear = cmd!("kubectl annotate node {} {}-", row.name, REBOOT_REQUESTED);
-        Offender::new("Node", row.name.as_str(), "has a pending reboot and can go down at any moment")
-            .hint(format!("wait until {} is back; if it will not reboot, run {clear}", row.name))
-    };
-    pending.filter(|row| input.cluster.hosts_control_plane_or_etcd(&row.name)).map(offender).collect()
+    pending
+        .filter(|row| input.cluster.hosts_control_plane_or_etcd(&row.name))
+        .map(pending_reboot_offender)
+        .collect()
+}
+
+fn pending_reboot_offender(row: &NodeRow) -> Offender {
+    let clear = cmd!("kubectl annotate node {} {}-", row.name, REBOOT_REQUESTED);
+    Offender::new("Node", row.name.as_str(), "has a pending reboot and can go down at any moment")
+        .hint(format!("wait until {} is back; if it will not reboot, run {clear}", row.name))
 }
 
 /// Checks that all other control-plane nodes are healthy, not about to reboot, and not under maintenance by the same roll.
@@ -192,7 +196,12 @@ pub(super) fn check_workers(input: &GateInput) -> RuleResult {
     if workers.is_empty() {
         return not_applicable("no other workers");
     }
-    let offenders: Vec<Offender> = workers.iter().filter_map(|row| other_node_offender(row, input)).collect();
+    let mut offenders: Vec<Offender> =
+        workers.iter().filter_map(|row| other_node_offender(row, input)).collect();
+    if matches!(input.purpose, super::CheckPurpose::Check) {
+        let pending = workers.iter().filter(|row| row.is_reboot_pending && row.is_ready());
+        offenders.extend(pending.map(|row| pending_reboot_offender(row)));
+    }
     let ready = workers.iter().filter(|row| row.is_ready()).count();
     require_heartbeats(input, offenders, format!("{ready}/{} Ready", pluralize(workers.len(), "worker")))
 }

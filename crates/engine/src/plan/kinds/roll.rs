@@ -155,7 +155,19 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
             // The health checks stay last.
             plan.steps.sort_by_key(|step| step.kind == StepKind::HealthAfter);
         }
-        // A command replaces the reboot steps, and is not assumed to reboot the machine.
+        // The command takes the place of the request, and so has the guarantees of the built-in reboot.
+        RollAction::Command(name) if input.settings.service.rebooting_commands.contains(name) => {
+            let replaced = |step: Step| match step.kind {
+                StepKind::Patch => None,
+                StepKind::Reboot => {
+                    Some(step::command::plan_as_reboot(step, node, name, position.as_ref(), input))
+                }
+                StepKind::Preflight => Some(with_guard(step, &options.action, input)),
+                _ => Some(step),
+            };
+            plan.steps = plan.steps.into_iter().filter_map(replaced).collect();
+        }
+        // Any other command replaces the reboot steps, and is not assumed to reboot the machine.
         RollAction::Command(name) => {
             let replaced = |step: Step| match step.kind {
                 StepKind::Patch | StepKind::Down | StepKind::Back => None,

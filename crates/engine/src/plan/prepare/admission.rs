@@ -73,6 +73,15 @@ pub(super) async fn admit(
     if is_safe && !is_detached {
         refusals.extend(platform::ensure_supported(plan, &facts.cluster, service).err());
     }
+    if request.kind.rules().lifts_any_cordon {
+        let rows = request.nodes.iter().filter_map(|node| facts.cluster.nodes.get(node));
+        for row in rows.filter(|row| row.is_reboot_pending) {
+            warnings.push(format!(
+                "{} has a pending reboot and can go down at any moment, with its new pods",
+                row.name
+            ));
+        }
+    }
     warnings.extend(platform::warnings(plan, &facts.cluster, &backends.settings));
     match Box::pin(crate::plan::brakes::admit(backends, plan, facts, caller)).await {
         Ok(warning) => warnings.extend(warning),

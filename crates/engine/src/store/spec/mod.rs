@@ -39,6 +39,9 @@ pub struct RunSpec {
     /// Commands and destinations. A slot that is absent was not configured or is not used by this run.
     pub(crate) values: BTreeMap<SpecSlot, SpecValue>,
     pub(crate) manual_reboot: bool,
+    /// The commands that were declared to reboot their node, which decides the steps of a node run.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) rebooting_commands: BTreeSet<String>,
     /// How hosts are reached, or `None` if the run was started by a version that had only SSH.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hosts: Option<HostAccess>,
@@ -107,6 +110,7 @@ impl RunSpec {
             request: request_of(plan),
             values: SpecSlot::used_by(plan).filter_map(value).collect(),
             manual_reboot: settings.service.reboot_method == RebootMethod::Manual,
+            rebooting_commands: settings.service.rebooting_commands.clone(),
             hosts: Some(HostAccess { is_forced: false, ..settings.service.hosts.clone() }),
             bmc_nodes: plan.nodes.iter().filter(has_bmc).cloned().collect(),
             components: settings.components.clone(),
@@ -141,6 +145,7 @@ impl RunSpec {
         if self.manual_reboot {
             settings.service.reboot_method = RebootMethod::Manual;
         }
+        settings.service.rebooting_commands = self.rebooting_commands.clone();
         settings.components = self.components.clone();
         settings.backup.max_age = settings.backup.max_age.or(self.backup_max_age);
         settings.timing.settle = self.settle;
@@ -190,6 +195,11 @@ pub(crate) fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>
     // The roll of the selected nodes inherits the settings of the run that selects them.
     if kinds.contains(&StepKind::Select) {
         kinds.extend([StepKind::Before, StepKind::Backup, StepKind::NodeRun, StepKind::After]);
+    }
+    // In a node run, these steps run a command that is declared to reboot, and its check.
+    if matches!(plan.roll_action(), Some(RollAction::Command(_))) && kinds.contains(&StepKind::Back) {
+        kinds.remove(&StepKind::Reboot);
+        kinds.insert(StepKind::Command);
     }
     let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::NodeRun)) else { return kinds };
     if roll.options.action != RollAction::DrainOnly {
