@@ -1,6 +1,7 @@
 //! Runs the engine's preflight for the confirmation dialog.
 
 use crate::console::preflight::PreflightResult;
+use crate::domain::GateId;
 use crate::domain::{ClusterState, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
 use crate::engine::prepare;
@@ -19,8 +20,13 @@ pub(super) async fn run(
     };
     // The user can start the run to override a check, or to deal with pods in its forecast step.
     let failing = failed_gates(&prepared.checks);
+    let is_control_plane =
+        request.nodes.iter().any(|node| prepared.facts.cluster.hosts_control_plane_or_etcd(node));
+    let is_acceptable = |check: &GateId| {
+        check.unacceptable(false).is_none() && !(is_control_plane && *check == GateId::StaticPods)
+    };
     let may_override = (!failing.is_empty() || prepared.pod_refusal.is_some())
-        && failing.iter().all(|gate| gate.name.unacceptable(false).is_none());
+        && failing.iter().all(|gate| is_acceptable(&gate.name));
     match prepared.refusals.into_iter().next() {
         Some(report) if !may_override => PreflightResult::Blocked(report),
         Some(report) => PreflightResult::Refused(report),

@@ -97,6 +97,8 @@ pub enum Observation {
     Jobs(Delta<JobRow>),
     /// The API server addresses behind the `kubernetes` Service.
     ApiServers(Vec<String>),
+    /// The addresses or the name of kubeadm's `controlPlaneEndpoint`.
+    ControlPlaneEndpoint(Vec<String>),
     /// Nodes that are expected to host an etcd member, whether or not it responds.
     EtcdHosts(BTreeSet<NodeName>),
     /// The current maintenance lock, or `None` if it is not held.

@@ -165,6 +165,11 @@ impl ObserverState {
         if let Ok(addresses) = cluster.discover_endpoints().await {
             self.send(Observation::ApiServers(addresses)).await;
         }
+        if !self.has_failed
+            && let Ok(hosts) = cluster.locate_control_plane_endpoint().await
+        {
+            self.send(Observation::ControlPlaneEndpoint(hosts)).await;
+        }
         // An upgrade changes the version without an outage, because other API servers keep responding.
         if !self.has_failed {
             self.refresh_version(cluster).await;

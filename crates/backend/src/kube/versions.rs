@@ -12,6 +12,8 @@ use pitstop_domain::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions}
 use pitstop_domain::{FailureKind, NodeRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
 
 const SYSTEM_NAMESPACE: &str = "kube-system";
 const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,6 +33,8 @@ fn image_tag(containers: &[ContainerWire]) -> String {
     let last = image.rsplit('/').next().unwrap_or_default();
     sanitize_owned(last.split_once(':').map_or_else(String::new, |(_, tag)| tag.to_owned()))
 }
+
+const DNS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Fetches the component versions, kubeadm's configured version, version-specific webhooks and deprecated API
@@ -110,6 +114,21 @@ impl Cluster {
         let url = core_path(SYSTEM_NAMESPACE, &["configmaps", "kubeadm-config"]);
         let found = self.get_opt::<ConfigMapWire>("read the kubeadm configuration", "", url).await?;
         Ok(found.and_then(|map| KubeadmConfig::parse(map.data.get("ClusterConfiguration")?)))
+    }
+
+    /// Returns the addresses of kubeadm's `controlPlaneEndpoint`, or its name if that has a single label or does not resolve.
+    /// Returns nothing if the cluster has no such endpoint.
+    pub async fn locate_control_plane_endpoint(&self) -> Result<Vec<String>> {
+        let Some(host) = self.fetch_kubeadm_config().await?.and_then(|config| config.endpoint) else {
+            return Ok(Vec::new());
+        };
+        // The meaning of a single label depends on the search domains of each machine.
+        if host.contains('.')
+            && let Ok(Ok(resolved)) = timeout(DNS_TIMEOUT, lookup_host((host.as_str(), 0))).await
+        {
+            return Ok(resolved.map(|address| address.ip().to_string()).collect());
+        }
+        Ok(vec![host])
     }
 
     async fn list_version_specific_webhooks(&self) -> Result<Vec<String>> {

@@ -38,6 +38,8 @@ pub struct ClusterState {
     pub etcd_hosts: BTreeSet<NodeName>,
     /// The API server addresses behind the `kubernetes` Service.
     api_servers: Vec<String>,
+    /// The addresses or the name of kubeadm's `controlPlaneEndpoint`. Empty if there is none, or it is unknown.
+    pub control_plane_endpoint: Vec<String>,
     pub lock: Option<LeaseRow>,
     pub actors: Vec<Actor>,
     /// Tables that have been listed at least once.
@@ -147,6 +149,7 @@ impl ClusterState {
                 }
                 self.lock = lock;
             }
+            Observation::ControlPlaneEndpoint(hosts) => self.control_plane_endpoint = hosts,
             Observation::ApiServers(addresses) => self.set_api_servers(addresses),
             Observation::EtcdHosts(hosts) => self.etcd_hosts = hosts,
             Observation::TableFailure(table, Some(failure)) => {

@@ -28,6 +28,8 @@ pub(super) struct StoredState {
     lock: Option<LeaseRow>,
     trouble: BTreeMap<TableKind, Failure>,
     api_servers: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    control_plane_endpoint: Vec<String>,
     actors: Vec<Actor>,
 }
 
@@ -48,6 +50,7 @@ impl From<ClusterState> for StoredState {
             lock: state.lock,
             trouble: state.failures,
             api_servers: state.api_servers,
+            control_plane_endpoint: state.control_plane_endpoint,
             actors: state.actors,
         }
     }
@@ -74,6 +77,7 @@ impl From<StoredState> for ClusterState {
         state.failures = stored.trouble;
         state.api_servers = stored.api_servers;
         state.etcd_hosts = stored.etcd_hosts;
+        state.control_plane_endpoint = stored.control_plane_endpoint;
         state.actors = stored.actors;
         state
     }

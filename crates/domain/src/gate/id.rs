@@ -93,7 +93,8 @@ gate_ids! {
     Steady = "steady", Check, StopsYes, Always, Transient: "no node is flapping or under resource pressure";
     NodeConditions = "node-conditions", Check, Word, Never(Unacceptable::Unlisted), Transient: "no node reports a problem condition";
     NodeRestored = "node-restored", Check, StopsYes, Always, Transient: "the node has the resources, conditions, taints and DaemonSet pods that it had before";
-    StaticPods = "static-pods", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "all control-plane static pods are Ready, match their manifests and are not restarting";
+    // Except before the reboot of a control-plane node, which the engine refuses.
+    StaticPods = "static-pods", Check, StopsYes, Always, Transient: "all control-plane static pods are Ready, match their manifests and are not restarting";
     CriticalPods = "critical-pods", Check, StopsYes, Always, Transient: "all system-critical pods are Ready, ignoring pre-existing failures";
     Network = "network", Check, Stops, Never(Unacceptable::Node), Transient: "pod network agents are running on all required nodes";
     Dns = "dns", Check, StopsYes, Always, Transient: "cluster DNS has a ready endpoint";

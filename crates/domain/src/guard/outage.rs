@@ -1,11 +1,11 @@
-//! Planned outages, in which a reboot costs a fully healthy etcd cluster its quorum.
+//! Planned outages, in which a reboot costs a fully healthy etcd cluster its quorum, or the nodes their API address.
 //!
-//! This is unavoidable with one control-plane node or two etcd members. Losing quorum because a member is unhealthy is
+//! The former is unavoidable with one control-plane node or two etcd members. Losing quorum because a member is unhealthy is
 //! always denied.
 
 use super::{GuardInput, Request};
 use crate::etcd::Quorum;
-use crate::{ClusterState, EtcdView, NodeName};
+use crate::{ClusterState, EtcdView, Failure, FailureKind, NodeName};
 
 /// The command-line flag that accepts a planned outage.
 pub const ACCEPT_OUTAGE_FLAG: &str = "--accept-outage";
@@ -23,6 +23,9 @@ pub fn is_outage_unavoidable(quorum: Quorum) -> bool {
 /// only control-plane node. If etcd's members are unknown, as they are until a run has started a host pod, each
 /// control-plane node is assumed to have one.
 pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
+    if is_api_endpoint(node, cluster) {
+        return true;
+    }
     let is_one_of_at_most = |limit: usize| {
         cluster.control_planes().any(|row| row.name == *node) && cluster.control_planes().count() <= limit
     };
@@ -32,6 +35,27 @@ pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
     }
     let has_voter = |etcd: &&EtcdView| etcd.member_on(node).is_some_and(|member| !member.learner);
     etcd.clusters().filter(has_voter).any(|etcd| etcd.quorum().is_some_and(is_outage_unavoidable))
+}
+
+/// Returns whether kubeadm's `controlPlaneEndpoint` is this node itself, instead of a load balancer or a virtual address.
+fn is_api_endpoint(node: &NodeName, cluster: &ClusterState) -> bool {
+    let Some(row) = cluster.nodes.get(node) else { return false };
+    let is_own = |host: &String| {
+        host == node.as_str() || row.address.as_ref() == Some(host) || row.addresses.contains(host)
+    };
+    !cluster.control_plane_endpoint.is_empty() && cluster.control_plane_endpoint.iter().all(is_own)
+}
+
+/// Denies rebooting the node through which the other nodes reach the API.
+pub(crate) fn deny_api_endpoint(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
+    if !input.cluster.is_some_and(|cluster| is_api_endpoint(node, cluster)) {
+        return Ok(());
+    }
+    let message = format!("rebooting {node} is denied: it is the cluster's controlPlaneEndpoint");
+    let hint = format!(
+        "until {node} is back, the workers cannot reach the API server. Use {ACCEPT_OUTAGE_FLAG} to proceed"
+    );
+    Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
 }
 
 impl Request {

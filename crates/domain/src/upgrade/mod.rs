@@ -86,6 +86,17 @@ pub struct KubeadmConfig {
     /// Whether individual images override the registry or tag, so that only kubeadm can resolve them from the full
     /// configuration.
     pub has_image_overrides: bool,
+    /// The host of `controlPlaneEndpoint`, without its port.
+    pub endpoint: Option<String>,
+}
+
+/// Returns the host of `HOST`, `HOST:PORT` or `[IPV6]:PORT` in lowercase.
+fn host_of(endpoint: &str) -> String {
+    let host = match endpoint.rsplit_once(':') {
+        Some((host, _)) if host.ends_with(']') || !host.contains(':') => host,
+        _ => endpoint,
+    };
+    host.trim_matches(['[', ']']).to_lowercase()
 }
 
 impl KubeadmConfig {
@@ -103,6 +114,9 @@ impl KubeadmConfig {
             version: value("kubernetesVersion:")?,
             registry: value("imageRepository:")
                 .filter(|registry| !registry.is_empty() && registry != "registry.k8s.io"),
+            endpoint: value("controlPlaneEndpoint:")
+                .map(|endpoint| host_of(&endpoint))
+                .filter(|host| !host.is_empty()),
             has_image_overrides: text.lines().any(is_override),
         })
     }

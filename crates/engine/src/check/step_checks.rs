@@ -8,6 +8,7 @@ use crate::setup::overrides::Overrides;
 use crate::setup::pending::pending_nodes;
 use crate::setup::settings::Backends;
 use futures::FutureExt;
+use pitstop_domain::gate::Unacceptable;
 use pitstop_domain::{
     Failure, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Step, StepKind, Verdict,
 };
@@ -51,6 +52,14 @@ impl StepChecks<'_> {
             )?;
         }
         input.sibling_nodes = self.siblings.clone();
+        input.reboots_target = match self.plan.roll_action() {
+            None | Some(RollAction::Reboot) => true,
+            Some(RollAction::Command(name)) => {
+                self.backends.settings.service.rebooting_commands.contains(name)
+            }
+            // kubeadm needs a healthy control plane on its own node.
+            Some(RollAction::Upgrade(_) | RollAction::DrainOnly) => false,
+        };
         input.run_nodes = self.plan.nodes.iter().cloned().collect();
         if let (Some(hosts), Some(row), Some(Ok(readiness))) =
             (&self.backends.hosts, input.cluster.nodes.get(&node), &mut input.readiness)
@@ -133,6 +142,13 @@ impl StepChecks<'_> {
             if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
                 gate =
                     gate.name.gate(Verdict::NotApplicable, "a drain does not require host access", gate.at);
+            }
+            // With the control plane of another node failing, this node's may be the last that works.
+            if gate.name == GateId::StaticPods
+                && input.is_control_plane
+                && matches!(input.purpose, CheckPurpose::Before { .. })
+            {
+                return self.accepted.refuse(gate, Unacceptable::ControlPlane);
             }
             self.accepted.apply(gate, self.step.kind)
         };

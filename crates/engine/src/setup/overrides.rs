@@ -3,6 +3,7 @@
 //! An override applies to one check either before or after the reboot, not both.
 
 use parking_lot::Mutex;
+use pitstop_domain::Offender;
 use pitstop_domain::gate::Unacceptable;
 use pitstop_domain::{Gate, GateId, StepKind, Verdict};
 use std::collections::BTreeMap;
@@ -50,9 +51,27 @@ impl Overrides {
         self.reasons.lock().contains_key(&(gate.clone(), kind.is_after_reboot()))
     }
 
+    /// Leaves the verdict of `gate` as it is. If the user has tried to accept it, its hints explain why that has no effect.
+    #[must_use]
+    pub fn refuse(&self, mut gate: Gate, objection: Unacceptable) -> Gate {
+        if gate.verdict.allows_progress() || !self.reasons.lock().keys().any(|(name, _)| *name == gate.name) {
+            return gate;
+        }
+        let refusal = format!("--accept {} does not apply here, because {}", gate.name, objection.message());
+        match gate.offenders.first_mut() {
+            Some(Offender { hint: Some(hint), .. }) => *hint = format!("{refusal}; {hint}"),
+            Some(offender) => offender.hint = Some(refusal),
+            None => gate.evidence = format!("{}; {refusal}", gate.evidence),
+        }
+        gate
+    }
+
     /// Marks a check that has not passed as accepted if it is overridden and its result is not final.
     #[must_use]
     pub fn apply(&self, mut gate: Gate, kind: StepKind) -> Gate {
+        if let Some(objection) = gate.name.unacceptable(kind.is_after_reboot()) {
+            return self.refuse(gate, objection);
+        }
         let reason = self.reasons.lock().get(&(gate.name.clone(), kind.is_after_reboot())).cloned();
         if let Some(reason) = reason.filter(|_| !gate.verdict.allows_progress() && !gate.is_final()) {
             gate.verdict = Verdict::Accepted(reason);

@@ -66,11 +66,19 @@ impl PlanInput {
             crate::setup::locate::locate_etcd(backends, &rows).await;
             etcd.fetch_status().await.ok()
         };
-        let (etcd, endpoints) =
-            futures::join!(Box::pin(etcd), Box::pin(backends.cluster.discover_endpoints()));
+        let (etcd, endpoints, shared_endpoint) = futures::join!(
+            Box::pin(etcd),
+            Box::pin(backends.cluster.discover_endpoints()),
+            Box::pin(backends.cluster.locate_control_plane_endpoint())
+        );
         let mut cluster = ClusterState::from_nodes(rows);
         // The checks report missing permission to read the endpoints.
         cluster.set_api_servers(endpoints.unwrap_or_default());
+        cluster.control_plane_endpoint = match shared_endpoint {
+            Err(error) if error.kind.is_transient() => return Err(error.into()),
+            // A role that is meant for drains need not be able to read kubeadm's configuration.
+            result => result.unwrap_or_default(),
+        };
         cluster.etcd = etcd;
         Ok(Self::new(backends, cluster))
     }

@@ -42,8 +42,9 @@ pub(crate) async fn settle(ctx: &StepContext) -> StepResult {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose = CheckPurpose::Settle { checkpoint, concurrent: concurrent_nodes(ctx) };
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
-        // The verification does not wait for other nodes, so they get its time here, with this node back in service.
-        if gates.iter().any(|gate| fails_elsewhere(gate, &input))
+        // The verification does not wait for other nodes or for DNS that needs this one, so they get its time here, with this
+        // node back in service.
+        if failed_gates(&gates).iter().any(|gate| gate.name == GateId::Dns || fails_elsewhere(gate, &input))
             && let Some(patience) = patience.take()
         {
             ctx.extend(patience);

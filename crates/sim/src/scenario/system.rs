@@ -92,10 +92,8 @@ pub fn cluster_ip(namespace: &str, name: &str) -> String {
 }
 
 fn create_kubeadm_config(context: &Context) {
-    let is_spare = |name: &str| context.specs.get(name).is_some_and(super::NodeSpec::is_spare);
-    let first =
-        context.machines.values().find(|machine| machine.is_control_plane() && !is_spare(machine.name()));
-    let endpoint = first.map_or("", |machine| machine.address());
+    // This stands for a load balancer, so it is the address of no machine.
+    let endpoint = "127.0.0.1";
     let text = format!(
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nclusterName: kubernetes\n\
          kubernetesVersion: {}\ncontrolPlaneEndpoint: {endpoint}:6443\ncertificatesDir: /etc/kubernetes/pki\n\

@@ -19,6 +19,7 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     for (address, result) in endpoints.iter().filter(|(address, _)| !is_on_lost_node(input, address)) {
         match result {
             Ok(latency) => ready.push(format!("{address} in {}", format_duration(*latency))),
+            Err(_) if is_on_leaving_node(input, address) => {}
             Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
                 unreachable.push(address.clone());
             }
@@ -33,7 +34,7 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     }
     let listed = input.service_addresses.as_ref().map(Vec::as_slice).unwrap_or_default();
     let is_unprobed = |address: &&String| !endpoints.iter().any(|(probed, _)| probed == *address);
-    let unprobed = listed.iter().filter(is_unprobed).filter(|address| !is_on_lost_node(input, address));
+    let unprobed = listed.iter().filter(is_unprobed).filter(|address| !is_on_leaving_node(input, address));
     unreachable.extend(unprobed.cloned());
     let mut evidence = format!("ready: {}", ready.join(", "));
     let is_managed = input.control_planes().is_some_and(|rows| rows.is_empty());
@@ -70,6 +71,12 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
 pub(super) fn is_on_lost_node(input: &GateInput, address: &str) -> bool {
     let lost = input.lost_node().map(|row| &row.name);
     lost.is_some() && node_by_address(input, address).map(|row| &row.name) == lost
+}
+
+/// Returns whether `address` belongs to the node that is about to be rebooted or removed.
+fn is_on_leaving_node(input: &GateInput, address: &str) -> bool {
+    let leaving = input.leaving_node().map(|row| &row.name);
+    leaving.is_some() && node_by_address(input, address).map(|row| &row.name) == leaving
 }
 
 fn node_by_address<'a>(input: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
@@ -115,6 +122,14 @@ pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
         let problem = "is an endpoint of the kubernetes Service but matches no node";
         let hint = "a removed API server may have left a stale endpoint lease in etcd";
         offenders.push(Offender::new("APIServer", *address, problem).hint(hint));
+    }
+    if let ([only], Some(leaving)) = (&offenders[..], input.leaving_node())
+        && only.node.as_ref() == Some(&leaving.name)
+    {
+        return pass_if_empty(
+            Vec::new(),
+            format!("{}; only {} is missing", join(listed, ", "), leaving.name),
+        );
     }
     if offenders.is_empty() {
         let address_count = pluralize(listed.len(), "address");

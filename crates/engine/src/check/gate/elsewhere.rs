@@ -23,13 +23,17 @@ pub fn fails_elsewhere(gate: &Gate, input: &GateInput) -> bool {
 pub(super) fn leave_to_final_check(gates: &mut [Gate], input: &GateInput) {
     let has_failure_elsewhere = gates.iter().any(|gate| fails_elsewhere(gate, input));
     // If cluster DNS ran on the node that failed, it may have nowhere to go but this one.
+    // The same holds if none of its pods has a node, and this one is cordoned.
+    let awaits_uncordon =
+        matches!(input.dns, Ok(Some((0, 0)))) && input.target().is_some_and(|row| row.cordoned);
     let needs_this_node = |gate: &Gate| {
         gate.name == GateId::Dns
             && gate.verdict == Verdict::Failed
             && gate.offenders.iter().all(|offender| offender.node.is_none())
     };
     for gate in gates {
-        if fails_elsewhere(gate, input) || has_failure_elsewhere && needs_this_node(gate) {
+        if fails_elsewhere(gate, input) || (has_failure_elsewhere || awaits_uncordon) && needs_this_node(gate)
+        {
             let evidence = format!("left to the final check: {}", gate.evidence);
             *gate = Gate::new(gate.name.clone(), &gate.condition, Verdict::NotApplicable, evidence, gate.at);
         }

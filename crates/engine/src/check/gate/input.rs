@@ -124,6 +124,8 @@ pub struct GateInput {
     /// Nodes that other runs of the same roll are working on.
     pub sibling_nodes: BTreeSet<NodeName>,
     pub run_nodes: BTreeSet<NodeName>,
+    /// Whether the run reboots the target, which may be meant to repair it.
+    pub reboots_target: bool,
     pub settings: Settings,
     /// Nodes, heartbeats, the lock and at least the system pods.
     ///
@@ -186,6 +188,7 @@ impl GateInput {
             is_control_plane: true,
             sibling_nodes: BTreeSet::new(),
             run_nodes: BTreeSet::new(),
+            reboots_target: false,
             settings: settings.clone(),
             cluster,
             endpoints: Err(not_watched()),
@@ -270,6 +273,14 @@ impl GateInput {
     /// Returns the target node if it is about to be removed as lost.
     pub fn lost_node(&self) -> Option<&NodeRow> {
         self.target().filter(|_| matches!(self.purpose, CheckPurpose::Loss { .. }))
+    }
+
+    /// Returns the target if it is about to be rebooted or removed. The state of its own control plane is then irrelevant.
+    pub fn leaving_node(&self) -> Option<&NodeRow> {
+        match self.purpose {
+            CheckPurpose::Before { .. } if self.reboots_target => self.target(),
+            _ => self.lost_node(),
+        }
     }
 
     /// Returns whether the same roll is concurrently working on `node`.

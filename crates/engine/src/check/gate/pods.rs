@@ -124,7 +124,14 @@ pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
         }
         offenders.extend(mirrors(row).filter_map(|pod| static_pod_offender(input, pod)));
     }
-    let mut evidence = format!("{} Ready", pluralize(total, "static pod"));
+    let leaving = input.leaving_node().map(|row| &row.name);
+    let own: Vec<Offender> =
+        offenders.extract_if(.., |offender| leaving.is_some() && offender.node.as_ref() == leaving).collect();
+    let mut evidence = if own.is_empty() {
+        format!("{} Ready", pluralize(total, "static pod"))
+    } else {
+        format!("ignored on the node to reboot: {}", join(own.iter().map(Offender::describe), "; "))
+    };
     let has_new_hash = |pod: &&PodRow| changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod);
     let rehashed: Vec<&str> = pods.all().filter(has_new_hash).map(|pod| pod.key.name.as_str()).collect();
     if !rehashed.is_empty() {

@@ -74,7 +74,7 @@ const COMMON_GATES: &[GateRow] = gates! {
     CriticalPods, AFTER, pods::check_critical_pods;
     Applications, &[Check], apps::check_applications: "every application has enough Ready pods";
     Network, &[Return, Check, Between, End], network::check_network;
-    Dns, &[Return, Check, Between, End], network::check_dns;
+    Dns, &[Return, Settle, Check, Between, End], network::check_dns;
     Budgets, &[Check], budgets::check_budgets;
     Claims, &[Check], claims::check_claims;
     HostIdentity, &[Before], host::check_identity;
