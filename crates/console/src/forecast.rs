@@ -5,6 +5,8 @@
 
 use super::dialog::{Toggle, VERDICT};
 use crate::{Fact, FactTone, Model};
+use pitstop_domain::drain::classify;
+use pitstop_domain::forecast::NodeForecast;
 use pitstop_domain::forecast::{ForecastInput, Inspection, blocking_findings, forecast};
 use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::text::pluralize;
@@ -15,6 +17,8 @@ use pitstop_domain::{
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_ITEMS: usize = 4;
+/// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open at once.
+const ROLL_FORECAST_PODS: usize = 150_000;
 
 /// The aggregated forecast for draining a set of nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,6 +55,8 @@ pub struct DrainSummary {
     pub daemonset_pods: usize,
     /// Disabled options that some pod requires. Without them, the run would fail before making any change.
     pub required_options: Vec<Toggle>,
+    /// The number of nodes of a large roll that count only for the options, and not for the forecast.
+    pub later_nodes: usize,
 }
 
 impl DrainSummary {
@@ -75,6 +81,9 @@ impl DrainSummary {
         if blocked > 0 {
             text.push_str(&format!(", {blocked} blocked"));
         }
+        if self.later_nodes > 0 {
+            text.push_str(&format!(", without the last {}", pluralize(self.later_nodes, "node")));
+        }
         Fact::plain("impact", text)
     }
 
@@ -82,6 +91,7 @@ impl DrainSummary {
     pub fn verdict_fact(&self) -> Option<Fact> {
         let tone = match (&self.verdict, self.is_unknown) {
             (_, true) => return None,
+            (DrainVerdict::Finishes | DrainVerdict::Waits { .. }, _) if self.later_nodes > 0 => return None,
             (DrainVerdict::Finishes, _) => FactTone::Plain,
             (DrainVerdict::Waits { .. } | DrainVerdict::Unclear { .. }, _) => FactTone::Attention,
             (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
@@ -149,9 +159,9 @@ impl DrainSummary {
         }
     }
 
-    fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
-        let key = &expected.pod;
-        if matches!(expected.class, PodClass::Refuse(_)) {
+    /// Counts the pod for each option that affects it.
+    fn count_for_options(&mut self, pod: &PodRow, class: &PodClass, options: &DrainOptions) {
+        if matches!(class, PodClass::Refuse(_)) {
             let required = [
                 (pod.is_daemon() && !options.ignore_daemonsets, Toggle::IgnoreDaemonsets),
                 (!pod.empty_dirs.is_empty() && !options.delete_emptydir_data, Toggle::DeleteEmptydirData),
@@ -161,6 +171,17 @@ impl DrainSummary {
                 required.into_iter().filter_map(|(is_required, toggle)| is_required.then_some(toggle));
             self.required_options.extend(required);
         }
+        if matches!(class, PodClass::Evict | PodClass::Refuse(_)) {
+            self.local_data += usize::from(!pod.empty_dirs.is_empty());
+            self.unmanaged += usize::from(pod.owner.is_none());
+        }
+        self.awaitable += usize::from(PodWait::auto().awaits(pod));
+        self.daemonset_pods += usize::from(pod.is_daemon());
+    }
+
+    fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
+        let key = &expected.pod;
+        self.count_for_options(pod, &expected.class, options);
         match expected.expectation {
             Expectation::Moves => self.evictable += usize::from(expected.class != PodClass::Awaited),
             Expectation::Stays => self.skipped += 1,
@@ -193,12 +214,6 @@ impl DrainSummary {
             let reason = tied_to.map_or(reason, |node| format!("pinned to {node}"));
             *self.unschedulable.entry(reason).or_default() += 1;
         }
-        if matches!(expected.class, PodClass::Evict | PodClass::Refuse(_)) {
-            self.local_data += usize::from(!pod.empty_dirs.is_empty());
-            self.unmanaged += usize::from(pod.owner.is_none());
-        }
-        self.awaitable += usize::from(PodWait::auto().awaits(pod));
-        self.daemonset_pods += usize::from(pod.is_daemon());
         let warnings = expected.warnings.into_iter().filter(|text| duplicate_warning.as_ref() != Some(text));
         self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));
     }
@@ -217,6 +232,38 @@ fn truncated_facts(tone: FactTone, label: &str, lines: &[String]) -> Vec<Fact> {
 
 /// Forecasts a drain of `nodes` and aggregates the result.
 pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
+    summarize(model, options, |input| forecast(input, nodes, options))
+}
+
+/// Summarizes the drains of a roll. Unless its nodes stay cordoned, each is back before the next is drained.
+pub fn summarize_roll(
+    model: &Model,
+    nodes: &[NodeName],
+    stay_cordoned: bool,
+    options: &DrainOptions,
+) -> DrainSummary {
+    let pods = model.known.cluster.pods();
+    let affordable = (ROLL_FORECAST_PODS / pods.rows().len().max(1)).max(1);
+    let (first, later) = nodes.split_at(affordable.min(nodes.len()));
+    let mut summary = if stay_cordoned {
+        summarize_drain(model, first, options)
+    } else {
+        summarize(model, options, |input| {
+            first.chunks(1).flat_map(|node| forecast(input, node, options)).collect()
+        })
+    };
+    summary.later_nodes = later.len();
+    for pod in later.iter().flat_map(|node| pods.on_node(node)) {
+        summary.count_for_options(pod, &classify(pod, options, true, model.now), options);
+    }
+    summary
+}
+
+fn summarize(
+    model: &Model,
+    options: &DrainOptions,
+    predict: impl FnOnce(&ForecastInput<'_>) -> Vec<NodeForecast>,
+) -> DrainSummary {
     let observed = &model.known;
     if !observed.cluster.was_listed(TableKind::Pods)
         || !observed.cluster.was_listed(TableKind::Budgets)
@@ -233,7 +280,7 @@ pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions
         inspection: Inspection::default(),
         now: model.now,
     };
-    let forecasts = forecast(&input, nodes, options);
+    let forecasts = predict(&input);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
         has_blockers: blocking_findings(&forecasts).next().is_some(),

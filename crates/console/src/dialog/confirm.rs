@@ -38,8 +38,12 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
     if let Some(failure) = access::denial_failure(&model.known.access, request.kind) {
         return Err(failure);
     }
-    let tally = summarize_drain(model, listed_nodes(&request), &request.drain);
-    request.blocked |= request.kind.rules().drains && tally.is_blocked();
+    let tally = match &request.roll {
+        Some(roll) => super::roll::summarize(model, &request, roll),
+        None => summarize_drain(model, listed_nodes(&request), &request.drain),
+    };
+    // A roll checks each node again when its turn comes.
+    request.blocked |= request.kind.rules().drains && request.roll.is_none() && tally.is_blocked();
     let lock = foreign_lock(model, request.lock);
     let level = required_level(&model.setup.policy, &request, guard_input(model, lock.as_deref()))?;
     Ok(ConfirmDialog {
@@ -184,7 +188,7 @@ const FACT_BUILDERS: [(Kind, KindFacts); 12] = [
     (Kind::Uncordon, uncordon_facts),
     (Kind::Drain, drain_facts),
     (Kind::Reboot, reboot_facts),
-    (Kind::Roll, |model, request, _, facts| facts.extend(super::roll::facts(model, request))),
+    (Kind::Roll, |model, request, tally, facts| facts.extend(super::roll::facts(model, request, tally))),
     (Kind::PowerCycle, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
     (Kind::PowerOff, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
     (Kind::Replace, |model, request, _, facts| facts.extend(super::replace::facts(model, request))),
@@ -427,7 +431,7 @@ fn equivalent_command(request: &Request) -> String {
 }
 
 fn choices(request: &Request, tally: &DrainSummary) -> Vec<Choice> {
-    if !request.kind.rules().drains || request.roll.is_some() {
+    if !request.kind.rules().drains {
         return Vec::new();
     }
     let drain = &request.drain;
@@ -470,6 +474,6 @@ pub fn with_option_toggled(
     }
     let previous = &confirm.request;
     let request = build_request(model, previous.kind, previous.nodes.clone(), drain);
-    let rebuilt = build(model, Request { lock: previous.lock, ..request })?;
+    let rebuilt = build(model, Request { lock: previous.lock, roll: previous.roll.clone(), ..request })?;
     Ok(ConfirmDialog { at: confirm.at, ..rebuilt })
 }

@@ -2,6 +2,7 @@
 
 use super::{Fact, FactTone};
 use crate::Model;
+use crate::forecast::{DrainSummary, summarize_roll};
 use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::roll::{order, up_to_date};
 use pitstop_domain::text::{abbreviate, pluralize};
@@ -40,19 +41,15 @@ pub(super) fn title(request: &Request) -> String {
     }
 }
 
-/// Names the pods on the roll's nodes that run to completion or are marked do-not-disrupt.
-fn running_work_fact(model: &Model, roll_nodes: &[RollNode]) -> Option<Fact> {
-    let (wait, pods) = (PodWait::auto(), model.known.cluster.pods());
-    let on_nodes = roll_nodes.iter().flat_map(|roll_node| pods.on_node(&roll_node.node));
-    let names = abbreviate(on_nodes.filter(|pod| wait.awaits(pod)).map(|pod| &pod.key), 2);
-    let text = format!(
-        "Interrupts run-to-completion or do-not-disrupt pods: {names}. To wait for them, run the command with --wait-for-pods auto"
-    );
-    (!names.is_empty()).then(|| Fact::with_tone(FactTone::Attention, "warnings", text))
+/// Forecasts the drains of the roll's nodes, in their order.
+pub(super) fn summarize(model: &Model, request: &Request, options: &RollOptions) -> DrainSummary {
+    let nodes: Vec<NodeName> =
+        node_sequence(model, request, options).into_iter().map(|entry| entry.node).collect();
+    summarize_roll(model, &nodes, options.action == RollAction::DrainOnly, &request.drain)
 }
 
 /// Describes the roll's impact, its node groups and what an abort undoes.
-pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
+pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
     let roll_nodes = node_sequence(model, request, &options);
     let in_group = |group: RollGroup| {
@@ -83,7 +80,9 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         facts.push(Fact::plain("workers", text));
     }
     facts.extend(super::confirm::outage_fact(request));
-    facts.extend(running_work_fact(model, &roll_nodes));
+    facts.push(Fact { label: "pods".to_owned(), ..tally.impact_fact() });
+    facts.extend(tally.verdict_fact());
+    facts.extend(tally.obstacle_facts());
     let impact = match options.action {
         RollAction::Reboot => "Drains, reboots and verifies each node in sequence",
         RollAction::DrainOnly => "Drains each node in sequence and leaves it cordoned",
@@ -92,7 +91,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     };
     facts.insert(0, Fact::plain("impact", impact));
     let undo = match options.action {
-        RollAction::Reboot => "Aborting undoes everything except reboots",
+        RollAction::Reboot => "Aborting does not undo evictions or reboots",
         RollAction::DrainOnly => "Aborting uncordons the nodes; evicted pods do not move back",
         RollAction::Command(_) => "Changes made by the command are not undone",
         RollAction::Upgrade(_) => "No rollback; fix the cause, then rerun",

@@ -63,12 +63,17 @@ fn is_recently_diagnosed(model: &Model, budget: &BudgetKey) -> bool {
         .is_some_and(|requested_at| model.now.since(*requested_at) < DIAGNOSIS_INTERVAL)
 }
 
-/// Returns the blocking PDBs for which no remedy is starting or running.
+/// Returns the PDBs that block, or else those that will, for which no remedy is starting or running.
 pub(super) fn unresolved_budgets(model: &Model) -> Vec<BudgetKey> {
     let starting = model.starting.values().filter_map(|request| request.resolve.as_ref());
     let running = model.live_runs().filter_map(|run| run.resolve.as_ref());
     let in_progress: Vec<&BudgetKey> = starting.chain(running).map(|chosen| &chosen.budget).collect();
-    blocks::blocking_pdbs(model).into_iter().filter(|budget| !in_progress.contains(&budget)).collect()
+    // A block that is only predicted concerns another node than a present one, so it has to wait for that.
+    let mut pdbs = blocks::blocking_pdbs(model);
+    if pdbs.is_empty() {
+        pdbs = blocks::pdbs_to_resolve(model);
+    }
+    pdbs.into_iter().filter(|budget| !in_progress.contains(&budget)).collect()
 }
 
 /// Builds one dialog that applies the safest remedy to every blocking PDB.

@@ -2,6 +2,7 @@
 
 use super::Roll;
 use super::state::Disposition;
+use pitstop_domain::roll::RollGroup;
 use pitstop_domain::run::policy::{RollPhase, Trigger};
 use pitstop_domain::{Outcome, RunCommand, RunState, RunView};
 
@@ -102,9 +103,9 @@ impl Roll<'_> {
             self.driver.reject(index, reason).await;
             return;
         }
-        // Switching to automatic mode counts as confirming the canary, or as approving the one node that waits.
+        // Switching to automatic mode counts as confirming a canary that has ended, or as approving the one node that waits.
         self.approve_waiting_node(&RunCommand::Automatic);
-        self.runs.is_past_canary |= next_step.is_some();
+        self.runs.is_past_canary |= next_step.is_some() && self.has_canary_ended();
         self.driver.enable_automatic(index).await;
         for child in self.runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {
             child.send_command(RunCommand::Automatic).await;
@@ -113,6 +114,15 @@ impl Roll<'_> {
                 view.state = RunState::Running;
             }
         }
+    }
+
+    fn has_canary_ended(&self) -> bool {
+        let has_ended = |view: &RunView| {
+            let canary =
+                view.roll.as_ref()?.node_runs.iter().find(|node_run| node_run.group == RollGroup::Canary)?;
+            Some(view.steps.get(canary.step)?.state.is_done())
+        };
+        self.shared.events.with_view(has_ended).flatten() == Some(true)
     }
 
     /// Forwards a command to the node run for `step`.
