@@ -5,6 +5,7 @@ mod browse;
 mod handover;
 mod needs;
 mod remedies;
+mod safeguards;
 mod ssh;
 
 use crossterm::event::{KeyCode, KeyModifiers};

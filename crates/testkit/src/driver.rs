@@ -83,6 +83,23 @@ impl RunDriver {
         panic!("{kind:?} did not begin: {}", describe_run(self.view()));
     }
 
+    /// Confirms each prompt until that of a step of this kind is open, and returns the step's index.
+    pub async fn confirm_until(&mut self, kind: StepKind) -> usize {
+        loop {
+            self.wait_for_state(RunState::Waiting).await;
+            let index = self.view().current().expect("a step");
+            if self.current_step() == kind {
+                return index;
+            }
+            self.send(RunCommand::Confirm(index)).await;
+        }
+    }
+
+    /// Consumes events for this long, or until the run ends.
+    pub async fn follow_for(&mut self, duration: Duration) {
+        let _ = tokio::time::timeout(duration, self.wait_for_end()).await;
+    }
+
     /// Consumes the remaining events, and returns the final state.
     pub async fn wait_for_end(&mut self) -> RunState {
         while self.next_event().await.is_some() {}

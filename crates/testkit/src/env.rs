@@ -78,6 +78,16 @@ impl TestEnv {
         pods
     }
 
+    /// Returns how often the machine has rebooted.
+    pub fn reboots(&self, node: &str) -> u32 {
+        self.sim.machine(node).expect("a machine").reboots()
+    }
+
+    /// Stops or starts the etcd member of a node, which stays Ready.
+    pub fn set_member_stopped(&self, node: &str, is_stopped: bool) {
+        self.sim.ensemble().update_faults(node, |faults| faults.stopped = is_stopped);
+    }
+
     /// Returns all Node objects.
     pub fn nodes(&self) -> Vec<Arc<Value>> {
         self.sim.store().list(&NODES, None)

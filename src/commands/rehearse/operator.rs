@@ -4,19 +4,18 @@
 use super::monitor::ClusterMonitor;
 use super::sandbox::RehearsalCluster;
 use crate::backend::clock;
-use crate::domain::guard::grant;
 use crate::domain::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
 use crate::domain::remedy::Met;
 use crate::domain::time::format_duration;
 use crate::domain::{
-    Attendance, BudgetKey, Confirmation, Failure, FailureKind, GuardInput, Kind, Outcome, Policy, Remedy,
-    Request, RunCommand, RunEvent, RunState, StepState,
+    Attendance, BudgetKey, Confirmation, Failure, FailureKind, Kind, Outcome, Policy, Remedy, Request,
+    RunCommand, RunEvent, RunState, StepState,
 };
+use crate::engine::Backends;
+use crate::engine::resolve;
 use crate::engine::session::Proposal;
 use crate::engine::session::{self, Attendant, Launch};
-use crate::engine::{Backends, PlanInput};
 use crate::engine::{Caller, prepare};
-use crate::engine::{plan, resolve};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -3,9 +3,8 @@
 use super::{Fact, FactTone};
 use crate::Model;
 use crate::forecast::{DrainSummary, summarize_roll};
-use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::roll::{order, up_to_date};
-use pitstop_domain::text::{abbreviate, pluralize};
+use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::upgrade::describe_previous_upgrade;
 use pitstop_domain::{NodeName, Request, RollAction, RollGroup, RollNode, RollOptions};

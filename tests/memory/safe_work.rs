@@ -1,0 +1,87 @@
+//! Safe work is possible on an unhealthy or a small cluster, and an outage needs consent.
+
+use pitstop::domain::{GateId, Kind, Outcome, Request, RunState, StepKind, Verdict};
+use pitstop::sim::scenario::Action;
+use pitstop::sim::store::resources::{CONFIG_MAPS, POD_DISRUPTION_BUDGETS};
+use pitstop_testkit::User;
+use pitstop_testkit::env::TestEnv;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const CLUSTER: &str = "[size]\ncontrol_planes = 3\nworkers = 2\n";
+
+fn reboot(node: &str) -> Request {
+    Request::new(Kind::Reboot, vec![node.into()])
+}
+
+fn accepting(check: &GateId, request: Request) -> Request {
+    Request { accept: [(check.to_string(), "known".to_owned())].into(), ..request }
+}
+
+async fn with_crashing(pod: &str) -> TestEnv {
+    let env = TestEnv::new(CLUSTER);
+    env.sim.act(Action::Crash { namespace: "kube-system".into(), name: pod.into() }).await;
+    sleep(Duration::from_secs(30)).await;
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn unhealthy_control_plane_node_is_rebooted_if_its_peers_are_healthy() {
+    for pod in ["kube-scheduler-cp-2", "kube-apiserver-cp-2", "etcd-cp-2"] {
+        let env = with_crashing(pod).await;
+        env.set_member_stopped("cp-2", pod != "kube-scheduler-cp-2");
+        let mut driver = User::new(&env.backends).begin(&reboot("cp-2")).await;
+        driver.abandon();
+        driver.wait_for_step(StepKind::Verify).await;
+        assert_eq!(env.reboots("cp-2"), 1, "{pod}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_static_pod_can_be_accepted_for_a_worker() {
+    let env = with_crashing("kube-scheduler-cp-2").await;
+    let request = accepting(&GateId::StaticPods, reboot("worker-1"));
+    let (view, _) = User::new(&env.backends).begin(&request).await.finish().await;
+    assert_eq!((view.state, env.reboots("worker-1")), (RunState::Done, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn acceptance_that_cannot_apply_is_reported() {
+    let env = with_crashing("kube-scheduler-cp-2").await;
+    let mut driver = User::new(&env.backends).begin(&accepting(&GateId::StaticPods, reboot("cp-3"))).await;
+    driver.wait_for_state(RunState::Failed).await;
+    let Outcome::Failed(failure) = driver.outcome(StepKind::Preflight) else { panic!("not refused") };
+    assert!(failure.to_line().contains("--accept static-pods does not apply"), "{}", failure.to_line());
+}
+
+#[tokio::test(start_paused = true)]
+async fn dns_that_needs_the_node_is_checked_after_the_uncordon() {
+    let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 0\n");
+    env.sim.store().remove(&POD_DISRUPTION_BUDGETS, "kube-system", "coredns");
+    let (view, _) =
+        User::new(&env.backends).begin(&Request { outage: true, ..reboot("cp-1") }).await.finish().await;
+    assert_eq!(view.state, RunState::Done);
+    let settle = view.steps.iter().find(|step| step.step.kind == StepKind::Settle).expect("a step");
+    assert!(settle.gates.iter().any(|gate| gate.name == GateId::Dns && gate.verdict == Verdict::Passed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reboot_of_the_control_plane_endpoint_is_an_outage() {
+    let env = TestEnv::new(CLUSTER);
+    let user = User::new(&env.backends);
+    for endpoint in
+        [format!("{}:6443", env.sim.machine("cp-2").expect("a machine").address()), "\"CP-2\"".into()]
+    {
+        let text = format!("kubernetesVersion: v1.34.2\ncontrolPlaneEndpoint: {endpoint}\n");
+        let edit = |map: &mut serde_json::Value| map["data"]["ClusterConfiguration"] = text.into();
+        env.sim.store().modify(&CONFIG_MAPS, "kube-system", "kubeadm-config", edit).expect("the ConfigMap");
+        for (node, outage, refusals) in [("cp-2", false, 1), ("cp-2", true, 0), ("cp-3", false, 0)] {
+            let prepared = user.prepare(&Request { outage, ..reboot(node) }).await.expect("a plan");
+            assert_eq!(
+                (prepared.refusals.len(), prepared.plan.outage),
+                (refusals, outage),
+                "{node} {endpoint}"
+            );
+        }
+    }
+}
