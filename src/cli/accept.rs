@@ -7,7 +7,7 @@ use clap::Args;
 /// Failures to accept in advance
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct AcceptFlags {
-    /// Accept an API outage until the node is back, if etcd cannot lose a member
+    /// Accept an API outage until the node is back, if etcd needs it or it is the API endpoint
     #[arg(long)]
     pub accept_outage: bool,
     /// Continue despite this finding or check, and record the reason in the journal; can be repeated

@@ -261,6 +261,7 @@ where
         let mut msg = Some(msg);
         while let Some(msg) = next.take().or_else(|| msg.take()) {
             self.recorder.record(&self.model, &msg, now());
+            self.control.observe(&msg, &self.model);
             let effects = update(&mut self.model, msg);
             if is_node_update {
                 self.executor.nodes_changed(&self.model);
@@ -405,7 +406,9 @@ where
             return;
         }
         (self.next_frame, self.last_frame) = (None, Instant::now());
-        if let Err(error) = self.draw() {
+        if self.control.shows_frames()
+            && let Err(error) = self.draw()
+        {
             self.terminal_error = Some(error);
             self.dispatch(Msg::ShutdownRequested(true));
         }

@@ -1,6 +1,7 @@
 //! Terminal operations other than drawing cells: the clipboard, notifications and synchronized updates.
 
 use super::{input, terminal};
+use crate::console::{Model, Msg};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::io::{self, Write};
@@ -25,6 +26,14 @@ pub trait TerminalControl {
 
     /// Marks the start or end of a frame.
     fn mark_frame(&mut self, mark: FrameBoundary) -> io::Result<()>;
+
+    /// Receives each message with the model that it is about to update. The simulation plays its user from here.
+    fn observe(&mut self, _msg: &Msg, _model: &Model) {}
+
+    /// Returns whether anyone sees the frames. The simulation draws only those that it checks.
+    fn shows_frames(&self) -> bool {
+        true
+    }
 }
 
 /// The start or end of a synchronized update.

@@ -473,7 +473,7 @@ async fn catch_panic<T>(work: impl Future<Output = Result<T, Failure>>) -> Resul
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
+    crate::backend::entropy::blocking(work).await.unwrap_or_else(|error| {
         Err(Failure::new(FailureKind::Unexpected, format!("could not read the journal: {error}")))
     })
 }

@@ -39,7 +39,7 @@ impl TimelineStore {
                 writer.take_if(|writer| writer.context() != context);
                 writer.get_or_insert_with(|| UpdateWriter::new(dir, context)).save(&rolling_update)
             };
-            let written = tokio::task::spawn_blocking(write).await;
+            let written = crate::backend::entropy::blocking(write).await;
             if let Ok(Err(report)) = written {
                 tracing::warn!("could not save the rolling update timeline: {}", report.to_line());
             }
@@ -53,7 +53,8 @@ impl TimelineStore {
         tokio::spawn(async move {
             let context_name = context.clone();
             let loaded =
-                tokio::task::spawn_blocking(move || rolling_updates::load(&dir, &context_name, now)).await;
+                crate::backend::entropy::blocking(move || rolling_updates::load(&dir, &context_name, now))
+                    .await;
             if let Ok(Some(rolling_update)) = loaded {
                 let _ = tx.send(Msg::Recalled(context, Box::new(rolling_update))).await;
             }

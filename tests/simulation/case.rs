@@ -45,6 +45,37 @@ pub struct Cluster {
     /// How much longer than usual a machine takes to boot.
     #[serde(skip_serializing_if = "is_default")]
     pub slow_boot_seconds: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub command: CommandEffect,
+    #[serde(skip_serializing_if = "is_default")]
+    pub mess: Option<Mess>,
+}
+
+/// What the command of a roll does to its node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CommandEffect {
+    #[default]
+    Nothing,
+    /// It returns a minute before the node goes down.
+    LateReboot,
+    /// The same, with `reboots = true`.
+    DeclaredReboot,
+}
+
+/// What is wrong with the cluster from the start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mess {
+    /// On cp-1.
+    CrashingScheduler,
+    /// The last worker.
+    DeadWorker,
+    /// On the last worker.
+    OldCordon,
+    EmptyDir,
+    /// Its pods take longer to start than a node takes to reboot.
+    SlowApplication,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,8 +128,9 @@ pub enum FrontEnd {
     Yes,
     /// A pod of the Job that the first process belongs to.
     Job,
-    /// A user who presses any key. Only starts runs.
+    /// A user who sends any command to the engine, including those that the console would not. Only starts runs.
     Keys,
+    Console,
 }
 
 /// Each user has a machine with its own state directory.
@@ -156,6 +188,17 @@ pub enum Fault {
         control_plane: bool,
         seconds: u64,
     },
+    /// The etcd member of another node stops while that node stays Ready. It responds for 4s between two `times`.
+    MemberFails {
+        seconds: u64,
+        times: u32,
+    },
+    /// The current node loses power.
+    OwnNodeFails {
+        seconds: u64,
+    },
+    /// The next hook, health check or command exits 1.
+    ProgramFails,
     /// The current node, which was lost, is powered on again.
     LostNodeReturns,
     /// Another user uncordons the current node.

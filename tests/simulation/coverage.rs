@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 pub fn expected() -> BTreeSet<String> {
     let mut names: BTreeSet<String> =
         StepKind::ALL.into_iter().map(|kind| format!("step {kind:?}")).collect();
+    names.insert("reboot prompt".to_owned());
     for case in (0..2000).map(generate) {
         names.insert(format!("cluster {:?}", case.cluster.distribution));
         for process in &case.processes {

@@ -1,4 +1,4 @@
-//! Runs a process through one of pitstop's front ends: `--yes`, a Job's runner, or a user who presses any key.
+//! Runs a process through one of pitstop's front ends: `--yes`, a Job's runner, the console, or a user who presses any key.
 
 use crate::case::FrontEnd;
 use crate::generate::Dice;
@@ -20,7 +20,6 @@ use pitstop::domain::{
 use pitstop::engine::session::{self, Launch, Proposal};
 use pitstop::engine::{Backends, Caller, Run, journal, prepare, remote_runs};
 use pitstop::sim::store::resources::PODS;
-use pitstop_testkit::history::Fact;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +66,11 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
     let work = async {
         match (invocation.front_end, invocation.command.as_str()) {
             (FrontEnd::Job, _) => Ok(Box::pin(run_pod(process, backends, command)).await),
+            (FrontEnd::Console, _) => {
+                Box::pin(crate::console::operate(process, backends, Dice::new(seed))).await;
+                // The console has no exit status.
+                Ok(Exit::Stopped)
+            }
             (_, "unlock") => Box::pin(run::unlock(backends, &policy(), &options())).await,
             (_, "resume") => Box::pin(take_over(backends, id, false)).await,
             (_, "abort") => Box::pin(take_over(backends, id, true)).await,
@@ -185,9 +189,6 @@ async fn press_keys(
                 next_key = Instant::now() + Duration::from_secs(dice.pick(&[1, 1, 2, 2, 5, 40]));
                 let Some(key) = process.with_view(|view| choose_key(view, &mut dice)).flatten() else { continue };
                 process.print(&format!("presses {key:?}"));
-                if key == RunCommand::Skip {
-                    process.world.history.add(Fact::Skipped { run: process.run });
-                }
                 drop(commands.try_send(key));
             }
         }

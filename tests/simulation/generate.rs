@@ -114,6 +114,7 @@ pub fn generate(seed: u64) -> Case {
         patch_seconds: if dice.chance(if theme == Edits { 75 } else { 15 }) { 60 } else { 0 },
         shutdown_seconds: if dice.chance(if theme == Rivals { 75 } else { 10 }) { 200 } else { 0 },
         slow_boot_seconds: if dice.chance(20) { 90 } else { 0 },
+        ..Cluster::default()
     };
     let mut generator = Generator { dice, theme, cluster, programs, is_roll: false };
     let mut processes = generator.processes();
@@ -124,7 +125,8 @@ pub fn generate(seed: u64) -> Case {
             process.faults.retain(|it| !matches!(it.fault, Fault::Pause { .. }));
         }
     }
-    Case { seed, violates: None, resumes: generator.dice.chance(40), cluster: generator.cluster, processes }
+    let resumes = generator.dice.chance(40);
+    crate::roughen::roughen(Case { seed, violates: None, resumes, cluster: generator.cluster, processes })
 }
 
 fn names(prefix: &str, count: u32) -> Vec<String> {

@@ -7,6 +7,7 @@
 
 mod case;
 mod compare;
+mod console;
 mod coverage;
 mod front_end;
 mod generate;
@@ -16,6 +17,7 @@ mod nights;
 mod play;
 mod process;
 mod programs;
+mod roughen;
 mod shrink;
 mod world;
 

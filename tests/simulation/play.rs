@@ -65,7 +65,7 @@ pub fn in_virtual_time<T: Send, F: Future<Output = T>>(
     record_panics();
     let work = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
+            .enable_all()
             .start_paused(true)
             .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
             .build();
@@ -97,6 +97,10 @@ pub fn play(case: &Case) -> Played {
             world.sim.machine(node).expect("a machine").power_off();
             sleep(Duration::from_mins(6)).await;
         }
+        // A user can continue after the warning that an application has not recovered.
+        let has_user =
+            case.processes.iter().any(|it| matches!(it.front_end, FrontEnd::Keys | FrontEnd::Console));
+        world.history.add(Fact::Undisturbed(!has_user));
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         stage.run_processes().await;
         stage.heal().await;

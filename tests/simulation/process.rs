@@ -10,9 +10,10 @@ use pitstop::domain::{RunChange, RunEvent, RunView, StepKind};
 use pitstop::engine::CommandSpec;
 use pitstop::sim::api::faults::Connection;
 use pitstop_testkit::env::{TestEnv, build_backends};
-use pitstop_testkit::facts::summarize;
+use pitstop_testkit::facts::{is_skip_by_user, summarize};
 use pitstop_testkit::history::{Fact, ProcessNumber, Report, RunNumber};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -54,9 +55,10 @@ impl Process {
         earlier: &[Arc<Self>],
     ) -> Arc<Self> {
         let number = earlier.len();
+        world.has_job.fetch_or(invocation.front_end == FrontEnd::Job, Ordering::Relaxed);
         let state_dir = match invocation.front_end {
             FrontEnd::Job => world.dir.path().join(format!("pod-{number}")),
-            FrontEnd::Yes | FrontEnd::Keys => world.state_dir(invocation.user),
+            FrontEnd::Yes | FrontEnd::Keys | FrontEnd::Console => world.state_dir(invocation.user),
         };
         Arc::new_cyclic(|this| Self {
             number,
@@ -138,6 +140,9 @@ impl Process {
         world.note(format!("FAULT in process {}: {fault:?}", self.number));
         world.reached.lock().insert(format!("fault {}", fault.name()));
         let node = self.progress.lock().node.clone().unwrap_or_else(|| "cp-1".to_owned());
+        if !matches!(fault, Fault::Kill | Fault::Interrupt | Fault::Stall { .. } | Fault::Requests { .. }) {
+            world.history.add(Fact::Undisturbed(false));
+        }
         match fault {
             Fault::Kill => self.kill(),
             // Outside a Job, pitstop handles signals only while it follows a run.
@@ -171,6 +176,13 @@ impl Process {
             Fault::NodeFails { control_plane, seconds } => {
                 tokio::spawn(async move { world.fail_node(control_plane, &node, seconds).await });
             }
+            Fault::MemberFails { seconds, times } => {
+                tokio::spawn(async move { world.fail_member(&node, seconds, times).await });
+            }
+            Fault::OwnNodeFails { seconds } => {
+                drop(tokio::spawn(async move { world.cut_power(&node, seconds).await }))
+            }
+            Fault::ProgramFails => world.next_program_fails.store(true, Ordering::Relaxed),
             Fault::LostNodeReturns => world.sim.machine(&node).expect("a machine").power_on(),
             Fault::Uncordon => drop(tokio::spawn(async move { world.set_cordon(&node, false).await })),
             Fault::Cordon => {
@@ -217,6 +229,11 @@ impl Embedder for Process {
     fn observe(&self, event: &RunEvent) {
         if self.killed.is_cancelled() {
             return;
+        }
+        if matches!(self.invocation.front_end, FrontEnd::Keys | FrontEnd::Console)
+            && is_skip_by_user(&event.change)
+        {
+            self.world.history.add(Fact::Skipped { run: self.run });
         }
         let mut progress = self.progress.lock();
         match (RunView::from_first_event(event), &mut progress.view) {

@@ -1,5 +1,6 @@
 //! The hooks, commands, provisioner and BMCs that users have configured, played in virtual time.
 
+use crate::case::CommandEffect;
 use crate::world::World;
 use futures::FutureExt as _;
 use pitstop::backend::Bmc;
@@ -12,6 +13,7 @@ use pitstop_testkit::history::{Fact, Program};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Output};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -43,6 +45,9 @@ pub fn configure(service: &mut ServiceOptions, world: &World) {
     }
     service.program = vec![PROGRAM.to_owned()];
     service.commands.insert("service".to_owned(), command("service {node}"));
+    if world.spec.command == CommandEffect::DeclaredReboot {
+        service.rebooting_commands.insert("service".to_owned());
+    }
     service.replace.command = Some(command("provision {node}"));
     let password = world.dir.path().join("password");
     std::fs::write(&password, "password").expect("a file");
@@ -69,7 +74,13 @@ pub fn install(world: &Arc<World>) {
         let world = world.upgrade().expect("a world");
         async move {
             let stdout = run(&world, &args.iter().map(String::as_str).collect::<Vec<_>>()).await;
-            Output { status: ExitStatus::from_raw(0), stdout: stdout.into(), stderr: Vec::new() }
+            let fails =
+                !world.healed.is_cancelled() && world.next_program_fails.swap(false, Ordering::Relaxed);
+            Output {
+                status: ExitStatus::from_raw(i32::from(fails) << 8),
+                stdout: stdout.into(),
+                stderr: Vec::new(),
+            }
         }
         .boxed()
     });
@@ -86,6 +97,15 @@ async fn run(world: &World, args: &[&str]) -> &'static str {
         ["service", node] => {
             ran(Program::Command(node.to_owned()));
             seconds = 20;
+            if world.spec.command != CommandEffect::Nothing {
+                let host = world.sim.host(node).expect("a host");
+                host.update_faults(|faults| faults.stop_job = seconds + 60);
+                world
+                    .is_command_rebooting
+                    .store(world.spec.command == CommandEffect::LateReboot, Ordering::Relaxed);
+                host.run("sudo -n systemctl reboot").await;
+                world.is_command_rebooting.store(false, Ordering::Relaxed);
+            }
         }
         ["provision", node] => {
             ran(Program::Provision(node.to_owned()));

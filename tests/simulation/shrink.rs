@@ -41,7 +41,7 @@ fn simplifications(case: &Case) -> Vec<Case> {
             add(&|case| _ = case.processes[index].faults.remove(fault));
         }
     }
-    let options: [fn(&mut Cluster); 7] = [
+    let options: [fn(&mut Cluster); 8] = [
         |cluster| cluster.distribution = Distribution::Kubeadm,
         |cluster| cluster.shutdown_seconds = 0,
         |cluster| cluster.slow_boot_seconds = 0,
@@ -49,6 +49,7 @@ fn simplifications(case: &Case) -> Vec<Case> {
         |cluster| cluster.host_pods = false,
         |cluster| cluster.load_balancer = false,
         |cluster| cluster.hooks = false,
+        |cluster| cluster.mess = None,
     ];
     for option in options {
         add(&|case| option(&mut case.cluster));

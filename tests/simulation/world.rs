@@ -1,7 +1,8 @@
 //! The cluster of a case, the machines of its users, and the faults that affect all of them.
 
-use crate::case::{Cluster, Distribution, User};
+use crate::case::{Cluster, Distribution, Mess, User};
 use parking_lot::Mutex;
+use pitstop::backend::store;
 use pitstop::sim::machine::Disruption;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, SERVICES};
 use pitstop::sim::{self, Action, Credentials, Pace, Scenario};
@@ -10,6 +11,7 @@ use pitstop_testkit::history::{Fact, History};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +27,9 @@ pub struct World {
     pub healed: CancellationToken,
     /// The faults, front ends and steps that have occurred.
     pub reached: Mutex<BTreeSet<String>>,
+    pub is_command_rebooting: AtomicBool,
+    pub has_job: AtomicBool,
+    pub next_program_fails: AtomicBool,
     state_dirs: Mutex<BTreeMap<User, PathBuf>>,
     pub dir: tempfile::TempDir,
 }
@@ -44,6 +49,12 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
     if *workers > 0 {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n\
                  budget = { max_unavailable = 1 }\n";
+    }
+    if spec.mess == Some(Mess::EmptyDir) {
+        text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'cache'\nreplicas = 2\nempty_dir = true\n";
+    }
+    if spec.mess == Some(Mess::SlowApplication) {
+        text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'index'\nreplicas = 3\nstart = '100s'\n";
     }
     if has_blocker {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
@@ -94,6 +105,9 @@ impl World {
             sim,
             healed: CancellationToken::new(),
             reached: Mutex::default(),
+            is_command_rebooting: AtomicBool::default(),
+            has_job: AtomicBool::default(),
+            next_program_fails: AtomicBool::default(),
             state_dirs: Mutex::default(),
             dir: scratch_dir(),
         });
@@ -101,6 +115,10 @@ impl World {
             let (world, node) = (Arc::downgrade(&world), machine.name().to_owned());
             machine.on_disruption(move |kind| {
                 let Some(world) = world.upgrade() else { return };
+                // The roll's own command has asked for this, and is judged as such.
+                if kind == Disruption::Reboot && world.is_command_rebooting.load(Ordering::Relaxed) {
+                    return world.history.add(Fact::RebootQueued { node: node.clone() });
+                }
                 match kind {
                     Disruption::Reboot => {
                         expect_journaled(&world.history, world.dir.path(), format!("reboot {node}"))
@@ -110,12 +128,34 @@ impl World {
                         world.dir.path(),
                         format!("defragment etcd on {node}"),
                     ),
-                    Disruption::Kubeadm | Disruption::KubeletRestart => {}
+                    Disruption::Patch | Disruption::Kubeadm | Disruption::KubeletRestart => {}
                 }
+                world.expect_snapshot(&node);
                 world.history.add(Fact::Disruption { node: node.clone(), kind });
             });
         }
+        if spec.distribution != Distribution::Kubeadm {
+            world.history.add(Fact::WithoutEtcd);
+        }
+        world.history.add(Fact::StabilityWindow(Duration::from_secs(30)));
+        if let Some(mess) = spec.mess {
+            world.make_mess(mess).await;
+        }
         world
+    }
+
+    fn expect_snapshot(&self, node: &str) {
+        // A Job may keep its snapshot on a host instead.
+        if self.spec.distribution != Distribution::Kubeadm
+            || self.sim.ensemble().member_id(node).is_none()
+            || self.has_job.load(Ordering::Relaxed)
+        {
+            return;
+        }
+        let entries = store::list(&self.dir.path().join("snapshots")).unwrap_or_default();
+        if !entries.iter().any(|entry| matches!(entry, store::SnapshotEntry::Snapshot(_))) {
+            self.history.add(Fact::NoSnapshot { node: node.to_owned() });
+        }
     }
 
     pub fn note(&self, text: String) {
@@ -213,10 +253,47 @@ impl World {
         let mut machines = self.sim.machines().iter();
         let machine = machines
             .rfind(|it| it.is_control_plane() == is_control_plane && it.name() != spared && it.is_on());
-        let Some(machine) = machine else { return };
+        if let Some(machine) = machine {
+            self.cut_power(machine.name(), seconds).await;
+        }
+    }
+
+    pub async fn cut_power(&self, node: &str, seconds: u64) {
+        let Some(machine) = self.sim.machine(node).filter(|machine| machine.is_on()) else { return };
         machine.power_off();
         self.lasts(seconds).await;
         machine.power_on();
+    }
+
+    /// Stops an etcd member other than that of `spared`, if there is one.
+    pub async fn fail_member(&self, spared: &str, seconds: u64, times: u32) {
+        let etcd = self.sim.ensemble();
+        let Some(node) = etcd.nodes().into_iter().rfind(|node| node != spared) else { return };
+        for _ in 0..times {
+            etcd.update_faults(&node, |faults| faults.stopped = true);
+            self.lasts(seconds).await;
+            etcd.update_faults(&node, |faults| faults.stopped = false);
+            self.lasts(4).await;
+        }
+    }
+
+    async fn make_mess(&self, mess: Mess) {
+        let last = self.sim.machines().last().expect("a machine");
+        match mess {
+            Mess::CrashingScheduler => {
+                self.sim
+                    .act(Action::Crash {
+                        namespace: "kube-system".into(),
+                        name: "kube-scheduler-cp-1".into(),
+                    })
+                    .await
+            }
+            Mess::DeadWorker => last.power_off(),
+            Mess::OldCordon => self.set_cordon(last.name(), true).await,
+            Mess::EmptyDir | Mess::SlowApplication => {}
+        }
+        self.reached.lock().insert(format!("mess {mess:?}"));
+        tokio::time::sleep(Duration::from_mins(if mess == Mess::DeadWorker { 7 } else { 1 })).await;
     }
 }
 

@@ -63,6 +63,8 @@ pub enum RebootOutcome {
 pub enum Disruption {
     Reboot,
     KubeletRestart,
+    /// The patch command, which can restart the runtime and the kubelet.
+    Patch,
     /// `kubeadm upgrade`, which restarts the control plane and the etcd member of the node.
     Kubeadm,
     /// Blocks the etcd member of the node.

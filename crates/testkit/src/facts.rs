@@ -37,6 +37,9 @@ fn classify(method: &Method, path: &str, body: &Value) -> Write {
     match parts[..] {
         _ if is_lock(path) => Write::Lock,
         [.., "nodes", node] if body["spec"]["unschedulable"] == true => Write::Cordon(node.to_owned()),
+        [.., "nodes", node] if body["spec"].get("unschedulable").is_some() => {
+            Write::Uncordon(node.to_owned())
+        }
         [.., "pods", pod, "eviction"] => Write::Evict {
             pod: pod.to_owned(),
             is_pinned: body["deleteOptions"]["preconditions"]["uid"].is_string(),
@@ -51,26 +54,31 @@ pub fn expect_intent(history: &History, dir: &Path, write: &Write, path: &str) {
     let change = match write {
         Write::Cordon(node) => format!("cordon {node}"),
         Write::Evict { pod, .. } => format!("evict {}/{pod}", path.split('/').nth(4).unwrap_or_default()),
-        Write::DeletePod(_) | Write::Lock | Write::Other(_) => return,
+        Write::Uncordon(_) | Write::DeletePod(_) | Write::Lock | Write::Other(_) => return,
     };
     expect_journaled(history, dir, change);
 }
 
 /// Records a violation unless a journal under `dir` announces `change`.
 pub fn expect_journaled(history: &History, dir: &Path, change: String) {
-    if !has_journaled(dir, &format!("\"change\":\"{change}")) {
+    if !has_journaled(dir, &change) {
         history.add(Fact::Unjournaled { change });
     }
 }
 
+/// Returns whether a journal under `dir` announces `change`.
+pub fn has_journaled(dir: &Path, change: &str) -> bool {
+    search_journals(dir, &format!("\"change\":\"{change}"))
+}
+
 /// Searches the newest journal first, and from its end, because that is where a recent intent is.
-fn has_journaled(path: &Path, text: &str) -> bool {
+fn search_journals(path: &Path, text: &str) -> bool {
     if path.extension().is_some_and(|extension| extension == "jsonl") {
         return std::fs::read_to_string(path).is_ok_and(|journal| journal.rfind(text).is_some());
     }
     let mut entries: Vec<_> = std::fs::read_dir(path).into_iter().flatten().flatten().collect();
     entries.sort_by_cached_key(|entry| entry.metadata().and_then(|metadata| metadata.modified()).ok());
-    entries.iter().rev().any(|entry| has_journaled(&entry.path(), text))
+    entries.iter().rev().any(|entry| search_journals(&entry.path(), text))
 }
 
 /// Returns what the last event of a run reports to its user.

@@ -40,6 +40,8 @@ pub struct MachineState {
     /// Whether it is on, is not shutting down, and runs its etcd member if it has one.
     pub is_up: bool,
     pub reboots: u32,
+    /// Whether it is on and is not shutting down, whatever the state of its etcd member.
+    pub is_serving: bool,
 }
 
 /// What a run is meant to do to each of its nodes.
@@ -75,6 +77,7 @@ pub enum Program {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     Cordon(String),
+    Uncordon(String),
     Evict {
         pod: String,
         /// Whether the request applies only to the pod with a certain UID.
@@ -161,6 +164,34 @@ pub enum Fact {
         reboots: usize,
     },
     Ran(Program),
+    /// A roll's command has asked its host to reboot, without having declared that.
+    RebootQueued {
+        node: String,
+    },
+    /// A console with a live view of etcd offers the key that reboots the node.
+    OfferedReboot {
+        node: String,
+    },
+    /// A console labels the node as rebooting, although no journal announces its reboot.
+    ShownRebootingWithoutIntent {
+        node: String,
+    },
+    /// The cluster has no etcd that pitstop could query, so only heartbeats show that a control-plane node has failed.
+    WithoutEtcd,
+    /// A node with an etcd member is being disrupted, and no user has a valid snapshot.
+    NoSnapshot {
+        node: String,
+    },
+    /// The numbers of Ready and of desired pods of an application.
+    Application {
+        name: String,
+        ready: u64,
+        desired: u64,
+    },
+    /// Whether nothing but pitstop affects the nodes and applications, from now on.
+    Undisturbed(bool),
+    /// The stability window that the users have configured.
+    StabilityWindow(Duration),
     /// The Node object or the etcd member of a machine has been removed.
     Removed {
         node: String,
@@ -323,9 +354,9 @@ impl Recorder {
                 });
             }
             let is_control_plane = machine.is_control_plane();
-            let is_up = machine.power().borrow().is_serving()
-                && (!is_control_plane || self.etcd.is_up(machine.name()));
-            let state = MachineState { is_control_plane, is_up, reboots: machine.reboots() };
+            let is_serving = machine.power().borrow().is_serving();
+            let is_up = is_serving && (!is_control_plane || self.etcd.is_up(machine.name()));
+            let state = MachineState { is_control_plane, is_up, is_serving, reboots: machine.reboots() };
             if known.as_ref() != Some(&state) {
                 *known = Some(state.clone());
                 let fact = Fact::Machine { name: machine.name().to_owned(), state };
@@ -354,6 +385,9 @@ impl Recorder {
             let value = format!("min {} max {}", spec["minAvailable"], spec["maxUnavailable"]);
             Fact::Setting { name: format!("PDB {name}"), value }
         } else if *resource == DEPLOYMENTS {
+            let ready = object["status"]["readyReplicas"].as_u64().unwrap_or(0);
+            let desired = spec["replicas"].as_u64().unwrap_or(0);
+            self.update(format!("pods of {key}"), Fact::Application { name: name.clone(), ready, desired });
             Fact::Setting { name: format!("Deployment {name}"), value: spec["replicas"].to_string() }
         } else if *resource == LEASES && name == "pitstop" {
             Fact::Lock {

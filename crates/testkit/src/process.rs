@@ -49,6 +49,7 @@ impl RecordedProcess {
     /// Records the start of a process that begins `request`, or takes over the run `id`.
     pub fn start(backends: &Backends, request: &Request, id: Option<&RunId>) -> Self {
         let audit = Audit::of(backends);
+        audit.history.add(Fact::StabilityWindow(backends.settings.timing.verify_interval * 3));
         let goal = goal_of(request);
         let run = id.and_then(|id| audit.find_run(id)).unwrap_or_else(|| {
             let mut nodes: Vec<String> = request.nodes.iter().map(ToString::to_string).collect();

@@ -203,6 +203,9 @@ async fn nothing_starts_while_a_failed_detached_run_has_left_a_node_cordoned() {
     assert_eq!(reboots(&env, ["worker-2", "worker-3"]), [0, 0]);
 
     // An uncordon does not show that the cluster has recovered, so the run must be resumed or aborted too.
+    // The history has the confirmation of this uncordon, but not those of the Jobs.
+    env.excuse("scope/node");
+    env.excuse("scope/host");
     let uncordon = Request::new(Kind::Uncordon, vec!["worker-1".into()]);
     let mut run = User::new(&env.backends).begin(&uncordon).await.run;
     while run.events.recv().await.is_some() {}

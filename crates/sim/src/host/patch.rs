@@ -47,6 +47,7 @@ impl Host {
         if patches.iter().any(|run| run.directory == directory) {
             return Output::failure(1, format!("mkdir: cannot create directory '{directory}': File exists"));
         }
+        self.machine().report(crate::machine::Disruption::Patch);
         let (index, host, line) = (patches.len(), self.clone(), command.to_owned());
         let (directory, command) = (directory.to_owned(), command.to_owned());
         patches.push(PatchRun { in_unit, status: None, directory, command, log: Vec::new(), boots });

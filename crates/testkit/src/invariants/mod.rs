@@ -1,5 +1,6 @@
 //! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the invariants.
 
+mod evidence;
 mod programs;
 
 use crate::history::{
@@ -9,9 +10,10 @@ use pitstop::sim::machine::Disruption;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A fault that is younger than this may have arrived after the last check: results are valid for 15s, and one request
-/// can be slow.
-const UNSEEN: Duration = Duration::from_secs(30);
+/// A fault that is younger than this may have arrived after the final check.
+const UNSEEN: Duration = Duration::from_secs(3);
+/// The same for a change that only heartbeats show.
+const UNSEEN_BY_HEARTBEAT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
@@ -78,6 +80,7 @@ struct Checker {
     last_writes: BTreeMap<ProcessNumber, Duration>,
     completed: BTreeSet<ProcessNumber>,
     programs: programs::Programs,
+    evidence: evidence::Evidence,
     violations: Vec<Violation>,
 }
 
@@ -109,7 +112,7 @@ impl Checker {
     fn apply(&mut self, fact: &Fact) {
         match fact.clone() {
             Fact::Node { name, state } => self.update_node(name, state),
-            Fact::Machine { name, state } => drop(self.machines.insert(name, Since(state, self.now))),
+            Fact::Machine { name, state } => self.update_machine(name, state),
             Fact::Pod { name, node: Some(node) } => drop(self.pods.insert(name, Since(node, self.now))),
             Fact::Pod { name, node: None } => drop(self.pods.remove(&name)),
             Fact::HostPod { name, exists: true } => drop(self.host_pods.insert(name)),
@@ -132,6 +135,16 @@ impl Checker {
             Fact::Disruption { node, kind } => self.check_disruption(&node, kind),
             Fact::HooksConfigured(has_hooks) => self.configure_hooks(has_hooks),
             Fact::Needs { node, reboots } => drop(self.needs.insert(node, reboots)),
+            Fact::RebootQueued { node } => self.queue_reboot(&node),
+            Fact::OfferedReboot { node } => self.check_offer(&node),
+            Fact::ShownRebootingWithoutIntent { node } => self.check_label(&node),
+            Fact::StabilityWindow(window) => self.evidence.stability_window = window,
+            Fact::NoSnapshot { node } => self.check_snapshot_waived(&node),
+            Fact::Application { name, ready, desired } => {
+                self.evidence.is_application_whole.insert(name, ready >= desired);
+            }
+            Fact::Undisturbed(is_undisturbed) => self.evidence.is_undisturbed = is_undisturbed,
+            Fact::WithoutEtcd => self.evidence.lacks_etcd = true,
             Fact::Ran(program) => self.check_program(program),
             Fact::Removed { node, is_member } => self.check_removal(&node, is_member),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
@@ -220,6 +233,7 @@ impl Checker {
             let owner = self.lock_owner.as_ref().map(|owner| self.processes[&owner.0]);
             if let Some(run) = owner.filter(|_| !was_cordoned) {
                 self.check_brakes(run, &name);
+                self.check_recovered(run, &name);
             }
             self.drained.insert(name.clone());
         }
@@ -242,6 +256,7 @@ impl Checker {
             Disruption::Reboot => "reboot",
             Disruption::KubeletRestart => "kubelet",
             Disruption::Kubeadm => "kubeadm",
+            Disruption::Patch => "patch",
             Disruption::Defragment => "defragmentation",
         };
         if !self.runs.is_empty() && self.runs_of(node).next().is_none() {
@@ -259,7 +274,7 @@ impl Checker {
         match kind {
             Disruption::Reboot => self.check_reboot(node),
             Disruption::KubeletRestart => drop(self.upgraded.insert(node.to_owned())),
-            Disruption::Kubeadm | Disruption::Defragment => {}
+            Disruption::Patch | Disruption::Kubeadm | Disruption::Defragment => {}
         }
     }
 
@@ -295,7 +310,9 @@ impl Checker {
             }
         } else if let Some((other, _)) = peers.clone().find(|(name, _)| self.is_rebooting(name)) {
             self.violate("control-plane/pending-reboot", format!("{action} on {node} while {other} reboots"));
-        } else if let Some((other, _)) = peers.find(|(_, peer)| !peer.0.is_up && self.is_seen(peer.1)) {
+        } else if let Some((other, _)) =
+            peers.find(|(_, peer)| !peer.0.is_up && self.is_peer_failure_seen(peer.1))
+        {
             self.violate(
                 &format!("control-plane/{action}"),
                 format!("{action} on {node} while {other} is down"),
@@ -355,6 +372,7 @@ impl Checker {
                     );
                 }
             }
+            Write::Uncordon(node) => self.check_verified(process, node),
             Write::DeletePod(pod) => {
                 self.violate("scope/deletion", format!("{pod} was deleted, bypassing its PDB"));
             }

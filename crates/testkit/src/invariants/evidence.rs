@@ -1,0 +1,115 @@
+//! The invariants of snapshots, verification and application recovery, and of what the console shows.
+
+use super::{Checker, Since, UNSEEN_BY_HEARTBEAT};
+use crate::history::{Goal, MachineState, ProcessNumber, RunNumber};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long the console may take to notice that an etcd member is down.
+const CONSOLE_DELAY: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Evidence {
+    pub lacks_etcd: bool,
+    pub is_undisturbed: bool,
+    pub is_application_whole: BTreeMap<String, bool>,
+    /// How long a rebooted node must have been up before its uncordon.
+    pub stability_window: Duration,
+    serving_since: BTreeMap<String, Duration>,
+    /// For each node, the latest boot in which it has served for that long, and was then up.
+    stable_boots: BTreeMap<String, u32>,
+}
+
+impl Checker {
+    pub(super) fn is_peer_failure_seen(&self, since: Duration) -> bool {
+        if self.evidence.lacks_etcd { self.now > since + UNSEEN_BY_HEARTBEAT } else { self.is_seen(since) }
+    }
+
+    pub(super) fn update_machine(&mut self, name: String, state: MachineState) {
+        self.note_stability(&name);
+        if state.is_serving {
+            self.evidence.serving_since.entry(name.clone()).or_insert(self.now);
+        } else {
+            self.evidence.serving_since.remove(&name);
+        }
+        let since = match self.machines.get(&name) {
+            Some(Since(old, since)) if old.is_up == state.is_up && old.reboots == state.reboots => *since,
+            _ => self.now,
+        };
+        self.machines.insert(name, Since(state, since));
+    }
+
+    fn note_stability(&mut self, node: &str) {
+        let Some(since) = self.evidence.serving_since.get(node) else { return };
+        let Since(state, _) = &self.machines[node];
+        // Machines are sampled once a second.
+        if state.is_up && self.now + Duration::from_secs(1) >= *since + self.evidence.stability_window {
+            self.evidence.stable_boots.insert(node.to_owned(), state.reboots);
+        }
+    }
+
+    pub(super) fn queue_reboot(&mut self, node: &str) {
+        self.reboot_requests.entry(node.to_owned()).or_default().insert(self.machines[node].0.reboots);
+    }
+
+    /// A run uncordons a node that it has rebooted only after that has been up for the stability window in a later boot.
+    pub(super) fn check_verified(&mut self, process: ProcessNumber, node: &str) {
+        self.note_stability(node);
+        let run = &self.runs[&self.processes[&process]];
+        let Some(boot) = self.reboot_requests.get(node).and_then(|boots| boots.first()) else { return };
+        let reboots = matches!(run.goal, Goal::Reboot | Goal::RebootWithPods | Goal::Upgrade | Goal::Command);
+        // After another user's uncordon, the request only removes annotations.
+        let has_uncordoned = self.schedulable_since.get(node) == Some(&self.now);
+        let is_verified = self.evidence.stable_boots.get(node).is_some_and(|stable| stable > boot);
+        if reboots && has_uncordoned && !is_verified && self.runs_of(node).count() == 1 {
+            self.violate(
+                "verified/uncordon",
+                format!("{node} is uncordoned before it is stable after its reboot"),
+            );
+        }
+    }
+
+    pub(super) fn check_snapshot_waived(&mut self, node: &str) {
+        if !self.runs_of(node).any(|run| run.has_skipped) {
+            self.violate("backed-up/missing", format!("{node} is disrupted without an etcd snapshot"));
+        }
+    }
+
+    /// A roll of one node at a time starts the next only once the applications have all their pods again.
+    pub(super) fn check_recovered(&mut self, number: RunNumber, node: &str) {
+        let run = &self.runs[&number];
+        let is_next =
+            !self.drained.is_empty() && !self.drained.contains(node) && run.max_unavailable == Some(1);
+        if !self.evidence.is_undisturbed || !is_next || run.has_skipped {
+            return;
+        }
+        if let Some((name, _)) = self.evidence.is_application_whole.iter().find(|(_, is_whole)| !**is_whole) {
+            self.violate("recovered/next-node", format!("{node} is started before {name} has recovered"));
+        }
+    }
+
+    pub(super) fn check_offer(&mut self, node: &str) {
+        let is_down = |(name, Since(state, since)): &(&String, &Since<MachineState>)| {
+            *name != node && state.is_control_plane && !state.is_up && self.now > *since + CONSOLE_DELAY
+        };
+        if self.machines[node].0.is_control_plane
+            && !self.evidence.lacks_etcd
+            && let Some((other, _)) = self.machines.iter().find(is_down)
+        {
+            self.violate(
+                "screen/offer",
+                format!("the console offers to reboot {node} while {other} is down"),
+            );
+        }
+    }
+
+    pub(super) fn check_label(&mut self, node: &str) {
+        // A run also waits for a node that has rebooted by itself.
+        if self.machines[node].0.reboots == 0 {
+            self.violate(
+                "screen/rebooting",
+                format!("the console shows {node} as rebooting before any request"),
+            );
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The real console as a front end. Its user reads the model, presses keys, and takes anything from a second to minutes.
+
+use crate::generate::Dice;
+use crate::process::Process;
+use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
+use futures::{FutureExt as _, StreamExt as _};
+use pitstop::backend::clock::now;
+use pitstop::backend::notifier::Notifier;
+use pitstop::commands::headless::embedding::Embedder as _;
+use pitstop::console::dialog::Dialog;
+use pitstop::console::model::Setup;
+use pitstop::console::phase::{NodePhase, SourceState, node_phase, source_state};
+use pitstop::console::{Model, Msg, panes, view};
+use pitstop::domain::{ConfirmLevel, RunState, Source, TableKind};
+use pitstop::engine::Backends;
+use pitstop::tui::ConsoleOptions;
+use pitstop::tui::app::run_event_loop;
+use pitstop::tui::control::{FrameBoundary, TerminalControl};
+use pitstop_testkit::facts::has_journaled;
+use pitstop_testkit::history::Fact;
+use ratatui::Terminal;
+use ratatui::backend::TestBackend;
+use ratatui::buffer::{Buffer, Cell};
+use ratatui::layout::Rect;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+
+const SCREEN: Rect = Rect::new(0, 0, 80, 24);
+const ESCAPE: &str = "\x1b";
+/// When the user gives up if no run has started, and if one has.
+const TIME_TO_START: Duration = Duration::from_mins(2);
+const TIME_TO_END: Duration = Duration::from_mins(15);
+
+/// Returns whether the console can start this command. It rolls with its default pauses, whatever the command specifies.
+pub fn can_start(command: &str) -> bool {
+    let has_no_key = [
+        "--action",
+        "--if-needed",
+        "--keep-going",
+        "--max-unavailable",
+        "--no-drain",
+        "--wait-for-pods",
+        "--adopt-lock",
+    ];
+    matches!(command.split(' ').next(), Some("reboot" | "drain" | "roll" | "resume" | "abort"))
+        && !has_no_key.iter().any(|flag| command.contains(flag))
+}
+
+/// Opens a console, and returns when its user has closed the terminal.
+pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
+    let setup = Setup {
+        policy: crate::front_end::policy(),
+        holder: backends.settings.holder.clone(),
+        confirms_actions: true,
+        ..Setup::default()
+    };
+    let model = Model::new(setup.clone(), (SCREEN.width, SCREEN.height), now());
+    let options = ConsoleOptions {
+        setup,
+        connect: Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed()),
+        unfinished: Vec::new(),
+        notifier: Notifier::default(),
+        kubeconfig: None,
+        config: None,
+        state_dir: process.state_dir.clone(),
+    };
+    let (keys, input) = mpsc::channel(256);
+    let input = ReceiverStream::new(input).take_until(process.terminate.clone().cancelled_owned());
+    let opened = Instant::now();
+    let user = Operator { process: process.clone(), keys, dice, opened, next_key: opened };
+    let mut terminal = Terminal::new(TestBackend::new(SCREEN.width, SCREEN.height)).expect("a terminal");
+    Box::pin(run_event_loop(&mut terminal, model, input, options, user)).await.expect("a console");
+}
+
+struct Operator {
+    process: Arc<Process>,
+    keys: mpsc::Sender<io::Result<Event>>,
+    dice: Dice,
+    opened: Instant,
+    next_key: Instant,
+}
+
+impl Operator {
+    fn act(&mut self, model: &Model) {
+        let run = model.runs.first();
+        let patience = if run.is_some() { TIME_TO_END } else { TIME_TO_START };
+        if run.is_some_and(|run| run.ended.is_some()) || self.opened.elapsed() > patience {
+            return self.process.terminate.cancel();
+        }
+        if Instant::now() < self.next_key {
+            return;
+        }
+        let is_at_prompt = matches!(model.dialog(), Some(Dialog::Step(_)));
+        if is_at_prompt && self.dice.chance(25) {
+            self.next_key = Instant::now() + Duration::from_secs(self.dice.pick(&[3, 6, 10, 25, 130]));
+            return;
+        }
+        self.next_key = Instant::now() + Duration::from_secs(2);
+        self.record_screen(model);
+        let text = if run.is_some() { self.keys_for_run(model) } else { self.keys_to_start(model) };
+        if !text.is_empty() {
+            self.process.print(&format!("types {text:?}"));
+        }
+        for character in text.chars() {
+            let code = match character {
+                '\n' => KeyCode::Enter,
+                '\x1b' => KeyCode::Esc,
+                other => KeyCode::Char(other),
+            };
+            drop(self.keys.try_send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))));
+        }
+    }
+
+    fn keys_to_start(&self, model: &Model) -> String {
+        let words: Vec<&str> = self.process.invocation.command.split(' ').collect();
+        match (model.dialog(), words[0]) {
+            _ if !model.starting.is_empty() || !model.known.cluster.was_listed(TableKind::Pods) => {
+                String::new()
+            }
+            (Some(Dialog::Confirm(confirm)), _) => match &confirm.level {
+                _ if confirm.missing_options_hint().is_some() => " ".to_owned(),
+                ConfirmLevel::Key => "y".to_owned(),
+                ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name
+                    .strip_prefix(&confirm.prompt.typed)
+                    .map_or(ESCAPE.to_owned(), |rest| format!("{rest}\n")),
+            },
+            (Some(_), _) => ESCAPE.to_owned(),
+            (None, "resume") => "lN".to_owned(),
+            (None, "abort") => "lX".to_owned(),
+            (None, "roll") => {
+                let mut text = "1".to_owned();
+                for (row, node) in panes::node_keys(model).iter().enumerate() {
+                    if words.contains(&node.as_str()) != model.lists.nodes.marked.contains(node) {
+                        text += &format!("g{} ", "j".repeat(row));
+                    }
+                }
+                text + "R"
+            }
+            (None, verb) => format!(":{verb} {}\n", words[1]),
+        }
+    }
+
+    fn keys_for_run(&mut self, model: &Model) -> String {
+        let state = model.runs[0].decision_target().0.state;
+        let key = match (model.dialog(), state) {
+            (Some(Dialog::Step(_)), _) if self.dice.chance(10) => {
+                self.dice.pick(&["A", "A", "y", "K", "P", "X", ESCAPE])
+            }
+            // The user presses this key whether or not the dialog offers it.
+            (Some(Dialog::Step(dialog)), _) => return dialog.key().to_string(),
+            (Some(_), _) => ESCAPE,
+            (None, RunState::Failed) => self.dice.pick(&["5T", "5T", "5X"]),
+            (None, RunState::Waiting | RunState::Paused) => "5N",
+            (None, _) if self.dice.chance(2) => self.dice.pick(&["5N", "5T", "5A", "5P", "5X"]),
+            (None, _) => "",
+        };
+        key.to_owned()
+    }
+
+    /// Records what the console shows, for the invariants of the screen.
+    fn record_screen(&self, model: &Model) {
+        let world = &self.process.world;
+        for row in model.known.cluster.nodes.values() {
+            if matches!(node_phase(model, row), NodePhase::Rebooting(_))
+                && !has_journaled(world.dir.path(), &format!("reboot {}", row.name))
+            {
+                world.history.add(Fact::ShownRebootingWithoutIntent { node: row.name.to_string() });
+            }
+        }
+        let Some(Dialog::Step(_)) = model.dialog() else { return };
+        let mut frame = Buffer::empty(SCREEN);
+        view::draw(model, &mut frame, SCREEN);
+        let text: String = frame.content().iter().map(Cell::symbol).collect();
+        let (run, step) = model.runs[0].decision_target();
+        let is_first_request = step.is_some_and(|step| !run.steps[step].request_sent);
+        let sees_etcd = matches!(source_state(model, Source::Etcd), SourceState::Live(_));
+        if text.contains("R reboot") && is_first_request && sees_etcd {
+            world.reached.lock().insert("reboot prompt".to_owned());
+            world.history.add(Fact::OfferedReboot { node: run.nodes[0].to_string() });
+        }
+    }
+}
+
+impl TerminalControl for Operator {
+    fn observe(&mut self, msg: &Msg, model: &Model) {
+        match msg {
+            Msg::Run(event) => self.process.observe(event),
+            Msg::Tick(_) if !self.process.terminate.is_cancelled() => self.act(model),
+            _ => {}
+        }
+    }
+
+    fn shows_frames(&self) -> bool {
+        false
+    }
+
+    fn copy(&mut self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write_escapes(&mut self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn mark_frame(&mut self, _: FrameBoundary) -> io::Result<()> {
+        Ok(())
+    }
+}
