@@ -1,0 +1,34 @@
+# Drives the console by keys, in tmux.
+host_packages
+
+terminal() { tmux -S "$LAB_HOME/tmux.socket" "$@"; }
+shows() { terminal capture-pane -p | grep -Eq -- "$1"; }
+press() { # press KEYS PATTERN: once the screen matches. A dialog ignores keys for a moment after it opens.
+  local is_shown=; wait_for 180 shows "$2" && is_shown=yes
+  sleep 2; terminal capture-pane -p
+  [ "$is_shown" ] || fail "the console does not show: $2"
+  terminal send-keys "$1"
+}
+open_console() { # open_console COLUMNS ROWS STATE ARGUMENTS...: the session ends by itself if the scenario fails
+  terminal kill-server 2>/dev/null || :
+  enter env LANG=C.UTF-8 XDG_STATE_HOME="$LAB_HOME/home/$3" tmux -S "$LAB_HOME/tmux.socket" -f /dev/null new-session -d -x "$1" -y "$2" \
+    timeout --foreground 15m pitstop "${@:4}"
+}
+
+reach_reboot_prompt() { # reach_reboot_prompt NODE: opens a console, and confirms each step of a control-plane reboot before the request
+  rm -rf "$LAB_HOME/home/console"
+  open_console 80 24 console
+  press ":reboot $1" 'can lose 1'
+  terminal send-keys Enter
+  press "$1" 'checks passed'
+  terminal send-keys Enter
+  press y 'y snapshot'
+  press y 'y cordon'
+  press y 'y drain'
+  await 180 shows 'R reboot now'
+}
+finish_reboot() {
+  press R 'R reboot now'
+  press y 'y uncordon'
+  press q 'reboot done in'
+}
