@@ -7,6 +7,7 @@
 
 use pitstop::domain::plan::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
+use pitstop_testkit::permits;
 use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -180,7 +180,7 @@ impl Process {
                 tokio::spawn(async move { world.fail_member(&node, seconds, times).await });
             }
             Fault::OwnNodeFails { seconds } => {
-                drop(tokio::spawn(async move { world.cut_power(&node, seconds).await }))
+                tokio::spawn(async move { world.cut_power(&node, seconds).await });
             }
             Fault::ProgramFails => world.next_program_fails.store(true, Ordering::Relaxed),
             Fault::LostNodeReturns => world.sim.machine(&node).expect("a machine").power_on(),

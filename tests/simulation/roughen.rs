@@ -72,7 +72,7 @@ fn add_faults(case: &mut Case, dice: &mut Dice) {
     let cluster = &case.cluster;
     let process = &mut case.processes[0];
     let mut add = |step, after_ms, fault| {
-        process.faults.push(ScheduledFault { at: Trigger::Step(step, 1), after_ms, fault })
+        process.faults.push(ScheduledFault { at: Trigger::Step(step, 1), after_ms, fault });
     };
     if cluster.distribution == Distribution::Kubeadm && cluster.control_planes > 1 && dice.chance(30) {
         // A second after these steps, the next prompt is open.

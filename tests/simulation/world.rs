@@ -121,7 +121,7 @@ impl World {
                 }
                 match kind {
                     Disruption::Reboot => {
-                        expect_journaled(&world.history, world.dir.path(), format!("reboot {node}"))
+                        expect_journaled(&world.history, world.dir.path(), format!("reboot {node}"));
                     }
                     Disruption::Defragment => expect_journaled(
                         &world.history,
@@ -286,7 +286,7 @@ impl World {
                         namespace: "kube-system".into(),
                         name: "kube-scheduler-cp-1".into(),
                     })
-                    .await
+                    .await;
             }
             Mess::DeadWorker => last.power_off(),
             Mess::OldCordon => self.set_cordon(last.name(), true).await,

@@ -61,6 +61,7 @@ impl TestEnv {
     }
 
     /// Switches to host pods, with SSH disabled and with no etcd certificates or direct route to etcd.
+    #[must_use]
     pub fn via_pod(mut self) -> Self {
         let unreachable =
             Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::HostUnreachable.into()) }));

@@ -27,6 +27,8 @@ fn tick(model: &mut Model) {
 
 fn waiting_at(kinds: &[StepKind]) -> Model {
     let mut model = with_run(kinds);
+    let nodes = &mut model.known.cluster.nodes;
+    *nodes = nodes.values().map(|row| pitstop_domain::NodeRow { cordoned: true, ..row.clone() }).collect();
     model.setup.confirms_actions = true;
     tick(&mut model);
     model

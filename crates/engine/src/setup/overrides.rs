@@ -123,7 +123,7 @@ mod tests {
                 assert!(overrides.add(&name.into(), kind, "because").is_err(), "{name} at {kind:?}");
             }
         }
-        for name in ["control-planes", "static-pods"] {
+        for name in ["control-planes", "leaders"] {
             assert_eq!(overrides.add(&name.into(), StepKind::Recheck, "x"), Err(Unacceptable::ControlPlane));
         }
         assert_eq!(overrides.add(&"node".into(), StepKind::Verify, "x"), Err(Unacceptable::Node));
