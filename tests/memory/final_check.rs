@@ -1,5 +1,8 @@
 //! A disruptive request needs evidence from after its confirmation, and counts as sent only if it may have left.
 
+use pitstop::backend::dial::Dialer;
+use pitstop::backend::etcd::{Etcd, EtcdOptions};
+use pitstop::domain::RollOptions;
 use pitstop::domain::{Confirmation, Kind, Request, RunCommand, RunState, StepKind};
 use pitstop::engine::{CommandSpec, journal};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
@@ -132,4 +135,50 @@ async fn stop_during_the_repeated_check_leaves_no_pending_reboot() {
         driver.finish().await;
         assert_abort_returns_the_node(&env).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peer_without_an_etcd_member_must_show_that_it_is_still_up() {
+    let node = |number| {
+        format!(
+            "[[node]]\nname = 'cp-{number}'\nlabels = {{ 'microk8s.io/cluster' = 'true' }}\n\
+         without = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler']\n"
+        )
+    };
+    for (fails, reboots) in [(false, 1), (true, 0)] {
+        let mut env = TestEnv::new(&format!(
+            "[size]\ncontrol_planes = 3\nworkers = 1\n{}",
+            [1, 2, 3].map(node).concat()
+        ));
+        let unreachable =
+            Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::ConnectionRefused.into()) }));
+        env.backends.etcd = Some(Etcd::new(EtcdOptions::default(), unreachable, env.backends.hosts.clone()));
+        // In memory, the API servers cannot be probed one by one.
+        let request = Request { accept: [("api".to_owned(), "known".to_owned())].into(), ..reboot() };
+        let mut driver = User::new(&env.backends).automatic(false).begin(&request).await;
+        let confirm = RunCommand::Confirm(driver.confirm_until(StepKind::Reboot).await);
+        if fails {
+            env.sim.machine("cp-3").expect("a machine").power_off();
+        }
+        driver.send(confirm).await;
+        driver.finish().await;
+        assert_eq!(env.reboots("cp-2"), reboots);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn percentage_of_unavailable_workers_refers_to_those_of_the_roll() {
+    let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 4\n");
+    let options = RollOptions { max_unavailable: "50%".parse().expect("a limit"), ..RollOptions::default() };
+    let request = Request {
+        roll: Some(Box::new(options)),
+        ..Request::new(Kind::Roll, vec!["worker-1".into(), "worker-2".into()])
+    };
+    let mut backends = env.backends.clone();
+    backends.settings.service.patch =
+        Some(CommandSpec { argv: vec!["sleep".into(), "100".into()], timeout: MINUTE * 5 });
+    let mut driver = User::new(&backends).begin(&request).await;
+    driver.follow_for(MINUTE / 2).await;
+    env.sim.machine("worker-4").expect("a machine").power_off();
+    assert_eq!((driver.finish().await.0.state, env.reboots("worker-1")), (RunState::Failed, 0));
 }

@@ -140,3 +140,21 @@ async fn declared_reboot_is_recorded_on_the_node_and_not_repeated_by_a_resume() 
         "{warnings:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn run_that_stops_after_its_command_neither_repeats_it_nor_uncordons_early() {
+    let mut results = Vec::new();
+    for aborts in [false, true] {
+        let env = cluster(Behavior::RebootsUnseen(90));
+        let mut driver = roll(&env, &["worker-1"]).await;
+        driver.follow_for(Duration::from_secs(50)).await;
+        driver.run.cancel.cancel();
+        let (view, _) = driver.finish().await;
+        let record = pitstop::engine::journal::find(&env.backends.settings.state_dir, Some(view.id.as_str()))
+            .expect("a journal");
+        User::new(&env.backends).take_over(&record, aborts).await.expect("a takeover").finish().await;
+        sleep(Duration::from_mins(3)).await;
+        results.push((env.reboots("worker-1"), is_cordoned(&env, "worker-1").await));
+    }
+    assert_eq!(results, [(1, false), (1, true)]);
+}

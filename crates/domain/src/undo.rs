@@ -67,9 +67,15 @@ impl NodeHistory<'_> {
         self.is_reboot_requested() && !self.has_completed(StepKind::Verify)
     }
 
+    /// Returns whether a roll's command may have run, and the node has not been verified since. Even a command that
+    /// reports a failure may have started a reboot.
+    fn is_command_unverified(&self) -> bool {
+        self.steps(StepKind::Command).any(|view| view.request_sent) && !self.has_completed(StepKind::Verify)
+    }
+
     /// Returns whether an abort must leave the node cordoned, because nothing shows that it is fit for pods.
     fn must_stay_cordoned(&self) -> bool {
-        self.is_unverified() || self.verification_failure().is_some()
+        self.is_unverified() || self.is_command_unverified() || self.verification_failure().is_some()
     }
 
     /// Describes the checks that the node has failed since its return, unless it has passed them since.
@@ -330,6 +336,11 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
             if let Some(problems) = history.verification_failure() {
                 let description = format!(
                     "{node} failed its verification, so uncordon it only once this is fixed: {problems}"
+                );
+                leftovers.push(Leftover::from_description(description));
+            } else if history.is_command_unverified() {
+                let description = format!(
+                    "{node} was not verified after its command; uncordon it only once it is Ready and no reboot is pending"
                 );
                 leftovers.push(Leftover::from_description(description));
             } else if history.is_unverified() {

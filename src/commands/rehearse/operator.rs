@@ -12,6 +12,7 @@ use crate::domain::{
     RunCommand, RunEvent, RunState, StepState,
 };
 use crate::engine::Backends;
+use crate::engine::PlanInput;
 use crate::engine::resolve;
 use crate::engine::session::Proposal;
 use crate::engine::session::{self, Attendant, Launch};
@@ -53,7 +54,10 @@ struct AutoOperator<'a> {
 pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> Result<SimulatedRun, Failure> {
     let backends = &sim.backends;
     let policy = Policy { context: backends.settings.context.clone(), ..Policy::default() };
-    let prepared = Box::pin(prepare(backends, &policy, request, &Caller::Unattended)).await?;
+    // A rehearsal has an operator, and can take place outside a maintenance window.
+    let caller =
+        Caller::Confirmed { cluster: Box::new(PlanInput::fetch(backends).await?.cluster), runs: Vec::new() };
+    let prepared = Box::pin(prepare(backends, &policy, request, &caller)).await?;
     let admitted = Proposal::begin(&prepared)?.grant(&policy, Confirmation::Flag { context: None })?;
     let store = sim.cluster.store().clone();
     let (stop, stopped) = oneshot::channel();

@@ -143,7 +143,12 @@ async fn wait_for_peers(
     loop {
         let mut started = now();
         if matches!(disruption, Disruption::Service | Disruption::Removal) {
-            recheck::recheck_if_stale(ctx).await?;
+            if disruption == Disruption::Removal {
+                // Only the full checks show that the node is still lost.
+                recheck::run_recheck(ctx).boxed().await?;
+            } else {
+                recheck::recheck_if_stale(ctx).await?;
+            }
             started = ctx.checkpoint().rechecked.unwrap_or_else(now);
         }
         let read = now();
@@ -165,6 +170,10 @@ async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<
         GateInput::fetch_peers(ctx.backends(), ctx.node()?, gates::pre_service_purpose(ctx)).await;
     input.is_control_plane = is_control_plane;
     input.sibling_nodes = ctx.shared.siblings();
+    if is_control_plane && let Some(peer) = input.find_silent_peer(ctx.backends()).boxed().await {
+        let failure = failure!(Denied, "control-plane node {peer} has stopped sending heartbeats");
+        return Ok(Some(failure.with_hint(format!("recover {peer}, then retry"))));
+    }
     if disruption != Disruption::Removal {
         // In this order, a node that is still cordoned cannot have received pods since they were listed.
         let empty = residual::ensure_empty(ctx).await;

@@ -69,12 +69,7 @@ pub(super) fn rebooting_command(ctx: &StepContext) -> Result<Option<CommandSpec>
 /// Runs the check of the roll's command after the reboot that it has caused, if there is such a check.
 pub(super) async fn check_after_reboot(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
     let Some(RollAction::Command(name)) = ctx.shared.plan.roll_action() else { return Ok(()) };
-    let Some(check) = ctx.settings().service.checks.get(name) else { return Ok(()) };
-    let argv = local::expand_template(
-        &fill_position(check, position(ctx)),
-        row.name.as_str(),
-        row.address.as_deref(),
-    )?;
+    let Some(argv) = check_command(ctx, name, row)? else { return Ok(()) };
     ctx.extend(CHECK_TIMEOUT);
     let checked = run_post_check(ctx, name, &argv).await;
     checked.map_err(|failure| failure.with_hint("see the log for its output; a retry reruns only the check"))
@@ -86,21 +81,46 @@ fn position(ctx: &StepContext) -> Option<&RollPosition> {
 
 const NO_CHANGE_MESSAGE: &str = "no change detected in Node object, boot ID, kubelet, kernel or OS image";
 
-/// Runs the command, waits for the node to be Ready and then runs the command's check, if it has one.
+/// Runs the command, waits until the node is back and then runs the command's check, if it has one.
 pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let (name, command) = configured_command(ctx)?;
-    ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
-    let row = ctx.fetch_node(node).await?;
-    let position = position(ctx);
-    let fill = |argv: &[String]| {
-        local::expand_template(&fill_position(argv, position), node.as_str(), row.address.as_deref())
+    let checkpoint = ctx.checkpoint();
+    let (before, when) = match checkpoint.node.filter(|_| checkpoint.awaits_return) {
+        Some(before) => (before, "before the resume".to_owned()),
+        None => {
+            let before = ctx.fetch_node(node).await?;
+            let took = Box::pin(execute(ctx, &name, &command, &before)).await?;
+            (before, format!("after {}", format_duration(took)))
+        }
     };
+    let finish = async {
+        let row = Box::pin(wait_until_back(ctx, &before)).await?;
+        let changed = record_node_changes(ctx, &row)?.unwrap_or_default();
+        if let Some(argv) = check_command(ctx, &name, &before)? {
+            run_post_check(ctx, &name, &argv).await?;
+        }
+        Ok(Outcome::Done(format!("{name} succeeded {when}; {node} is Ready; {changed}")))
+    };
+    let result = finish.await;
+    ctx.save(|checkpoint| checkpoint.awaits_return = false)?;
+    result
+}
+
+/// Runs the command once, and returns how long it took to succeed.
+async fn execute(
+    ctx: &StepContext,
+    name: &str,
+    command: &CommandSpec,
+    row: &NodeRow,
+) -> Result<Duration, Failure> {
+    ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
     // Rerun the guard, whose result may have changed during the drain.
     run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone()).await?;
-    let argv = fill(&command.argv)?;
-    let check = ctx.settings().service.checks.get(&name).map(|check| fill(check)).transpose()?;
-    let change = Change::Command { node: node.clone(), name: name.clone() };
+    let argv = expand(ctx, &command.argv, row)?;
+    // A check that cannot be expanded must stop the command.
+    check_command(ctx, name, row)?;
+    let change = Change::Command { node: row.name.clone(), name: name.to_owned() };
     ctx.permit().check(&change)?;
     // Keep the node state from before the first attempt as the baseline for retries.
     ctx.save(|checkpoint| {
@@ -108,19 +128,28 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     })?;
     let checked = clearance::check(ctx, Disruption::Service).await?;
     let started = Instant::now();
-    let on_exit = |checkpoint: &mut Checkpoint, _| checkpoint.serviced = Some(name.clone());
+    let on_exit = |checkpoint: &mut Checkpoint, status| {
+        checkpoint.serviced = Some(name.to_owned());
+        checkpoint.awaits_return = status == 0;
+    };
     let status = run_journaled(ctx, &change, Some(checked), &argv, command.timeout, on_exit).await?;
     if status != 0 {
         return Err(failure!(Refused, "{name} exited with status {status}")
             .with_hint("see the log for its output; a retry reruns it"));
     }
-    let elapsed = format_duration(started.elapsed());
-    let row = Box::pin(wait_until_back(ctx, &row)).await?;
-    let changed = record_node_changes(ctx, &row)?.unwrap_or_default();
-    if let Some(argv) = check {
-        run_post_check(ctx, &name, &argv).await?;
-    }
-    Ok(Outcome::Done(format!("{name} succeeded after {elapsed}; {node} is Ready; {changed}")))
+    Ok(started.elapsed())
+}
+
+fn expand(ctx: &StepContext, argv: &[String], row: &NodeRow) -> Result<Vec<String>, Failure> {
+    Ok(local::expand_template(
+        &fill_position(argv, position(ctx)),
+        row.name.as_str(),
+        row.address.as_deref(),
+    )?)
+}
+
+fn check_command(ctx: &StepContext, name: &str, row: &NodeRow) -> Result<Option<Vec<String>>, Failure> {
+    ctx.settings().service.checks.get(name).map(|check| expand(ctx, check, row)).transpose()
 }
 
 const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
@@ -266,7 +295,7 @@ fn configured_command(ctx: &StepContext) -> Result<(String, CommandSpec), Failur
 }
 
 /// Returns how long a node is observed if it shows no new boot after its command, which may have scheduled one unseen.
-pub(crate) fn observation_period(timing: &Timing) -> Duration {
+fn observation_period(timing: &Timing) -> Duration {
     timing.verify_interval * 12
 }
 

@@ -88,6 +88,9 @@ pub struct Checkpoint {
     pub command_started: Option<Stamp>,
     /// The roll's command that ran for the node instead of a reboot.
     pub serviced: Option<String>,
+    /// Whether that command has succeeded and the node is not back yet. A resume then only continues to wait.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_return: bool,
     pub changed: Option<String>,
     pub member_before: Option<MemberBefore>,
     /// Whether the step that transfers etcd leadership has run. If so, the node must not be the leader when it goes

@@ -79,7 +79,7 @@ fn is_on_leaving_node(input: &GateInput, address: &str) -> bool {
     leaving.is_some() && node_by_address(input, address).map(|row| &row.name) == leaving
 }
 
-fn node_by_address<'a>(input: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
+pub(super) fn node_by_address<'a>(input: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     input.cluster.nodes.values().find(|row| row.address.as_deref() == Some(host))
 }

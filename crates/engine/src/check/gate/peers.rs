@@ -5,7 +5,8 @@ use crate::setup::settings::Backends;
 use futures::FutureExt as _;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Failure, Gate, GateId, NodeName};
+use pitstop_domain::{Failure, Gate, GateId, NodeName, NodeRow};
+use tokio::time::Instant;
 
 impl GateInput {
     /// Reads only the nodes and their heartbeats.
@@ -23,6 +24,40 @@ impl GateInput {
             other_store: backends.datastore().other().map(str::to_owned),
             ..Self::new(purpose, &backends.settings, cluster, clock.unwrap_or_else(|_| now()))
         }
+    }
+
+    /// Returns a control-plane node that shows no sign of life from now on, among those for which etcd cannot vouch.
+    ///
+    /// A response of its API server is such a sign. If that cannot be reached from here, this waits for its next heartbeat.
+    pub(crate) async fn find_silent_peer(&self, backends: &Backends) -> Option<NodeName> {
+        let has_member = |node| self.other_store.is_none() && self.cluster.hosts_etcd(node);
+        let mut peers: Vec<&NodeRow> = self.cluster.control_planes().collect();
+        peers.retain(|row| self.node.as_ref() != Some(&row.name) && row.is_ready() && !has_member(&row.name));
+        if peers.is_empty() {
+            return None;
+        }
+        let (_, servers) = backends.cluster.probe_api_servers().boxed().await;
+        for (address, result) in servers.unwrap_or_default() {
+            if let (Some(host), Ok(_)) = (super::cluster::node_by_address(self, &address), result) {
+                peers.retain(|row| row.name != host.name);
+            }
+        }
+        let timing = &backends.settings.timing;
+        let deadline = Instant::now() + timing.stale_after / 2;
+        for peer in peers {
+            while !backends
+                .cluster
+                .fetch_node(&peer.name)
+                .await
+                .is_ok_and(|row| row.heartbeat != peer.heartbeat)
+            {
+                if Instant::now() >= deadline {
+                    return Some(peer.name.clone());
+                }
+                tokio::time::sleep(timing.poll / 2).await;
+            }
+        }
+        None
     }
 
     /// Adds one sample of etcd, taken now.

@@ -236,6 +236,10 @@ impl Record {
             });
         }
         self.has_node_reboot_pending
+            || self.checkpoint.awaits_return
+                && is_announced(
+                    |change| if let Change::Command { node, .. } = change { Some(node) } else { None },
+                )
             || self.checkpoint.reboot_requested.is_some()
                 && is_announced(|change| if let Change::Reboot(node) = change { Some(node) } else { None })
     }
