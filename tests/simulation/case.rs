@@ -76,6 +76,8 @@ pub enum Mess {
     EmptyDir,
     /// Its pods take longer to start than a node takes to reboot.
     SlowApplication,
+    /// The users have configured a safeguard that cannot take effect.
+    BrokenSafeguard,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

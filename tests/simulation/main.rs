@@ -5,6 +5,7 @@
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
+mod admission;
 mod case;
 mod compare;
 mod console;

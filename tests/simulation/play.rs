@@ -107,7 +107,9 @@ pub fn play(case: &Case) -> Played {
         stage.recover().await;
         let history = final_history(&stage.world);
         let reached = stage.world.reached.lock().clone();
-        Played { violations: invariants::check(&history), history, reached }
+        let mut played = Played { violations: invariants::check(&history), history, reached };
+        played.violations.extend(crate::admission::check(case, &played));
+        played
     });
     played.unwrap_or_else(|_| panic!("this case panicked:\n{}", case.to_toml()))
 }

@@ -1,11 +1,12 @@
 //! The hooks, commands, provisioner and BMCs that users have configured, played in virtual time.
 
-use crate::case::CommandEffect;
+use crate::case::{CommandEffect, Mess};
 use crate::world::World;
 use futures::FutureExt as _;
 use pitstop::backend::Bmc;
 use pitstop::backend::power::{PasswordSource, Protocol};
 use pitstop::backend::substitute::substitute_on_thread;
+use pitstop::domain::{Failure, FailureKind};
 use pitstop::engine::CommandSpec;
 use pitstop::engine::service::ServiceOptions;
 use pitstop::engine::setup::health_options::HealthCheck;
@@ -39,6 +40,9 @@ pub fn configure_hooks(service: &mut ServiceOptions) {
 pub fn configure(service: &mut ServiceOptions, world: &World) {
     if world.spec.hooks {
         configure_hooks(service);
+    }
+    if world.spec.mess == Some(Mess::BrokenSafeguard) {
+        service.defects.push(Failure::new(FailureKind::Denied, "a health check applies to no context"));
     }
     if !world.spec.programs {
         return;

@@ -52,6 +52,7 @@ fn add_mess(case: &mut Case, dice: &mut Dice) {
         Mess::OldCordon,
         Mess::EmptyDir,
         Mess::SlowApplication,
+        Mess::BrokenSafeguard,
     ]);
     cluster.mess = Some(mess);
     match mess {
@@ -64,7 +65,7 @@ fn add_mess(case: &mut Case, dice: &mut Dice) {
                 }
             }
         }
-        Mess::CrashingScheduler | Mess::SlowApplication => {}
+        Mess::CrashingScheduler | Mess::SlowApplication | Mess::BrokenSafeguard => {}
     }
 }
 

@@ -134,9 +134,6 @@ impl World {
                 world.history.add(Fact::Disruption { node: node.clone(), kind });
             });
         }
-        if spec.distribution != Distribution::Kubeadm {
-            world.history.add(Fact::WithoutEtcd);
-        }
         world.history.add(Fact::StabilityWindow(Duration::from_secs(30)));
         if let Some(mess) = spec.mess {
             world.make_mess(mess).await;
@@ -290,7 +287,7 @@ impl World {
             }
             Mess::DeadWorker => last.power_off(),
             Mess::OldCordon => self.set_cordon(last.name(), true).await,
-            Mess::EmptyDir | Mess::SlowApplication => {}
+            Mess::EmptyDir | Mess::SlowApplication | Mess::BrokenSafeguard => {}
         }
         self.reached.lock().insert(format!("mess {mess:?}"));
         tokio::time::sleep(Duration::from_mins(if mess == Mess::DeadWorker { 7 } else { 1 })).await;

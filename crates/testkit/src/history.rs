@@ -176,8 +176,6 @@ pub enum Fact {
     ShownRebootingWithoutIntent {
         node: String,
     },
-    /// The cluster has no etcd that pitstop could query, so only heartbeats show that a control-plane node has failed.
-    WithoutEtcd,
     /// A node with an etcd member is being disrupted, and no user has a valid snapshot.
     NoSnapshot {
         node: String,

@@ -1,6 +1,6 @@
 //! The invariants of snapshots, verification and application recovery, and of what the console shows.
 
-use super::{Checker, Since, UNSEEN_BY_HEARTBEAT};
+use super::{Checker, Since};
 use crate::history::{Goal, MachineState, ProcessNumber, RunNumber};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,6 @@ const CONSOLE_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Evidence {
-    pub lacks_etcd: bool,
     pub is_undisturbed: bool,
     pub is_application_whole: BTreeMap<String, bool>,
     /// How long a rebooted node must have been up before its uncordon.
@@ -21,10 +20,6 @@ pub(super) struct Evidence {
 }
 
 impl Checker {
-    pub(super) fn is_peer_failure_seen(&self, since: Duration) -> bool {
-        if self.evidence.lacks_etcd { self.now > since + UNSEEN_BY_HEARTBEAT } else { self.is_seen(since) }
-    }
-
     pub(super) fn update_machine(&mut self, name: String, state: MachineState) {
         self.note_stability(&name);
         if state.is_serving {
@@ -93,7 +88,6 @@ impl Checker {
             *name != node && state.is_control_plane && !state.is_up && self.now > *since + CONSOLE_DELAY
         };
         if self.machines[node].0.is_control_plane
-            && !self.evidence.lacks_etcd
             && let Some((other, _)) = self.machines.iter().find(is_down)
         {
             self.violate(

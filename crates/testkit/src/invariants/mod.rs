@@ -12,8 +12,6 @@ use std::time::Duration;
 
 /// A fault that is younger than this may have arrived after the final check.
 const UNSEEN: Duration = Duration::from_secs(3);
-/// The same for a change that only heartbeats show.
-const UNSEEN_BY_HEARTBEAT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
@@ -144,7 +142,6 @@ impl Checker {
                 self.evidence.is_application_whole.insert(name, ready >= desired);
             }
             Fact::Undisturbed(is_undisturbed) => self.evidence.is_undisturbed = is_undisturbed,
-            Fact::WithoutEtcd => self.evidence.lacks_etcd = true,
             Fact::Ran(program) => self.check_program(program),
             Fact::Removed { node, is_member } => self.check_removal(&node, is_member),
             Fact::Confirmed { run, goal, nodes, max_unavailable } => {
@@ -310,9 +307,7 @@ impl Checker {
             }
         } else if let Some((other, _)) = peers.clone().find(|(name, _)| self.is_rebooting(name)) {
             self.violate("control-plane/pending-reboot", format!("{action} on {node} while {other} reboots"));
-        } else if let Some((other, _)) =
-            peers.find(|(_, peer)| !peer.0.is_up && self.is_peer_failure_seen(peer.1))
-        {
+        } else if let Some((other, _)) = peers.find(|(_, peer)| !peer.0.is_up && self.is_seen(peer.1)) {
             self.violate(
                 &format!("control-plane/{action}"),
                 format!("{action} on {node} while {other} is down"),

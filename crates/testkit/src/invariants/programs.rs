@@ -102,7 +102,7 @@ impl Checker {
 
     fn check_is_lost(&mut self, node: &str, action: &str) {
         let Since(machine, since) = &self.machines[node];
-        if machine.is_up && self.now > *since + super::UNSEEN_BY_HEARTBEAT {
+        if machine.is_up && self.is_seen(*since) {
             self.violate("lost/running", format!("{node} is {action} although it is running"));
         }
     }

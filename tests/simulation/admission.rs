@@ -1,0 +1,86 @@
+//! The invariants that depend on what a case asks for: every front end refuses the same requests, and completes the safe ones.
+
+use crate::case::{
+    Case, Cluster, Distribution, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Trigger, User,
+};
+use crate::play::{Played, play};
+use pitstop::domain::StepKind;
+use pitstop_testkit::history::Fact;
+use pitstop_testkit::invariants::Violation;
+use std::time::Duration;
+
+/// One of these steps follows a preflight that has passed.
+const AFTER_PREFLIGHT: [StepKind; 2] = [StepKind::Backup, StepKind::Predict];
+
+fn has_started(played: &Played) -> bool {
+    AFTER_PREFLIGHT.iter().any(|step| played.reached.contains(&format!("step {step:?}")))
+}
+
+pub fn check(case: &Case, played: &Played) -> Option<Violation> {
+    let violation = |class: &str, detail: &str| Violation {
+        at: Duration::ZERO,
+        class: class.into(),
+        detail: detail.into(),
+    };
+    if case.cluster.mess == Some(Mess::BrokenSafeguard) && has_started(played) {
+        return Some(violation("admission/safeguard", "a run has started without one of its safeguards"));
+    }
+    let has_fault = played.reached.iter().any(|item| item.starts_with("fault "));
+    let is_complete = played
+        .history
+        .iter()
+        .any(|entry| matches!(&entry.fact, Fact::Reported { process: 0, report } if report.is_complete));
+    (must_complete(case) && !has_fault && !is_complete)
+        .then(|| violation("progress/incomplete", "a safe run without a fault has not completed"))
+}
+
+/// Returns whether the first request is safe, and nothing but a fault could stop it.
+fn must_complete(case: &Case) -> bool {
+    let (first, cluster) = (&case.processes[0], &case.cluster);
+    let is_safe = match cluster.mess {
+        Some(Mess::BrokenSafeguard | Mess::CrashingScheduler) => false,
+        // In memory, their API servers cannot be probed, and no pod vouches for them.
+        _ => cluster.distribution == Distribution::Kubeadm || cluster.control_planes == 1,
+    };
+    // A user may abort, a Job may hand over, and the awaited pods never finish.
+    is_safe
+        && first.front_end == FrontEnd::Yes
+        && !first.command.contains("--wait-for-pods")
+        && case.processes.iter().all(|it| !it.overlaps)
+}
+
+#[test]
+fn every_front_end_admits_and_refuses_the_same_requests() {
+    let requests = [
+        ("reboot cp-2", None, true),
+        ("reboot cp-2", Some(Mess::BrokenSafeguard), false),
+        ("reboot cp-2", Some(Mess::CrashingScheduler), false),
+        ("reboot cp-1", Some(Mess::CrashingScheduler), true),
+        ("reboot worker-1", Some(Mess::CrashingScheduler), false),
+        ("reboot worker-1", Some(Mess::DeadWorker), true),
+        ("reboot worker-3", Some(Mess::DeadWorker), false),
+        ("roll worker-1 worker-2", Some(Mess::OldCordon), true),
+        ("roll worker-1 worker-2", Some(Mess::BrokenSafeguard), false),
+        ("drain worker-1", Some(Mess::BrokenSafeguard), false),
+    ];
+    let stop = AFTER_PREFLIGHT.map(|step| ScheduledFault {
+        at: Trigger::Step(step, 1),
+        after_ms: 0,
+        fault: Fault::Interrupt,
+    });
+    for (command, mess, is_admitted) in requests {
+        for front_end in [FrontEnd::Yes, FrontEnd::Job, FrontEnd::Console] {
+            let cluster = Cluster { control_planes: 3, workers: 3, mess, ..Cluster::default() };
+            let process =
+                Invocation { front_end, faults: stop.to_vec(), ..Invocation::new(command, User::First) };
+            let played =
+                play(&Case { seed: 1, violates: None, resumes: false, cluster, processes: vec![process] });
+            assert_eq!(
+                has_started(&played),
+                is_admitted,
+                "{command}, {mess:?}, {front_end:?}\n{}",
+                played.transcript()
+            );
+        }
+    }
+}
