@@ -54,6 +54,9 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
     if is_skipped_by_user || step.step.not_applicable.is_some() {
         return OnResume::Keep;
     }
+    if view.has_nodes_left() && is_reopened(view, step.step.kind) {
+        return OnResume::Recheck;
+    }
     let node_steps = |kind: StepKind| {
         steps.iter().filter(move |other| other.step.kind == kind && other.step.node == step.step.node)
     };
@@ -79,6 +82,50 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
         _ => false,
     };
     if is_needed { OnResume::Recheck } else { OnResume::Keep }
+}
+
+/// The steps that precede the nodes of a roll, each with the step that ends its effect.
+const BRACKETS: [(StepKind, StepKind); 3] = [
+    (StepKind::Lock, StepKind::Unlock),
+    (StepKind::Before, StepKind::After),
+    (StepKind::Taint, StepKind::Untaint),
+];
+
+/// With `--keep-going`, a roll runs its last steps although a node has failed. The retry of that node needs the lock, the
+/// hooks and the final check again.
+fn is_reopened(view: &RunView, kind: StepKind) -> bool {
+    let has_started = |kind| {
+        view.steps
+            .iter()
+            .any(|step| step.step.kind == kind && step.attempts > 0 && step.state != StepState::Pending)
+    };
+    match kind {
+        StepKind::Lock | StepKind::Components | StepKind::Untaint | StepKind::After | StepKind::Unlock => {
+            true
+        }
+        StepKind::Before => has_started(StepKind::After),
+        _ => false,
+    }
+}
+
+impl RunView {
+    fn has_nodes_left(&self) -> bool {
+        self.steps.iter().any(|step| step.step.kind == StepKind::NodeRun && !step.state.is_done_or_skipped())
+    }
+
+    /// Makes the counterpart of a repeated step due again, so that it runs even if this process dies after the last node.
+    pub(crate) fn reopen_counterpart(&mut self, started: usize) {
+        let kind = self.steps.get(started).map(|step| step.step.kind);
+        let Some((_, counterpart)) = BRACKETS.iter().find(|(first, _)| Some(*first) == kind) else { return };
+        if !self.has_nodes_left() {
+            return;
+        }
+        for step in &mut self.steps {
+            if step.state.is_done() && [*counterpart, StepKind::Components].contains(&step.step.kind) {
+                step.state = StepState::Pending;
+            }
+        }
+    }
 }
 
 /// Repeats the `before` hooks that still have a node to protect. Use it if their `after` hooks may have run unrecorded.

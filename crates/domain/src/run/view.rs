@@ -373,6 +373,7 @@ impl RunView {
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;
                 self.update_step(*step, |view| view.start(event.at, *attempt));
+                self.reopen_counterpart(*step);
             }
             RunChange::Progressed { step, progress } => {
                 self.update_step(*step, |view| view.progress = Some(progress.clone()));

@@ -15,7 +15,8 @@ const REQUEST_LIFETIME: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub struct Doubts {
-    /// Whether someone else has released the run's lock. They may have aborted the run, which runs its `after` hooks.
+    /// Whether someone whose record is missing has taken or released the run's lock. They may have aborted the run, which
+    /// runs its `after` hooks.
     pub(crate) may_be_undone: AtomicBool,
     /// The nodes whose conditions could not be removed.
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,

@@ -43,9 +43,10 @@ pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
     Step { node: node.cloned(), timeout: SHORT_TIMEOUT, ..Step::new(StepKind::Clear, what, command) }
 }
 
-/// Returns whether an earlier process of this run has left the lock assigned to it.
-pub(crate) async fn is_assigned_to_run(ctx: &StepContext) -> Result<bool, Failure> {
-    Ok(fetch_lease(ctx).await?.is_some_and(|lease| lease.run.as_ref() == Some(&ctx.shared.run)))
+/// Returns the holder of the lock, if that is assigned to this run.
+pub(crate) async fn fetch_holder_for_run(ctx: &StepContext) -> Result<Option<String>, Failure> {
+    let lease = fetch_lease(ctx).await?.filter(|lease| lease.run.as_ref() == Some(&ctx.shared.run));
+    Ok(lease.map(|lease| lease.holder))
 }
 
 async fn fetch_lease(ctx: &StepContext) -> Result<Option<LeaseRow>, Failure> {

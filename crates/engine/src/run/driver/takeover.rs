@@ -10,7 +10,7 @@ use crate::context::roll_context::RollContext;
 use crate::setup::backoff::backoff_delay;
 use crate::setup::cancel::unless_cancelled;
 use crate::setup::settings::{Backends, Settings};
-use crate::step::lock::is_assigned_to_run;
+use crate::step::lock::fetch_holder_for_run;
 use crate::store::event_log::EventLog;
 use crate::store::journal::Record;
 use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin};
@@ -163,7 +163,7 @@ fn take_over(
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;
-        let locked = driver.reacquire_lock(is_left_by_job).await;
+        let locked = driver.reacquire_lock(&record.last_header().holder, is_left_by_job).await;
         let owns_run = locked.is_ok();
         if owns_run && aborts && (record.is_imported() || record.checkpoint.locked.is_some()) {
             // The run may have released its lock, and others would continue a copy that does not show the abort.
@@ -243,13 +243,16 @@ impl Driver {
     /// Reacquires the lock that an earlier process of this run held, before anything is changed.
     ///
     /// That process may only be suspended, and losing the lock is how it detects the takeover.
-    async fn reacquire_lock(&self, is_left_by_job: bool) -> Result<(), Failure> {
+    async fn reacquire_lock(&self, last_holder: &str, is_left_by_job: bool) -> Result<(), Failure> {
         let plan = &self.shared.plan;
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
         let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
         let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return Ok(()) };
         let acquire = tokio::time::timeout(API_TIMEOUT, async {
-            if is_assigned_to_run(&ctx).await? {
+            if let Some(holder) = fetch_holder_for_run(&ctx).await? {
+                if holder != last_holder {
+                    self.shared.doubts.may_be_undone.store(true, Ordering::Relaxed);
+                }
                 // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
                 crate::run::dispatch::execute(&ctx).await?;
             } else if !is_left_by_job
