@@ -68,6 +68,12 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             let first = *passed_since.get_or_insert_with(Instant::now);
             if steady.is_some() && began >= first + interval && unproven.is_none() {
                 if let Some((evidence, row)) = evidence.as_mut().zip(input.target())
+                    && depends_on_heartbeats(ctx, &input, row)
+                    && timer.take_heartbeat_gap(row, ctx.settings().timing.ready_window())
+                {
+                    evidence.discard_heartbeat(row);
+                }
+                if let Some((evidence, row)) = evidence.as_mut().zip(input.target())
                     && let Some(missing) = evidence.find_missing(ctx.backends().ssh_hosts_of(row), row).await
                 {
                     ctx.set_status(missing.describe(row));
@@ -99,6 +105,17 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     }
 }
 
+/// Returns whether a node that has rebooted shows no other sign of life, through SSH or its etcd member.
+fn depends_on_heartbeats(ctx: &StepContext, input: &GateInput, row: &NodeRow) -> bool {
+    let has_member = input.etcd.is_some() && input.cluster.hosts_etcd(&row.name);
+    has_rebooted(ctx, row) && !has_member && ctx.backends().ssh_hosts_of(row).is_none()
+}
+
+fn has_rebooted(ctx: &StepContext, row: &NodeRow) -> bool {
+    let checkpoint = ctx.checkpoint();
+    checkpoint.boot_before.or(checkpoint.boot_at_start).is_some_and(|before| before != row.boot_id)
+}
+
 /// Records that the node is verified and returns the step's outcome.
 async fn conclude(
     ctx: &StepContext,
@@ -123,6 +140,9 @@ struct ReadyTimer {
     since: Instant,
     boot_id: Option<String>,
     transition: Option<Stamp>,
+    /// The first heartbeat that was read since the timer started.
+    first_heartbeat: Option<Stamp>,
+    is_gap_taken: bool,
 }
 
 impl ReadyTimer {
@@ -131,7 +151,13 @@ impl ReadyTimer {
     /// If that step ran in this process, `seen` is that boot's ID and the time from which the node counts as Ready.
     fn new(transition: Option<Stamp>, seen: Option<(String, Instant)>) -> Self {
         let (boot_id, since) = seen.unzip();
-        Self { since: since.unwrap_or_else(Instant::now), boot_id, transition }
+        Self {
+            since: since.unwrap_or_else(Instant::now),
+            boot_id,
+            transition,
+            first_heartbeat: None,
+            is_gap_taken: false,
+        }
     }
 
     /// Restarts the timer if the node is not Ready, changed its Ready condition, or booted again.
@@ -140,8 +166,17 @@ impl ReadyTimer {
         let has_booted = self.boot_id.replace(node.boot_id.clone()).is_some_and(|last| last != node.boot_id);
         let has_changed = std::mem::replace(&mut self.transition, node.ready_since) != node.ready_since;
         if has_booted || has_changed || !node.is_ready() {
-            self.since = Instant::now();
+            (self.since, self.first_heartbeat, self.is_gap_taken) = (Instant::now(), None, false);
         }
+        self.first_heartbeat = self.first_heartbeat.or(node.heartbeat);
+    }
+
+    /// Returns `true`, once, if the node's heartbeats do not cover `window`. It may then have died while still Ready.
+    fn take_heartbeat_gap(&mut self, node: &NodeRow, window: Duration) -> bool {
+        // The Ready condition, which counts as a heartbeat, follows the first renewal of the Lease by about this much.
+        const TOLERANCE: Duration = Duration::from_secs(3);
+        let covered = node.heartbeat.zip(self.first_heartbeat).map(|(last, first)| last.since(first));
+        covered.unwrap_or_default() + TOLERANCE < window && !std::mem::replace(&mut self.is_gap_taken, true)
     }
 }
 
@@ -172,9 +207,7 @@ fn remaining_stability_wait(
         _ => (ctx.settings().timing.ready_window(), "it just came back"),
     };
     // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
-    let boot_before = checkpoint.boot_before.or(checkpoint.boot_at_start);
-    let has_rebooted = boot_before.is_some_and(|before| before != row.boot_id);
-    let reported = row.ready_since.filter(|_| !has_rebooted).map(|since| input.clock.since(since));
+    let reported = row.ready_since.filter(|_| !has_rebooted(ctx, row)).map(|since| input.clock.since(since));
     let ready_for = observed.max(reported.unwrap_or_default());
     let remaining = required.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
     let (node, ready_for, required) = (&row.name, format_duration(ready_for), format_duration(required));
