@@ -3,7 +3,7 @@
 //!
 //! pitstop's time includes reading the file back from disk and verifying it, which `etcdctl` does not do.
 
-#![expect(clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
+#![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
 use pitstop::domain::plan::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};

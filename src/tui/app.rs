@@ -130,7 +130,8 @@ where
 {
     async fn run<S: Stream<Item = io::Result<Event>>>(&mut self, input: S) -> io::Result<()> {
         let mut input = pin!(input.fuse());
-        let mut signals = ShutdownSignals::new()?;
+        // A handler lasts as long as its process, which a console without a terminal does not own.
+        let mut signals = self.control.shows_frames().then(ShutdownSignals::new).transpose()?;
         let mut has_input = true;
         while !self.executor.is_finished() {
             self.draw_if_due();
@@ -147,7 +148,7 @@ where
                     }
                 }
                 result = wait_for_shell(&mut self.node_shell), if self.node_shell.is_some() => self.handle_shell_exit(result),
-                force = signals.next() => {
+                force = wait_for_signal(&mut signals) => {
                     // While a node shell is open, Ctrl-C is meant for the shell.
                     if force || self.node_shell.is_none() {
                         input::set_signal_state(input::SignalState::Received);
@@ -438,6 +439,13 @@ fn trace_line(line: &LogLine) {
 async fn wait_for_shell(shell: &mut Option<NodeShell>) -> Result<(), Failure> {
     match shell {
         Some(shell) => shell.wait().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn wait_for_signal(signals: &mut Option<ShutdownSignals>) -> bool {
+    match signals {
+        Some(signals) => signals.next().await,
         None => std::future::pending().await,
     }
 }

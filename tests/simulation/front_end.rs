@@ -100,7 +100,8 @@ async fn run_with_yes(process: &Process, backends: Backends, command: &str) -> R
     if args.target.kind == Action::Run(Kind::Resolve) {
         // The names of pods are random, so a case cannot state one.
         let pods = process.world.sim.store().list(&PODS, Some("shop"));
-        let mut names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
+        let running = pods.iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+        let mut names = running.filter_map(|pod| pod["metadata"]["name"].as_str());
         let pods = vec![format!("shop/{}", names.find(|name| name.starts_with("ledger-")).expect("a pod"))];
         let budgets = args.target.nodes;
         let args = ResolveArgs { budgets, remedy: args.remedy, pods, ..ResolveArgs::default() };

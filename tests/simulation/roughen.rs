@@ -1,6 +1,8 @@
 //! Brings a generated case closer to real use: the console, an untidy cluster, longer rolls and partial failures.
 
-use crate::case::{Case, CommandEffect, Distribution, Fault, FrontEnd, Mess, ScheduledFault, Trigger};
+use crate::case::{
+    Case, CommandEffect, Distribution, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Trigger,
+};
 use crate::generate::Dice;
 use pitstop::domain::StepKind;
 
@@ -11,6 +13,7 @@ pub fn roughen(mut case: Case) -> Case {
     add_mess(&mut case, dice);
     add_faults(&mut case, dice);
     use_console(&mut case, dice);
+    add_absence(&mut case, dice);
     case
 }
 
@@ -90,6 +93,24 @@ fn add_faults(case: &mut Case, dice: &mut Dice) {
     if cluster.hooks && dice.chance(50) {
         add(dice.pick(&[StepKind::Preflight, StepKind::Cordon, StepKind::Recheck]), 0, Fault::ProgramFails);
     }
+}
+
+/// Kills a run near its irreversible request, and resumes it only after the machine has booted.
+fn add_absence(case: &mut Case, dice: &mut Dice) {
+    let [process] = case.processes.as_mut_slice() else { return };
+    let (step, after_ms, fault) = match process.command.split(' ').next() {
+        _ if process.front_end == FrontEnd::Job => return,
+        Some("reboot") if dice.chance(15) => {
+            (StepKind::Reboot, dice.pick(&[20, 1000]), Fault::LostRebootResponse)
+        }
+        Some("replace") if dice.chance(40) => (StepKind::Lock, dice.pick(&[4, 10]), Fault::LostNodeReturns),
+        _ => return,
+    };
+    let at = Trigger::Step(step, 1);
+    process.faults =
+        vec![ScheduledFault { at, after_ms: 0, fault }, ScheduledFault { at, after_ms, fault: Fault::Kill }];
+    let resume = Invocation { wait_seconds: 150, ..Invocation::new("resume", process.user) };
+    case.processes.push(resume);
 }
 
 fn use_console(case: &mut Case, dice: &mut Dice) {
