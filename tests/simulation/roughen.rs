@@ -120,7 +120,7 @@ fn use_console(case: &mut Case, dice: &mut Dice) {
     if clears_lock
         || first.front_end == FrontEnd::Job
         || !crate::console::can_start(&first.command)
-        || !dice.chance(75)
+        || !dice.chance(85)
     {
         return;
     }
