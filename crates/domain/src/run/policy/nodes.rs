@@ -71,6 +71,13 @@ impl RunView {
     /// Returns whether an undo would return the node of this run to service, and the run has not started to check the
     /// cluster. A failure of that check concerns all nodes.
     pub fn can_be_postponed(&self) -> bool {
+        // A node that is down when its run resumes may have received a request that an outdated journal lacks.
+        let preflight = self.steps.iter().filter(|step| step.step.kind == StepKind::Preflight);
+        let mut gates = preflight.flat_map(|step| &step.gates);
+        let is_down = gates.any(|gate| gate.name == crate::GateId::Node && !gate.verdict.allows_progress());
+        if is_down && self.has_completed(StepKind::Cordon) {
+            return false;
+        }
         !self.is_committed()
             && !self.steps.iter().any(|step| step.step.kind == StepKind::Components && step.attempts > 0)
     }

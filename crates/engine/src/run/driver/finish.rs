@@ -48,6 +48,7 @@ impl Driver {
             return RunState::Interrupted;
         }
         leftovers.adopt_unrecorded_taints().boxed().await;
+        leftovers.adopt_unrecorded_reboot().boxed().await;
         let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         self.control.begin_undo();
         // Commands queued for the plan's steps do not apply to the undo steps.

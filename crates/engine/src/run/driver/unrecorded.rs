@@ -8,6 +8,7 @@ use crate::context::host_access;
 use pitstop_backend::Error;
 use pitstop_domain::change::SCHEDULED_TAINT;
 use pitstop_domain::host::HOST_POD_LABEL;
+use pitstop_domain::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::node::condition::NodeCondition;
 use pitstop_domain::node::load_balancer::EXCLUDE_LABEL;
 use pitstop_domain::{
@@ -21,6 +22,26 @@ use tokio::time::Instant;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Leftovers<'_> {
+    /// Records a reboot request that the Node shows and an outdated journal lacks, so that the undo keeps the cordon.
+    pub(super) async fn adopt_unrecorded_reboot(&self) {
+        let shared = &self.shared;
+        let is_untried = |step: &StepView| {
+            step.step.kind == StepKind::Reboot && !step.request_sent && !step.state.is_done_or_skipped()
+        };
+        let index = shared.events.with_view(|view| view.steps.iter().position(is_untried)).flatten();
+        let Some(ctx) = index.filter(|_| self.is_resumed).and_then(|index| shared.step_context(index)) else {
+            return;
+        };
+        let (Some(node), Some(boot)) = (&ctx.step.node, shared.checkpoint().boot_at_start) else { return };
+        let read = shared.backends.cluster.fetch_node_annotation(node, REBOOT_REQUESTED);
+        // If the Node cannot be read, the uncordon fails too.
+        if let Ok(Ok(Some(requested_in))) = tokio::time::timeout(READ_TIMEOUT, read).await
+            && requested_in == boot
+        {
+            ctx.mark_request_sent().await;
+        }
+    }
+
     /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort removes them.
     ///
     /// A taint does not name its roll, so this needs the lock. Whatever fails here is reported by [`Self::find_unrecorded`].

@@ -216,9 +216,11 @@ impl Roll<'_> {
         self.publish_active_nodes();
         let elapsed = child.started.elapsed();
         let view = child.view.as_ref().filter(|view| view.ended.is_some());
+        // The undo may have found a reboot request that the journal lacked.
+        let is_committed = view.is_some_and(pitstop_domain::RunView::is_committed);
         match (view.map(|view| view.state), child.disposition.clone()) {
             (Some(RunState::Done), _) => self.handle_node_run_success(step, &child, elapsed).await,
-            (Some(RunState::Aborted), Disposition::Postpone(reason)) => {
+            (Some(RunState::Aborted), Disposition::Postpone(reason)) if !is_committed => {
                 self.runs.postponed.record(step, &child);
                 let reason = format!("{} postponed: {reason}; its changes were reverted", child.node);
                 self.requeue_last(step, reason).await;
