@@ -1,7 +1,8 @@
 //! Brings a generated case closer to real use: the console, an untidy cluster, longer rolls and partial failures.
 
 use crate::case::{
-    Case, CommandEffect, Distribution, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Trigger,
+    Case, CommandEffect, Distribution, Effect, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Target,
+    Trigger, User,
 };
 use crate::generate::Dice;
 use pitstop::domain::StepKind;
@@ -95,22 +96,24 @@ fn add_faults(case: &mut Case, dice: &mut Dice) {
     }
 }
 
-/// Kills a run near its irreversible request, and resumes it only after the machine has booted.
+/// Kills a run near its irreversible request. A colleague resumes it only after the machine has booted.
 fn add_absence(case: &mut Case, dice: &mut Dice) {
     let [process] = case.processes.as_mut_slice() else { return };
-    let (step, after_ms, fault) = match process.command.split(' ').next() {
+    let at = |step, after_ms, fault| ScheduledFault { at: Trigger::Step(step, 1), after_ms, fault };
+    process.faults = match process.command.split(' ').next() {
         _ if process.front_end == FrontEnd::Job => return,
         Some("reboot") if dice.chance(15) => {
-            (StepKind::Reboot, dice.pick(&[20, 1000]), Fault::LostRebootResponse)
+            // The journal's copy then lacks the request.
+            let outdated =
+                Fault::Requests { target: Target::JournalWrites, effect: Effect::Forbidden, times: 100 };
+            vec![at(StepKind::Recheck, 0, outdated), at(StepKind::Back, 1000, Fault::Kill)]
         }
-        Some("replace") if dice.chance(40) => (StepKind::Lock, dice.pick(&[4, 10]), Fault::LostNodeReturns),
+        Some("replace") if dice.chance(40) => {
+            vec![at(StepKind::Lock, 0, Fault::LostNodeReturns), at(StepKind::Recheck, 4, Fault::Kill)]
+        }
         _ => return,
     };
-    let at = Trigger::Step(step, 1);
-    process.faults =
-        vec![ScheduledFault { at, after_ms: 0, fault }, ScheduledFault { at, after_ms, fault: Fault::Kill }];
-    let resume = Invocation { wait_seconds: 150, ..Invocation::new("resume", process.user) };
-    case.processes.push(resume);
+    case.processes.push(Invocation { wait_seconds: 150, ..Invocation::new("resume", User::Second) });
 }
 
 fn use_console(case: &mut Case, dice: &mut Dice) {
