@@ -138,10 +138,10 @@ fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
             format!("{} allows no evictions", row.demand)
         }
         BudgetConstraint::MinAvailable(Amount::Percent(100..)) => format!("{} requires all pods", row.demand),
-        _ if row.expected > 0 && row.desired >= row.expected => {
+        _ if row.expected > 0 && row.desired >= facts.expected() => {
             let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(_)));
             let suffix = if rounds_up { " (percentages round up)" } else { "" };
-            format!("{} requires {} of {}{suffix}", row.demand, row.desired, row.expected)
+            format!("{} requires {} of {}{suffix}", row.demand, row.desired, facts.expected())
         }
         _ => return None,
     };
@@ -296,7 +296,8 @@ fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
     }
     let evicting = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
     let brief = format!("{} terminating", pluralize(evicting, "pod"));
-    finding(BlockClass::UsedElsewhere, Waiting::Helps, &brief, evidence)
+    let waiting = if facts.stranded() > 0 { Waiting::MayHelp } else { Waiting::Helps };
+    finding(BlockClass::UsedElsewhere, waiting, &brief, evidence)
 }
 
 fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {

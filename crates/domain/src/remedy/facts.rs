@@ -260,6 +260,24 @@ impl BudgetFacts {
         self.budget.uid.is_empty()
     }
 
+    /// Counts the pods that stay Terminating because their node is down.
+    pub fn stranded(&self) -> i32 {
+        let pods = self
+            .pods
+            .iter()
+            .filter(|pod| pod.row.deleting.is_some() && self.dead_node_of(&pod.row).is_some());
+        i32::try_from(pods.count()).unwrap_or(i32::MAX)
+    }
+
+    /// Returns how many pods can be healthy. With an absolute `minAvailable`, the PDB's status counts a stranded pod in
+    /// addition to its replacement.
+    pub(super) fn expected(&self) -> i32 {
+        let expected = self.budget.expected;
+        let workloads = self.workloads.as_ref().ok().filter(|workloads| !workloads.is_empty());
+        let replicas: Option<i32> = workloads.and_then(|all| all.iter().map(|it| it.replicas).sum());
+        expected.saturating_sub(self.stranded()).max(replicas.unwrap_or(expected)).min(expected)
+    }
+
     /// Returns the pod's node if its readiness is `Unknown`, in which case no kubelet can terminate the pod.
     pub fn dead_node_of(&self, pod: &PodRow) -> Option<&NodeRow> {
         self.node_of(pod).filter(|node| node.readiness == Readiness::Unknown)

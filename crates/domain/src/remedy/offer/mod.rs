@@ -314,7 +314,7 @@ fn add_operator_risk(diagnosis: &Diagnosis<'_>, mut offer: Offer) -> Offer {
 /// Returns the PDB's expected pod count, or the number of covered pods if the status has none.
 fn expected_pods(facts: &BudgetFacts) -> i32 {
     if facts.budget.expected > 0 {
-        facts.budget.expected
+        facts.expected()
     } else {
         i32::try_from(facts.pods.len()).unwrap_or(i32::MAX)
     }

@@ -31,8 +31,8 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         .with_condition(check_rollout_complete(workload))
         .require(
             "all its pods are healthy",
-            row.healthy >= row.expected,
-            format!("{} of {}", row.healthy, row.expected),
+            row.healthy >= diagnosis.facts.expected(),
+            format!("{} of {}", row.healthy, diagnosis.facts.expected()),
         )
         .with_condition(diagnosis.capacity_condition())
         .with_condition(check_readiness_probe(workload))

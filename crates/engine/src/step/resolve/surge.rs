@@ -73,8 +73,17 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
     } else {
         Box::pin(ahead::keep_surge(ctx, temporary)).await?
     };
+    // The PDB may count pods on a dead node, which never become Ready.
+    let replicas = match temporary {
+        TemporaryChange::OwnerScaled { ours, .. } | TemporaryChange::HpaRaised { ours, .. }
+            if facts.stranded() > 0 =>
+        {
+            Some(*ours)
+        }
+        _ => None,
+    };
     let evaluate = |row: &BudgetRow| {
-        if row.is_current() && row.healthy >= row.expected && row.disrupted.is_empty() {
+        if row.is_current() && row.healthy >= replicas.unwrap_or(row.expected) && row.disrupted.is_empty() {
             return BudgetCheck::Satisfied;
         }
         BudgetCheck::Pending(format!(
