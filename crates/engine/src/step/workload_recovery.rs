@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Minimum time that any application gets to recover, regardless of its usual startup time.
-const BASE_TIMEOUT: Duration = Duration::from_mins(2);
+pub(crate) const BASE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Multiple of an application's usual startup time that is added to the timeout.
 const STARTUP_FACTOR: u32 = 3;
 

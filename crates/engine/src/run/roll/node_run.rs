@@ -216,6 +216,9 @@ impl Roll<'_> {
         self.publish_active_nodes();
         let elapsed = child.started.elapsed();
         let view = child.view.as_ref().filter(|view| view.ended.is_some());
+        if let Some(undone) = view.filter(|view| view.state == RunState::Aborted) {
+            self.schedule_recovery(step, undone);
+        }
         // The undo may have found a reboot request that the journal lacked.
         let is_committed = view.is_some_and(pitstop_domain::RunView::is_committed);
         match (view.map(|view| view.state), child.disposition.clone()) {

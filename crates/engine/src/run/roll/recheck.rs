@@ -1,4 +1,4 @@
-//! Stops a resumed roll from starting another node while a warning about an earlier node still applies.
+//! Stops a roll from starting another node while an earlier one, which warned before a resume or was undone, has not recovered.
 //!
 //! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps the baseline of
 //! the applications in its own checkpoint and repeats the node's final checks itself.
@@ -37,6 +37,8 @@ pub(super) enum ResumeCheck {
     NotNeeded,
     /// The check has not passed yet. Results are shown on `step`; `since` is the time of the first reading.
     Pending { step: usize, since: Option<Instant> },
+    /// The node of `step` was postponed or excluded after losing pods, so its run has not waited for their replacements.
+    Undone { step: usize, since: Instant },
     /// The check failed and the roll waits for the user.
     Failed { step: usize },
     /// The warnings have cleared or were accepted by name.
@@ -114,10 +116,45 @@ impl Roll<'_> {
         self.runs.recheck = ResumeCheck::Pending { step, since: None };
     }
 
+    /// Schedules the wait for the pods that `undone`, the run of `step`, has evicted.
+    pub(super) fn schedule_recovery(&mut self, step: usize, undone: &RunView) {
+        let has_drained = undone.steps.iter().any(|one| one.step.kind == StepKind::Drain && one.attempts > 0);
+        if has_drained && matches!(self.runs.recheck, ResumeCheck::NotNeeded | ResumeCheck::Passed) {
+            self.runs.recheck = ResumeCheck::Undone { step, since: Instant::now() };
+        }
+    }
+
+    async fn await_replacements(&mut self, step: usize, since: Instant) -> Scheduling {
+        // While other nodes are out of service, their own pods are missing too.
+        let is_needed = self.runs.active.is_empty() && self.first_queued().is_some();
+        let Some(mut ctx) = self.shared.step_context(step).filter(|_| is_needed) else {
+            self.runs.recheck = ResumeCheck::NotNeeded;
+            return ControlFlow::Continue(());
+        };
+        self.save_baseline(step).await;
+        let Some(gate) = self.shared.stop.run_until_cancelled(Box::pin(read_applications(&mut ctx))).await
+        else {
+            return ControlFlow::Break(None);
+        };
+        let is_overdue = since.elapsed() >= workload_recovery::BASE_TIMEOUT;
+        let is_accepted = self.shared.accepted.contains(&gate.name, ctx.step.kind);
+        if gate.verdict.allows_progress() || is_accepted || is_overdue && self.keeps_going() {
+            self.runs.recheck = ResumeCheck::NotNeeded;
+            return ControlFlow::Continue(());
+        }
+        if is_overdue {
+            self.runs.recheck = ResumeCheck::Pending { step, since: None };
+        }
+        let hold = Hold::NotRecovered(describe_gates([&gate]));
+        self.publish_wait(Wait::Held(hold), None).await;
+        ControlFlow::Break(Some(now().plus(POLL_INTERVAL)))
+    }
+
     /// Runs the scheduled check.
     pub(super) async fn recheck_warnings(&mut self) -> Scheduling {
         let (step, since) = match self.runs.recheck {
             ResumeCheck::NotNeeded | ResumeCheck::Passed => return ControlFlow::Continue(()),
+            ResumeCheck::Undone { step, since } => return self.await_replacements(step, since).await,
             ResumeCheck::Failed { .. }
                 if self.runs.confirmed.is_some() || self.driver.control.is_automatic() =>
             {
@@ -160,15 +197,19 @@ impl Roll<'_> {
     }
 }
 
-/// Repeats the final checks of a node once, and describes each finding that is neither cleared nor accepted.
-async fn open_findings(mut ctx: StepContext) -> Vec<String> {
+async fn read_applications(ctx: &mut StepContext) -> Gate {
     ctx.step.kind = StepKind::WorkloadRecovery;
-    let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(&ctx)).await;
-    let applications = match read {
+    let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(ctx)).await;
+    match read {
         Ok(Ok(gate)) => gate,
         Ok(Err(failure)) => GateId::Applications.gate(Verdict::Unknown, failure.to_line(), now()),
         Err(_) => GateId::Applications.gate(Verdict::Unknown, "timed out listing pods".to_owned(), now()),
-    };
+    }
+}
+
+/// Repeats the final checks of a node once, and describes each finding that is neither cleared nor accepted.
+async fn open_findings(mut ctx: StepContext) -> Vec<String> {
+    let applications = read_applications(&mut ctx).await;
     let mut open = Vec::new();
     for gate in [applications, last_check(&ctx).await] {
         let description = format!("{}: {}", gate.name, gate.evidence);
