@@ -59,6 +59,7 @@ async fn successor_on_the_cordoned_node_does_not_hand_over_again() {
 #[tokio::test(start_paused = true)]
 async fn single_node_reboots_under_the_runner_if_it_tolerates_the_cordon() {
     let env = TestEnv::new(SINGLE_NODE);
+    env.excuse("drained/pods"); // The Job has --no-drain.
     let args = "reboot cp-1 --no-drain --accept-outage";
     let summary = TestJob::scheduled(&env, "first", args).expect_on("cp-1", Exit::Findings).await;
     assert!(summary.contains("add a toleration for node.kubernetes.io/unschedulable"), "{summary}");
@@ -76,6 +77,7 @@ async fn single_node_with_a_pdb_is_rebooted_by_the_nightly_job() {
     let app = "[[workload]]\nkind = 'Deployment'\nnamespace = 'default'\nname = 'web'\nreplicas = 1\n\
         budget = { min_available = 1 }\n";
     let env = TestEnv::new(&format!("{SINGLE_NODE}{app}"));
+    env.excuse("drained/pods"); // The Job has --no-drain.
     env.sim.host("cp-1").expect("a host").update_faults(|host| host.reboot_required = true);
     let mut job = TestJob::scheduled(&env, "monday", "roll --all --if-needed --no-drain --accept-outage");
     job.tolerations.push(json!({"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}));
