@@ -115,7 +115,7 @@ impl World {
             let (world, node) = (Arc::downgrade(&world), machine.name().to_owned());
             machine.on_disruption(move |kind| {
                 let Some(world) = world.upgrade() else { return };
-                // The roll's own command has asked for this, and is judged as such.
+                // The roll's own command has requested this, and is judged as such.
                 if kind == Disruption::Reboot && world.is_command_rebooting.load(Ordering::Relaxed) {
                     return world.history.add(Fact::RebootQueued { node: node.clone() });
                 }

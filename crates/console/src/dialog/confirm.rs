@@ -42,7 +42,7 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
         Some(roll) => super::roll::summarize(model, &request, roll),
         None => summarize_drain(model, listed_nodes(&request), &request.drain),
     };
-    // A roll checks each node again when its turn comes.
+    // A roll checks each node again before it starts that node.
     request.blocked |= request.kind.rules().drains && request.roll.is_none() && tally.is_blocked();
     let lock = foreign_lock(model, request.lock);
     let level = required_level(&model.setup.policy, &request, guard_input(model, lock.as_deref()))?;

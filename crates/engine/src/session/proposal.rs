@@ -173,7 +173,7 @@ impl<Subject> Proposal<Subject> {
         if self.request.resolve.is_none() {
             return self.grant(policy, permit.confirmation().clone());
         }
-        // One confirmation can cover several remedies, and is then not the text that each would need by itself.
+        // One confirmation can cover several remedies, and is then not the text that each would need alone.
         self.level(policy)?;
         Ok(Admitted { subject: self.subject, purpose: self.purpose, permit })
     }

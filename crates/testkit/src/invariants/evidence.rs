@@ -98,7 +98,7 @@ impl Checker {
     }
 
     pub(super) fn check_label(&mut self, node: &str) {
-        // A run also waits for a node that has rebooted by itself.
+        // A run also waits for a node after an unplanned reboot.
         if self.machines[node].0.reboots == 0 {
             self.violate(
                 "screen/rebooting",
