@@ -34,7 +34,7 @@ impl Leftovers<'_> {
         };
         let (Some(node), Some(boot)) = (&ctx.step.node, shared.checkpoint().boot_at_start) else { return };
         let read = shared.backends.cluster.fetch_node_annotation(node, REBOOT_REQUESTED);
-        // If the Node cannot be read, the uncordon fails too.
+        // Unfinished: if this one read fails, the undo follows the journal and may uncordon the node.
         if let Ok(Ok(Some(requested_in))) = tokio::time::timeout(READ_TIMEOUT, read).await
             && requested_in == boot
         {
