@@ -269,6 +269,7 @@ fn assemble_backends(
     let reserved = Reservations::default();
     let mut backends = Backends { cluster, etcd, hosts, reserved, probes, settings };
     backends.apply_host_access();
+    crate::engine::node_cache::seed_failover(&backends);
     Ok(backends)
 }
 

@@ -52,6 +52,9 @@ impl ClusterConnection {
         let cancel = CancellationToken::new();
         let observations = observe(&backends.cluster, generation, cancel.child_token());
         tokio::spawn(forward_observations(observations, generation, tx.clone()));
+        if let Some((rows, at)) = crate::engine::node_cache::last_known_nodes(&backends) {
+            let _ = tx.try_send(Msg::SavedNodes(generation, rows, at));
+        }
         match &backends.etcd {
             Some(etcd) => {
                 // Covers the case where the API server is unreachable from the start.
@@ -134,6 +137,17 @@ impl ClusterConnection {
                 let _ = tx.send(Msg::Findings(generation, findings)).await;
             }
         })));
+    }
+
+    /// Reads the startup chain of a node in the background.
+    pub(super) fn trace(&self, reports: crate::domain::startup::NodeReports, tx: &mpsc::Sender<Msg>) {
+        let Some(hosts) = self.backends.ssh_hosts().cloned() else { return };
+        let generation = self.generation;
+        let tx = tx.clone();
+        tokio::spawn(self.cancel.child_token().run_until_cancelled_owned(async move {
+            let chain = hosts.trace_startup(&reports).await;
+            let _ = tx.send(Msg::Traced(generation, reports.node.name, chain)).await;
+        }));
     }
 
     /// Queries the power state of `node` in the background.

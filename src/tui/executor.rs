@@ -1,6 +1,7 @@
 //! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting down.
 
 mod attached;
+mod hosts;
 mod takeover;
 
 use super::connection::ClusterConnection;
@@ -16,7 +17,7 @@ use crate::domain::{
     Permit, Request, RunChange, RunCommand, RunId, Source,
 };
 use crate::engine;
-use crate::engine::report::{render_markdown, run_report};
+use crate::engine::report::{Detail, render_report, run_report};
 use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::setup::hosts::HostAccess;
 use crate::engine::{Backends, Caller, Run};
@@ -243,6 +244,7 @@ impl Executor {
                 None
             }
             effect @ (Effect::Probe(_)
+            | Effect::Trace(_)
             | Effect::Trust(_)
             | Effect::FetchPowerState(_)
             | Effect::CheckRebootNeeded(_)) => {
@@ -269,31 +271,6 @@ impl Executor {
             | Effect::Notify(_)
             | Effect::NotifyTerminal(_)
             | Effect::Unlock(_) => None,
-        }
-    }
-
-    fn execute_host_effect(&self, effect: Effect, model: &Model) {
-        let Some(connection) = &self.connection else { return };
-        let rows = &model.known.cluster.nodes;
-        match effect {
-            Effect::Probe(node) => {
-                if let Some(row) = rows.get(&node) {
-                    connection.probe(row.clone());
-                }
-            }
-            Effect::Trust(host) => {
-                if let Some(hosts) = self.hosts() {
-                    super::hosts::spawn_trust(hosts, host, self.tx.clone());
-                }
-            }
-            Effect::FetchPowerState(node) => connection.query_power(node, &self.tx),
-            Effect::CheckRebootNeeded(nodes) => {
-                connection.query_reboot_need(
-                    nodes.iter().filter_map(|node| rows.get(node)).cloned().collect(),
-                    &self.tx,
-                );
-            }
-            _ => {}
         }
     }
 
@@ -381,7 +358,7 @@ impl Executor {
         });
     }
 
-    /// Renders a run's report from its journal in the background. The result arrives as `TaskResult::ReportRendered`.
+    /// Renders a run's summary from its journal in the background. The result arrives as `TaskResult::ReportRendered`.
     pub(super) fn render_report(&mut self, run: &RunId, model: &Model) {
         let is_detached = model.runs.iter().any(|view| view.id == *run && view.contact.is_some());
         let backends = self.connection.as_ref().map(|connection| connection.backends.clone());
@@ -397,8 +374,8 @@ impl Executor {
                 let _target = target.enter();
                 let state_dir = backends.ok_or_else(not_connected)?.settings.state_dir;
                 match copy? {
-                    Some(record) => Ok(render_markdown(&run_report(&state_dir, &record))),
-                    None => super::history::render_report(&state_dir, &id),
+                    Some(record) => Ok(render_report(&run_report(&state_dir, &record), Detail::Brief)),
+                    None => super::history::render_report(&state_dir, &id, Detail::Brief),
                 }
             };
             TaskResult::ReportRendered(run, run_blocking(work).await)

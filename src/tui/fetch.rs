@@ -8,6 +8,7 @@ use crate::console::phase::{SourceState, source_state};
 use crate::console::{Model, Msg};
 use crate::domain::usage::{POLL_INTERVAL, UsageReading};
 use crate::domain::{ClusterState, Failure, FailureKind, Generation, Source};
+use crate::domain::{NodeRow, Table, startup::HostLog};
 use crate::engine::Backends;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -20,6 +21,7 @@ pub(super) async fn load(
     backends: Backends,
     request: FetchRequest,
     watched: Option<ClusterState>,
+    nodes: Table<NodeRow>,
 ) -> Result<Content, Failure> {
     let (cluster, settings) = (&backends.cluster, backends.settings.clone());
     let target = cluster.command_target();
@@ -32,12 +34,16 @@ pub(super) async fn load(
             let (input, gates) = target.scope(Box::pin(check::evaluate(&backends, hosts, watched))).await?;
             return Ok(Content::Checks(gates, input.clock));
         }
+        FetchRequest::HostLog(node, log) => {
+            return Ok(Content::Text(read_host_log(&backends, nodes.get(&node), &log).await?.join("\n")));
+        }
         FetchRequest::History => tokio::task::spawn_blocking(move || {
             Ok(Content::History(super::history::load(&settings.state_dir, &settings.context)))
         }),
         FetchRequest::Report(run) => tokio::task::spawn_blocking(move || {
             let _target = target.enter();
-            super::history::render_report(&settings.state_dir, &run).map(Content::Text)
+            super::history::render_report(&settings.state_dir, &run, crate::engine::report::Detail::Full)
+                .map(Content::Text)
         }),
     };
     task.await.map_err(|error| {
@@ -63,4 +69,15 @@ pub(super) async fn poll_usage(cluster: Cluster, generation: Generation, tx: mps
         }
         tokio::time::sleep(if is_absent { ABSENT_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
+}
+
+pub(super) async fn read_host_log(
+    backends: &Backends,
+    node: Option<&NodeRow>,
+    log: &HostLog,
+) -> Result<Vec<String>, Failure> {
+    let Some((row, hosts)) = node.and_then(|row| Some((row, backends.ssh_hosts_of(row)?))) else {
+        return Err(Failure::new(FailureKind::Local, "the node's host cannot be reached over SSH"));
+    };
+    Ok(Box::pin(hosts.read_log(row, log)).await?)
 }

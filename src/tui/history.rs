@@ -76,12 +76,12 @@ fn past_update(context: &str, update: &RollingUpdate) -> Option<PastRun> {
 }
 
 /// Renders the report of a run or a watched update on this machine as Markdown.
-pub(super) fn render_report(state_dir: &Path, id: &RunId) -> Result<String, Failure> {
+pub(super) fn render_report(state_dir: &Path, id: &RunId, detail: report::Detail) -> Result<String, Failure> {
     if report::is_update_id(id.as_str()) {
-        return Ok(report::update_report(state_dir, id.as_str())?.to_markdown(report::Detail::Full));
+        return Ok(report::update_report(state_dir, id.as_str())?.to_markdown(detail));
     }
     let record = journal::find(state_dir, Some(id.as_str()))?;
-    Ok(report::render_markdown(&report::run_report(state_dir, &record)))
+    Ok(report::render_report(&report::run_report(state_dir, &record), detail))
 }
 
 /// Summarizes a run that failed or never finished.

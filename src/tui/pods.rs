@@ -38,6 +38,7 @@ impl PodReader {
                         connection.backends.clone(),
                         request.clone(),
                         super::fetch::watched_state(model),
+                        model.known.cluster.nodes.clone(),
                     )
                 });
                 self.page = Some(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -60,6 +61,14 @@ impl PodReader {
                 });
             }
             Effect::ReadLog { reading: stream_id, pod, container, previous } => {
+                let known = &model.known.cluster;
+                let node = known
+                    .pods()
+                    .rows()
+                    .get(&pod)
+                    .and_then(|row| known.nodes.get(row.node.as_ref()?))
+                    .cloned();
+                let backends = connection.map(|connection| connection.backends.clone());
                 let request = LogRequest { pod, container, previous };
                 let task = tokio::spawn(async move {
                     let (chunk_tx, mut chunk_rx) = mpsc::channel(LOG_BUFFER_CHUNKS);
@@ -71,12 +80,10 @@ impl PodReader {
                         }
                     };
                     let stream = async {
-                        match cluster {
-                            Some(cluster) => cluster
-                                .stream_pod_log(&request, chunk_tx)
-                                .await
-                                .err()
-                                .map(|error| error.to_failure()),
+                        match backends {
+                            Some(backends) => {
+                                stream_log(&backends, node.as_ref(), request, chunk_tx).await.err()
+                            }
                             None => Some(not_connected()),
                         }
                     };
@@ -87,5 +94,34 @@ impl PodReader {
             }
             _ => self.log = None,
         }
+    }
+}
+
+/// Streams a container's log through the API or, if that fails, reads its last lines from the host.
+async fn stream_log(
+    backends: &crate::engine::Backends,
+    node: Option<&crate::domain::NodeRow>,
+    request: LogRequest,
+    chunks: mpsc::Sender<Vec<String>>,
+) -> Result<(), Failure> {
+    let Err(error) = backends.cluster.stream_pod_log(&request, chunks.clone()).await else { return Ok(()) };
+    // These are answers about the pod or the user, and not faults on the way to the kubelet.
+    if matches!(error.code, Some(400 | 403 | 404)) {
+        return Err(error.into());
+    }
+    let LogRequest { pod, container, previous } = request;
+    let log = crate::domain::startup::HostLog::Container {
+        namespace: pod.namespace.to_string(),
+        pod: pod.name.to_string(),
+        container,
+        previous,
+    };
+    match super::fetch::read_host_log(backends, node, &log).await {
+        Ok(mut lines) => {
+            lines.push("(read from the host, because the API server cannot serve this log)".to_owned());
+            let _ = chunks.send(lines).await;
+            Ok(())
+        }
+        Err(failure) => Err(error.to_failure().with_cause(failure.to_line())),
     }
 }

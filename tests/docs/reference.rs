@@ -361,7 +361,7 @@ fn checks() {
 #[test]
 fn remedies() {
     let mut page = "# Remedies\n\nA remedy unblocks an eviction. `pitstop plan resolve NAMESPACE/PDB`, or `B` in the \
-        console, lists those that apply to a PodDisruptionBudget (PDB). `pitstop run resolve NAMESPACE/PDB --remedy NAME` \
+        console, lists those that apply to a PodDisruptionBudget (PDB). `pitstop resolve NAMESPACE/PDB --remedy NAME` \
         applies one, and `pitstop explain NAME` prints any entry on this page. They are listed from safest to riskiest.\n"
         .to_owned();
     let links = |is_listed: fn(Remedy) -> bool| {

@@ -3,6 +3,7 @@
 
 mod browse;
 mod handover;
+mod incident;
 mod needs;
 mod remedies;
 mod safeguards;

@@ -13,6 +13,7 @@ use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::Privilege;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::plan::Kind;
+use pitstop::domain::startup::NodeReports;
 use pitstop::sim::Cluster;
 use pitstop::sim::host::Sudo;
 use pitstop::sim::pace::Pace;
@@ -266,10 +267,8 @@ async fn detects_problems_that_would_prevent_host_recovery() {
         blocking_checks("# /dev/sdb1 none swap sw 0 0\nUUID=0-1 /data ext4 nofail 0 2\n", None).await,
         Vec::<String>::new()
     );
-    assert_eq!(
-        fixture.hosts.describe_unit_states(node).await.expect("states"),
-        "kubelet is active, containerd is active"
-    );
+    let reports = NodeReports::new(&pitstop::domain::ClusterState::from_nodes([node.clone()]), node);
+    assert_eq!(fixture.hosts.trace_startup(&reports).await.focus(), None);
 }
 
 #[tokio::test(start_paused = true)]

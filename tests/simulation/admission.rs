@@ -5,6 +5,7 @@ use crate::case::{
 };
 use crate::play::{Played, play};
 use pitstop::domain::StepKind;
+use pitstop_testkit::history::Entry;
 use pitstop_testkit::history::Fact;
 use pitstop_testkit::invariants::Violation;
 use std::time::Duration;
@@ -26,12 +27,42 @@ pub fn check(case: &Case, played: &Played) -> Option<Violation> {
         return Some(violation("admission/safeguard", "a run has started without one of its safeguards"));
     }
     let has_fault = played.reached.iter().any(|item| item.starts_with("fault "));
+    let alarm = played.history.iter().find_map(|entry| match &entry.fact {
+        Fact::Screen(screen) => screen.banner.as_deref(),
+        _ => None,
+    });
+    if let Some(alarm) = alarm
+        && !has_fault
+        && is_calm(case, played)
+    {
+        return Some(violation("screen/false-alarm", alarm));
+    }
     let is_complete = played
         .history
         .iter()
         .any(|entry| matches!(&entry.fact, Fact::Reported { process: 0, report } if report.is_complete));
     (must_complete(case) && !has_fault && !is_complete)
         .then(|| violation("progress/incomplete", "a safe run without a fault has not completed"))
+}
+
+/// Returns whether one run services a healthy cluster that can spare a node, and is not cut short.
+fn is_calm(case: &Case, played: &Played) -> bool {
+    let cluster = &case.cluster;
+    let is_cut_short = |entry: &Entry| match &entry.fact {
+        Fact::Skipped { .. } => true,
+        Fact::Reported { report, .. } => !report.is_complete,
+        _ => false,
+    };
+    let has_spare = if case.processes[0].command.contains("cp-") {
+        cluster.control_planes > 2
+    } else {
+        cluster.workers > 1
+    };
+    case.processes.len() == 1
+        && has_spare
+        && cluster.mess.is_none()
+        && cluster.distribution == Distribution::Kubeadm
+        && !played.history.iter().any(is_cut_short)
 }
 
 /// Returns whether the first request is safe, and nothing but a fault could stop it.

@@ -76,6 +76,8 @@ pub enum Mess {
     EmptyDir,
     /// Its pods take longer to start than a node takes to reboot.
     SlowApplication,
+    /// Two applications have one pod each, so a drain interrupts them.
+    SingleReplicas,
     /// The users have configured a safeguard that cannot take effect.
     BrokenSafeguard,
 }
@@ -224,6 +226,8 @@ pub enum Fault {
 pub enum Target {
     Reads,
     Writes,
+    /// Reads of a single Node.
+    NodeReads,
     NodeWrites,
     JournalReads,
     JournalWrites,

@@ -10,6 +10,7 @@ use pitstop::commands::headless::embedding::Embedder as _;
 use pitstop::console::dialog::Dialog;
 use pitstop::console::model::Setup;
 use pitstop::console::phase::{NodePhase, SourceState, node_phase, source_state};
+use pitstop::console::{Key, alarm::top_problem, phase::planned_outage, update::update};
 use pitstop::console::{Model, Msg, panes, view};
 use pitstop::domain::{ConfirmLevel, RunState, Source, TableKind};
 use pitstop::engine::Backends;
@@ -18,6 +19,7 @@ use pitstop::tui::app::run_event_loop;
 use pitstop::tui::control::{FrameBoundary, TerminalControl};
 use pitstop_testkit::facts::has_journaled;
 use pitstop_testkit::history::Fact;
+use pitstop_testkit::history::Screen;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::{Buffer, Cell};
@@ -71,7 +73,14 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
     let (keys, input) = mpsc::channel(256);
     let input = ReceiverStream::new(input).take_until(process.terminate.clone().cancelled_owned());
     let opened = Instant::now();
-    let user = Operator { process: process.clone(), keys, dice, opened, next_key: opened };
+    let user = Operator {
+        process: process.clone(),
+        keys,
+        dice,
+        opened,
+        next_key: opened,
+        next_look: opened + Duration::from_secs(20),
+    };
     let mut terminal = Terminal::new(TestBackend::new(SCREEN.width, SCREEN.height)).expect("a terminal");
     Box::pin(run_event_loop(&mut terminal, model, input, options, user)).await.expect("a console");
 }
@@ -82,6 +91,7 @@ struct Operator {
     dice: Dice,
     opened: Instant,
     next_key: Instant,
+    next_look: Instant,
 }
 
 impl Operator {
@@ -90,6 +100,10 @@ impl Operator {
         let patience = if run.is_some() { TIME_TO_END } else { TIME_TO_START };
         if run.is_some_and(|run| run.ended.is_some()) || self.opened.elapsed() > patience {
             return self.process.terminate.cancel();
+        }
+        if Instant::now() >= self.next_look {
+            self.next_look = Instant::now() + Duration::from_secs(5);
+            self.record_health(model);
         }
         if Instant::now() < self.next_key {
             return;
@@ -159,6 +173,19 @@ impl Operator {
             (None, _) => "",
         };
         key.to_owned()
+    }
+
+    /// Records the banner, the answer to `!`, and the outages that the console presents as expected.
+    fn record_health(&self, model: &Model) {
+        let mut copy = Model { dialogs: Vec::new(), cancelled_at: None, ..model.clone() };
+        update(&mut copy, Msg::Key(Key::char('!'), model.now));
+        let expected = model.known.cluster.nodes.keys().filter(|node| planned_outage(model, node).is_some());
+        self.process.world.history.add(Fact::Screen(Screen {
+            banner: top_problem(model).map(|problem| problem.text),
+            is_all_clear: copy.dialogs.is_empty(),
+            expected: expected.map(ToString::to_string).collect(),
+            sees_etcd: matches!(source_state(model, Source::Etcd), SourceState::Live(_)),
+        }));
     }
 
     /// Records what the console shows, for the invariants of the screen.

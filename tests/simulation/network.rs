@@ -76,6 +76,7 @@ impl Network {
         let matches = |target| match target {
             Target::Reads => !is_write,
             Target::Writes => is_write,
+            Target::NodeReads => !is_write && path.starts_with("/api/v1/nodes/"),
             Target::NodeWrites => is_write && path.starts_with("/api/v1/nodes/"),
             Target::JournalReads => !is_write && path.ends_with("/configmaps/pitstop"),
             Target::JournalWrites => is_write && path.contains("/configmaps"),

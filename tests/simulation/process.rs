@@ -8,6 +8,8 @@ use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::commands::headless::embedding::Embedder;
 use pitstop::domain::{RunChange, RunEvent, RunView, StepKind};
 use pitstop::engine::CommandSpec;
+use pitstop::engine::journal;
+use pitstop::engine::report::RunReport;
 use pitstop::sim::api::faults::Connection;
 use pitstop_testkit::env::{TestEnv, build_backends};
 use pitstop_testkit::facts::{is_skip_by_user, summarize};
@@ -246,6 +248,10 @@ impl Embedder for Process {
             self.print(&format!("{state:?}, with {left:?}"));
             self.world.history.add(Fact::Reported { process: self.number, report: report.clone() });
             progress.report = Some(report);
+            if let Ok(record) = journal::find(&self.state_dir, Some(event.run.as_str())) {
+                let summary = RunReport::new(&record).summary;
+                self.world.history.add(Fact::Summarized { process: self.number, statements: summary.impact });
+            }
             return;
         }
         let (view, change) = match &event.change {

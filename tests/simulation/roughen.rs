@@ -15,6 +15,9 @@ pub fn roughen(mut case: Case) -> Case {
     add_faults(&mut case, dice);
     use_console(&mut case, dice);
     add_absence(&mut case, dice);
+    if case.cluster.mess.is_none() && case.cluster.workers > 1 && dice.chance(20) {
+        case.cluster.mess = Some(Mess::SingleReplicas);
+    }
     case
 }
 
@@ -69,7 +72,7 @@ fn add_mess(case: &mut Case, dice: &mut Dice) {
                 }
             }
         }
-        Mess::CrashingScheduler | Mess::SlowApplication | Mess::BrokenSafeguard => {}
+        Mess::CrashingScheduler | Mess::SlowApplication | Mess::SingleReplicas | Mess::BrokenSafeguard => {}
     }
 }
 

@@ -56,6 +56,13 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
     if spec.mess == Some(Mess::SlowApplication) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'index'\nreplicas = 3\nstart = '100s'\n";
     }
+    if spec.mess == Some(Mess::SingleReplicas) {
+        for name in ["till", "mail"] {
+            text += &format!(
+                "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = '{name}'\nstart = '12s'\n"
+            );
+        }
+    }
     if has_blocker {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
                  budget = { min_available = 2 }\n";
@@ -287,7 +294,7 @@ impl World {
             }
             Mess::DeadWorker => last.power_off(),
             Mess::OldCordon => self.set_cordon(last.name(), true).await,
-            Mess::EmptyDir | Mess::SlowApplication | Mess::BrokenSafeguard => {}
+            Mess::EmptyDir | Mess::SlowApplication | Mess::SingleReplicas | Mess::BrokenSafeguard => {}
         }
         self.reached.lock().insert(format!("mess {mess:?}"));
         tokio::time::sleep(Duration::from_mins(if mess == Mess::DeadWorker { 7 } else { 1 })).await;

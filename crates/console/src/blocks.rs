@@ -19,11 +19,25 @@ pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
         roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
     let mut pdbs: Vec<BudgetKey> = Vec::new();
     for budget in stalls.chain(active) {
-        if !pdbs.contains(&budget) {
+        if !pdbs.contains(&budget) && !has_only_skipped_pods(model, &budget) {
             pdbs.push(budget);
         }
     }
     pdbs
+}
+
+/// Returns whether the user has chosen to leave all pods of `budget` that are on cordoned nodes.
+fn has_only_skipped_pods(model: &Model, budget: &BudgetKey) -> bool {
+    let cluster = &model.known.cluster;
+    let is_cordoned = |node: &NodeName| cluster.nodes.get(node).is_some_and(|row| row.cordoned);
+    let mut waiting = cluster
+        .pods()
+        .covered_by(budget)
+        .iter()
+        .filter(|pod| pod.node.as_ref().is_some_and(is_cordoned))
+        .peekable();
+    waiting.peek().is_some()
+        && waiting.all(|pod| crate::stalled::skipped_pods(model).any(|skipped| skipped.pod == pod.key))
 }
 
 /// Returns the PDBs to resolve: those that block now, and then those that will block a rolling update.
@@ -98,7 +112,11 @@ fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
         };
     }
     let pods = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
-    let waiting = pods.filter(|pod| pod.deleting.is_none() && pod.needs_eviction());
+    let waiting = pods.filter(|pod| {
+        pod.deleting.is_none()
+            && pod.needs_eviction()
+            && !crate::stalled::skipped_pods(model).any(|skipped| skipped.pod == pod.key)
+    });
     let covering: BTreeMap<_, _> =
         waiting.flat_map(|pod| cluster.budgets_covering(pod)).map(|budget| (&budget.key, budget)).collect();
     let is_blocking =

@@ -12,6 +12,7 @@ pub enum FetchRequest {
     Describe(ObjectRef),
     Yaml(ObjectRef),
     Report(RunId),
+    HostLog(pitstop_domain::NodeName, pitstop_domain::startup::HostLog),
     History,
     /// Evaluates the checks of `pitstop check`. With `hosts`, also logs in to every host.
     Checks {

@@ -1,6 +1,6 @@
 //! Parses and applies row filters.
 //!
-//! All terms must match. `word` matches a substring, `!word` negates a term, `^pattern$` matches a whole word, and
+//! All terms must match. `word` is a substring or a regular expression, `!word` negates a term, `^pattern$` matches a whole word, and
 //! `column:value` matches a named column.
 //!
 //! For rows that have labels, a term can also be a label selector such as `app=web,zone in (a,b)`, and a word also
@@ -34,15 +34,15 @@ enum Matcher {
 }
 
 fn is_pattern(word: &str) -> bool {
-    word.starts_with('^') || word.ends_with('$')
+    word.contains(['^', '$', '*', '+', '?', '|', '[', '{', '\\'])
 }
 
 impl Matcher {
-    /// Parses a term as a regular expression if it starts with `^` or ends with `$` and is valid, and as a literal
-    /// otherwise.
+    /// Parses a term as a regular expression if it has an operator or a dot and is valid, and as a literal otherwise.
     fn parse(word: &str) -> Self {
-        let pattern =
-            is_pattern(word).then(|| RegexBuilder::new(word).case_insensitive(true).build().ok()).flatten();
+        let pattern = (is_pattern(word) || word.contains('.'))
+            .then(|| RegexBuilder::new(word).case_insensitive(true).build().ok())
+            .flatten();
         pattern.map_or_else(|| Self::Word(word.to_lowercase()), Self::Pattern)
     }
 
@@ -50,14 +50,22 @@ impl Matcher {
     fn matches_text(&self, text: &str) -> bool {
         match self {
             Self::Word(word) => text.contains(word),
-            Self::Pattern(pattern) => text.split_whitespace().any(|word| pattern.is_match(word)),
+            // A version such as `v1.33+k3s1` does not match itself as a pattern.
+            Self::Pattern(pattern) => {
+                pattern.is_match(text)
+                    || text.contains(pattern.as_str())
+                    || text.split_whitespace().any(|word| pattern.is_match(word))
+            }
         }
     }
 
     fn matches_value(&self, value: &str) -> bool {
         match self {
             Self::Word(word) => value.to_lowercase() == *word,
-            Self::Pattern(pattern) => pattern.is_match(value),
+            Self::Pattern(pattern) => {
+                value.eq_ignore_ascii_case(pattern.as_str())
+                    || is_pattern(pattern.as_str()) && pattern.is_match(value)
+            }
         }
     }
 }

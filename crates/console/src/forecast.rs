@@ -4,6 +4,7 @@
 //! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
 use super::dialog::{Toggle, VERDICT};
+use crate::dialog::IMPACT;
 use crate::{Fact, FactTone, Model};
 use pitstop_domain::drain::classify;
 use pitstop_domain::forecast::NodeForecast;
@@ -70,7 +71,7 @@ impl DrainSummary {
         if self.is_unknown {
             return Fact::with_tone(
                 FactTone::Attention,
-                "impact",
+                IMPACT,
                 "Pods are not loaded yet; cannot check for blocked pods",
             );
         }
@@ -84,7 +85,7 @@ impl DrainSummary {
         if self.later_nodes > 0 {
             text.push_str(&format!(", without the last {}", pluralize(self.later_nodes, "node")));
         }
-        Fact::plain("impact", text)
+        Fact::plain(IMPACT, text)
     }
 
     /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not loaded.

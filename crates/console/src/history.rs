@@ -66,3 +66,19 @@ pub fn slow_step_warning(model: &Model, run: &RunView, view: &StepView) -> Optio
     let factor = elapsed.as_secs() / typical.duration.max(MIN_TYPICAL_DURATION).as_secs();
     (factor >= SLOW_FACTOR).then(|| format!("{factor}x slower than usual"))
 }
+
+/// Returns whether a step has taken so long, or its node is so broken, that the estimate of the run no longer holds.
+pub fn has_outrun_estimate(model: &Model, run: &RunView) -> bool {
+    crate::service::with_node_runs(run).any(|run| {
+        let Some(view) = run
+            .current()
+            .and_then(|index| run.steps.get(index))
+            .filter(|view| view.step.kind != StepKind::NodeRun)
+        else {
+            return false;
+        };
+        let typical = typical_duration(model, run, view).duration;
+        view.elapsed(model.now) > typical + typical / 2 + MIN_TYPICAL_DURATION
+            || view.step.node.as_ref().is_some_and(|node| model.known.startups.broken(node).is_some())
+    })
+}

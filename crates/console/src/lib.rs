@@ -21,6 +21,7 @@ pub mod history;
 pub mod keymap;
 pub mod layout;
 pub mod list;
+mod log_ring;
 pub mod model;
 pub mod mouse;
 pub mod msg;
@@ -35,7 +36,9 @@ pub mod record;
 pub mod rolling_update;
 #[cfg(test)]
 pub mod samples;
+pub mod service;
 pub mod stalled;
+pub mod startup;
 pub mod tail;
 pub mod title;
 pub mod update;

@@ -23,15 +23,14 @@ use pitstop_domain::rollout::Rollouts;
 use pitstop_domain::usage::UsageReading;
 use pitstop_domain::{
     Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
-    LockChoice, LogLine, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunView, Source,
+    LockChoice, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunView, Source,
     SshPrompt, Stamp,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The number of lines that the log pane retains.
-pub const MAX_LOG_LINES: usize = 5_000;
+pub use crate::log_ring::{LogRing, MAX_LOG_LINES};
 
 /// A pane, listed in the order of the keys `1` to `6`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -130,54 +129,21 @@ pub struct ClusterData {
     /// The cluster's problems, most serious first, as `pitstop check` lists them.
     #[serde(default)]
     pub findings: Vec<Finding>,
+    #[serde(default)]
+    pub etcd_history: pitstop_domain::etcd::history::EtcdHistory,
+    #[serde(default)]
+    pub startups: crate::startup::Startups,
+    /// The nodes that an earlier process has saved, until they are shown or the API server lists the current ones.
+    #[serde(default)]
+    pub saved_nodes: Vec<pitstop_domain::NodeRow>,
+    #[serde(default)]
+    pub nodes_saved_at: Option<Stamp>,
     /// The run of another console or machine that holds, or last held, the maintenance lock.
     #[serde(default)]
     pub theirs: Option<Box<RunView>>,
     /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     pub unfinished: Vec<UnfinishedRun>,
-}
-
-/// A ring buffer of log lines, each with a sequence number.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct LogRing {
-    lines: VecDeque<LogLine>,
-    /// The sequence number of the oldest line.
-    first: u64,
-    /// The number of lines that arrived too fast to display. They are still in the log file.
-    pub dropped: u64,
-}
-
-impl LogRing {
-    /// Appends a line, dropping the oldest one if there are already `MAX_LOG_LINES`.
-    pub fn push(&mut self, line: LogLine) {
-        if self.lines.len() >= MAX_LOG_LINES {
-            self.lines.pop_front();
-            self.first += 1;
-        }
-        self.lines.push_back(line);
-    }
-
-    /// Iterates over the lines and their sequence numbers, oldest first.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, &LogLine)> {
-        self.lines.iter().enumerate().map(|(index, line)| (self.first + index as u64, line))
-    }
-
-    /// Iterates over the retained lines starting at sequence number `number`.
-    pub fn since(&self, number: u64) -> impl Iterator<Item = &LogLine> {
-        let skip = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
-        self.lines.iter().skip(skip)
-    }
-
-    /// Returns the sequence number of the next line.
-    pub fn end(&self) -> u64 {
-        self.first + self.lines.len() as u64
-    }
-
-    /// Returns the line with sequence number `number`, if it is still retained.
-    pub fn get(&self, number: u64) -> Option<&LogLine> {
-        self.lines.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
-    }
 }
 
 /// The list state of each pane.
@@ -445,6 +411,13 @@ impl Model {
     /// run is open.
     pub fn shows_unfinished(&self) -> bool {
         self.is_calling || self.open_run().is_none() && !self.known.unfinished.is_empty()
+    }
+
+    /// Returns whether the run pane's key opens the run of another process, which holds the lock.
+    pub fn shows_colleagues_run(&self) -> bool {
+        let holder = self.known.cluster.lock.as_ref().and_then(|lock| lock.run.as_ref());
+        holder.is_some_and(|id| self.runs.iter().all(|own| own.id != *id))
+            && self.live_runs().next().is_none()
     }
 
     /// Returns whether the run pane lists all steps, which it does while it has the focus and a step is selected.

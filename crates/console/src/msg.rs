@@ -110,6 +110,9 @@ pub enum Msg {
     /// The result of checking whether a host needs a reboot.
     Need(Generation, NodeName, RebootNeed),
     Power(Generation, NodeName, PowerReading),
+    Traced(Generation, NodeName, pitstop_domain::startup::StartupChain),
+    /// The nodes that an earlier process saved, and when it did.
+    SavedNodes(Generation, Vec<pitstop_domain::NodeRow>, Stamp),
     Past(RunHistory),
     Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
     /// The cluster's problems, most serious first.
@@ -225,6 +228,8 @@ pub enum Effect {
     Reconnect,
     Switch(String),
     Probe(NodeName),
+    /// Reads the startup chain of a node from its host.
+    Trace(NodeName),
     Unlock(String),
     Trust(UnknownHost),
     #[serde(rename = "ask_need")]

@@ -67,7 +67,9 @@ const COMMANDS: &[PaletteCommand] = &[
     entry("upgrade", T::Version, None, "upgrade the cluster, one node at a time"),
     entry("defrag", T::Nothing, Some(C::Run(Kind::Defrag)), "defragment etcd, one member at a time"),
     entry("snapshot", T::Nothing, Some(C::Run(Kind::Snapshot)), "take and verify an etcd snapshot"),
-    entry("block", T::Budget, Some(C::Block), "diagnose a blocking PDB and list remedies"),
+    entry("roll", T::Nothing, Some(C::Run(Kind::Roll)), "reboot the marked nodes in sequence"),
+    entry("why", T::Node, Some(C::Why), "show which of a node's components are up"),
+    entry("resolve", T::Budget, Some(C::Block), "diagnose a blocking PDB and list remedies"),
     entry("confirm", T::Nothing, Some(C::Confirm), "confirm the next step"),
     entry("automatic", T::Nothing, Some(C::Automatic), "run remaining steps until one fails or warns"),
     entry("pause", T::Nothing, Some(C::Pause), "pause the open run"),
@@ -127,6 +129,7 @@ pub fn command_help() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 const ALIASES: &[(&str, &str)] = &[
     ("q", "quit"),
+    ("block", "resolve"),
     ("q!", "quit"),
     ("checks", "check"),
     ("history", "runs"),

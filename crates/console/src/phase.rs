@@ -2,13 +2,13 @@
 //!
 //! The table, header, sorting and filtering all share these states.
 
+pub use pitstop_domain::feed::SourceState;
+
 use crate::{Model, Tone};
 use pitstop_domain::etcd::Quorum;
-use pitstop_domain::feed::{DELAYED_AFTER, LOST_AFTER};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
-    EtcdView, Liveness, NodeName, NodeRow, Readiness, RunState, RunView, Source, Stamp, StepKind, StepState,
-    StepView,
+    EtcdView, NodeName, NodeRow, Readiness, RunState, RunView, Source, Stamp, StepKind, StepState, StepView,
 };
 use std::time::Duration;
 
@@ -73,8 +73,12 @@ pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
     // A roll can span thousands of nodes, but it cordons those that it works on.
     let may_be_serviced = |run: &&RunView| run.roll.is_none() || row.cordoned || !row.is_ready();
     let run = model.live_runs().filter(may_be_serviced).find(|run| run.nodes.contains(&row.name));
-    if let Some(phase) = run.and_then(|run| phase_from_run(run, &row.name)) {
-        return phase;
+    match run.and_then(|run| phase_from_run(run, &row.name)) {
+        Some(NodePhase::Rebooting(since)) if planned_outage(model, &row.name).is_none() => {
+            return NodePhase::Unknown(Some(since));
+        }
+        Some(phase) => return phase,
+        None => {}
     }
     match row.readiness {
         Readiness::NotReady => NodePhase::NotReady(row.ready_since),
@@ -125,34 +129,14 @@ fn phase_from_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     }
 }
 
-/// Describes what a run is doing to `node`, such as `rebooting`, if that is expected to interrupt its API server or etcd
-/// member. Returns `None` once the run has failed.
+/// Describes the work that explains an outage of `node`, such as `rebooting`, while that is on time.
 pub fn planned_outage(model: &Model, node: &NodeName) -> Option<&'static str> {
-    let node_runs = model.live_runs().flat_map(|run| run.roll.iter().flat_map(move |roll| roll.running(run)));
-    let runs = model.live_runs().chain(node_runs.filter_map(|node_run| node_run.child.as_deref()));
-    runs.filter(|run| run.state != RunState::Failed).find_map(|run| {
-        let view = run.steps.get(run.current()?).filter(|view| view.step.node.as_ref() == Some(node))?;
-        let is_running = matches!(view.state, StepState::Running(_));
-        match view.step.kind {
-            StepKind::Reboot if view.request_sent => Some("rebooting"),
-            StepKind::Down | StepKind::Back => Some("rebooting"),
-            StepKind::Verify => Some("rejoining"),
-            StepKind::Kubeadm | StepKind::Kubelet | StepKind::Command if is_running => Some("restarting"),
-            StepKind::Defragment if is_running => Some("defragmenting"),
-            _ => None,
-        }
-    })
+    crate::alarm::with_observations(model, |seen| seen.expected_activity(node))
 }
 
-/// Returns whether no part of the cluster responds, which suggests a problem with this machine's own connection. An etcd
-/// cluster of one member proves nothing, because it goes down together with its API server.
+/// Returns whether no part of the cluster responds, which suggests a problem with this machine's own connection.
 pub fn is_isolated(model: &Model) -> bool {
-    let is_lost = |source| matches!(source_state(model, source), SourceState::Lost(_));
-    let is_etcd_silent =
-        |etcd: &EtcdView| etcd.members.len() > 1 && (etcd.is_unreachable() || is_lost(Source::Etcd));
-    is_lost(Source::Api)
-        && model.known.cluster.etcd.as_ref().is_some_and(is_etcd_silent)
-        && !matches!(source_state(model, Source::Ssh), SourceState::Live(_))
+    pitstop_domain::assessment::is_isolated(&model.known.cluster, &model.known.sources, model.now)
 }
 
 /// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to extend.
@@ -220,29 +204,7 @@ pub fn overdue_heartbeat_age(model: &Model, row: &NodeRow) -> Option<Duration> {
     (row.is_ready() && age >= STALE_HEARTBEAT_AGE).then_some(age)
 }
 
-/// The health of a data source, based on the age of its last response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SourceState {
-    /// The source is not configured or cannot be used.
-    Absent,
-    Connecting,
-    Live(Duration),
-    /// The last response is getting old but is still trusted.
-    Delayed(Duration),
-    /// The source is failing or has not responded for too long. Holds the age of the last response, if there was one.
-    Lost(Option<Duration>),
-}
-
 /// Returns the current health of `source`.
 pub fn source_state(model: &Model, source: Source) -> SourceState {
-    match model.known.sources.get(&source) {
-        None | Some(Liveness::Connecting) => SourceState::Connecting,
-        Some(Liveness::Absent(_)) => SourceState::Absent,
-        Some(Liveness::Failing { last, .. }) => SourceState::Lost(last.map(|last| model.now.since(last))),
-        Some(Liveness::Live(last)) => match model.now.since(*last) {
-            age if age > LOST_AFTER => SourceState::Lost(Some(age)),
-            age if age > DELAYED_AFTER => SourceState::Delayed(age),
-            age => SourceState::Live(age),
-        },
-    }
+    SourceState::new(model.known.sources.get(&source), model.now)
 }

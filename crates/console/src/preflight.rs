@@ -1,6 +1,7 @@
 //! The preflight result that the confirmation dialog shows.
 
 use super::dialog::VERDICT;
+use crate::dialog::HINT;
 use crate::{ConfirmDialog, Dialog, Effect, Fact, FactTone, Model};
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{Failure, Request, Stamp};
@@ -115,6 +116,6 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
         (None, None) => return,
     };
     facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
-    let hint = hint.map(|hint| Fact::with_tone(FactTone::Attention, "hint", hint));
+    let hint = hint.map(|hint| Fact::with_tone(FactTone::Attention, HINT, hint));
     facts.splice(0..0, std::iter::once(Fact::with_tone(tone, VERDICT, text)).chain(hint));
 }

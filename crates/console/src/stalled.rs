@@ -124,7 +124,7 @@ fn draining_nodes(run: &RunView) -> Vec<&NodeName> {
 }
 
 /// Returns the pods that the user chose to leave on their node.
-fn skipped_pods(model: &Model) -> impl Iterator<Item = &PodToMove> {
+pub(crate) fn skipped_pods(model: &Model) -> impl Iterator<Item = &PodToMove> {
     let done = model.runs.iter().filter(|run| run.state == RunState::Done);
     let resolution =
         done.filter_map(|run| run.resolve.as_ref()).filter(|resolution| resolution.remedy == Remedy::SkipPod);

@@ -250,6 +250,14 @@ impl RunView {
                 at = row.push_phases(track, now).unwrap_or(began);
             }
             row.push(BarKind::Other, at, ended);
+            if let Some((down, back)) = node.down {
+                row.bars.retain(|bar| bar.from < down);
+                if let Some(last) = row.bars.last_mut() {
+                    last.to = down;
+                }
+                row.push(BarKind::Down, down, back.unwrap_or(ended));
+                row.push(BarKind::Verify, back.unwrap_or(ended), ended);
+            }
         }
         let step = node.child.as_deref().and_then(|child| child.steps.get(child.current()?));
         row.note = match state {

@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod discovery;
 mod hash;
+pub mod history;
 pub mod peers;
 mod quorum;
 mod removal;

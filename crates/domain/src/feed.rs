@@ -7,6 +7,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// A value that is stored in a table under a key.
 pub trait Row {
@@ -60,9 +61,9 @@ pub enum Liveness {
 }
 
 /// The time without a response after which a source counts as delayed.
-pub const DELAYED_AFTER: std::time::Duration = std::time::Duration::from_secs(15);
+pub const DELAYED_AFTER: Duration = Duration::from_secs(15);
 /// The time without a response after which a source counts as lost.
-pub const LOST_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+pub const LOST_AFTER: Duration = Duration::from_secs(30);
 
 /// Identifies a table that a watch keeps up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -121,5 +122,37 @@ pub fn apply_heartbeats(table: &mut Table<NodeRow>, heartbeats: Vec<(NodeName, S
         {
             row.heartbeat = Some(time);
         }
+    }
+}
+
+/// The health of a data source, based on the age of its last response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceState {
+    /// The source is not configured or cannot be used.
+    Absent,
+    Connecting,
+    Live(Duration),
+    /// The last response is getting old but is still trusted.
+    Delayed(Duration),
+    /// The source is failing or has not responded for too long. Holds the age of the last response, if there was one.
+    Lost(Option<Duration>),
+}
+
+impl SourceState {
+    pub fn new(liveness: Option<&Liveness>, now: Stamp) -> Self {
+        match liveness {
+            None | Some(Liveness::Connecting) => Self::Connecting,
+            Some(Liveness::Absent(_)) => Self::Absent,
+            Some(Liveness::Failing { last, .. }) => Self::Lost(last.map(|last| now.since(last))),
+            Some(Liveness::Live(last)) => match now.since(*last) {
+                age if age > LOST_AFTER => Self::Lost(Some(age)),
+                age if age > DELAYED_AFTER => Self::Delayed(age),
+                age => Self::Live(age),
+            },
+        }
+    }
+
+    pub fn is_lost(self) -> bool {
+        matches!(self, Self::Lost(_))
     }
 }

@@ -3,6 +3,9 @@
 //! This crate is pure, with no I/O, clock, async code or terminal access. Backends fill in its types, the engine
 //! evaluates them and the console renders them. Backends sanitize all strings before storing them in rows.
 
+pub mod assessment;
+pub mod impact;
+pub mod startup;
 #[macro_use]
 mod macros;
 

@@ -89,7 +89,7 @@ impl NodeMark {
             tool: "pitstop".to_owned(),
             what: "still excluded from autoscaling".to_owned(),
             meaning: Meaning::Noted,
-            clear: "pitstop run uncordon NODE".to_owned(),
+            clear: "pitstop uncordon NODE".to_owned(),
         }
     }
 

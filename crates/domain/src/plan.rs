@@ -197,6 +197,7 @@ impl StepKind {
     /// Returns the display name. Files and JSON use `name` instead.
     pub fn label(self) -> &'static str {
         match self {
+            Self::Backup => "snapshot",
             Self::Residual => "verify drained",
             Self::Recheck => "repeat checks",
             Self::Down => "wait for shutdown",

@@ -159,6 +159,9 @@ pub struct Progress {
     /// The pods whose eviction a PDB currently blocks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<BudgetWait>,
+    /// Whether the host of a node that is awaited has responded in its new boot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_host_up: bool,
     /// Every pod of a drain, those that need attention first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pods: Vec<PodProgress>,

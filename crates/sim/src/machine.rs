@@ -2,6 +2,7 @@
 //!
 //! Everything that runs on a node (kubelet, etcd member, API server and SSH server) follows `Machine::power`.
 
+use crate::host::startup::Breakage;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,6 +100,7 @@ struct Inner {
     pace: Pace,
     power: watch::Sender<Power>,
     outcome: Mutex<RebootOutcome>,
+    breakage: Breakage,
     on_boot: Mutex<Option<Box<dyn Fn() + Send>>>,
     on_disruption: Mutex<Option<DisruptionHook>>,
     stop: CancellationToken,
@@ -123,11 +125,16 @@ impl Machine {
             pace,
             power: watch::Sender::new(power),
             outcome,
+            breakage: Breakage::default(),
             on_boot: Mutex::default(),
             on_disruption: Mutex::default(),
             stop,
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    pub(crate) fn breakage(&self) -> &Breakage {
+        &self.inner.breakage
     }
 
     pub fn name(&self) -> &str {

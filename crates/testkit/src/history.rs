@@ -88,6 +88,17 @@ pub enum Write {
     Other(String),
 }
 
+/// What a console shows about the cluster's health.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Screen {
+    pub banner: Option<String>,
+    /// Whether `!` reports that there are no problems.
+    pub is_all_clear: bool,
+    /// The nodes whose outage it presents as expected.
+    pub expected: BTreeSet<String>,
+    pub sees_etcd: bool,
+}
+
 /// What a process told its user at the end of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
@@ -175,6 +186,13 @@ pub enum Fact {
     /// A console labels the node as rebooting, although no journal announces its reboot.
     ShownRebootingWithoutIntent {
         node: String,
+    },
+    /// What a console shows about the cluster's health.
+    Screen(Screen),
+    /// The impact that the summary of a process's report states, one entry per statement.
+    Summarized {
+        process: ProcessNumber,
+        statements: Vec<String>,
     },
     /// A node with an etcd member is being disrupted, and no user has a valid snapshot.
     NoSnapshot {

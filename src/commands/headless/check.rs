@@ -9,15 +9,18 @@
 //! system-critical pods, networking, DNS or etcd.
 
 use super::{Exit, Format, print_json, print_line, print_notice};
+use crate::domain::assessment::{Observations, Problem, ProblemKind, assess};
 use crate::domain::finding::{Finding, collect_findings};
 use crate::domain::gate::explain_hint;
 use crate::domain::text::pluralize;
 use crate::domain::{ClusterState, Failure, Gate, GateId, Stamp, Verdict};
+use crate::domain::{Liveness, Source, etcd::history::EtcdHistory, startup::NodeReports};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
 use crate::engine::{Backends, DetailCache, GateInput, RebootMethod, check_version_skew, health, platform};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The JSON output of `pitstop check`. Field names are stable.
@@ -29,6 +32,8 @@ struct CheckJson<'a> {
     /// The time of the check, in milliseconds since the Unix epoch.
     at: Stamp,
     findings: &'a [Finding],
+    /// The assessment that the console shows, with causes before symptoms.
+    problems: &'a [Problem],
     /// Checks that could not be evaluated.
     unknown: Vec<UnknownCheckJson<'a>>,
     gates: &'a [Gate],
@@ -91,6 +96,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     Box::pin(super::interrupted::merge_findings(backends, &input.cluster, &mut all_findings, input.clock))
         .await;
     let exit = exit_status(&gates);
+    let problems = Box::pin(assess_with_hosts(backends, &input, &all_findings)).await;
     let context = backends.settings.context.as_str();
     match format {
         Format::Json => {
@@ -105,6 +111,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
                 verdict: verdict_label(exit),
                 at: input.at,
                 findings: &all_findings,
+                problems: &problems,
                 unknown,
                 gates: &gates,
                 not_checked,
@@ -114,6 +121,15 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?;
         }
         Format::Text => {
+            if let Some(cause) =
+                problems.first().filter(|problem| problem.is_alarm() && problem.kind < ProblemKind::Other)
+            {
+                print_notice(&format!(
+                    "first cause: {}{}",
+                    cause.text,
+                    crate::domain::text::prefixed("; ", cause.details.first())
+                ));
+            }
             for finding in &all_findings {
                 print_line(&finding.line(input.clock))?;
             }
@@ -149,6 +165,50 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
         print_notice(&message);
     }
     Ok(exit)
+}
+
+/// Assesses the cluster as the console does, including the components on the host of the first unhealthy control-plane node.
+async fn assess_with_hosts(backends: &Backends, input: &GateInput, findings: &[Finding]) -> Vec<Problem> {
+    const HOST_TIMEOUT: Duration = Duration::from_secs(5);
+    let mut cluster = input.cluster.clone();
+    cluster.etcd = input.etcd_view().cloned();
+    let etcd = if input.etcd.is_some() && input.other_store.is_none() {
+        Liveness::Live(input.clock)
+    } else {
+        Liveness::Absent(String::new())
+    };
+    let sources = [(Source::Api, Liveness::Live(input.clock)), (Source::Etcd, etcd)].into();
+    let assess_with = |chains: &BTreeMap<_, _>| {
+        assess(&Observations {
+            now: input.clock,
+            cluster: &cluster,
+            sources: &sources,
+            findings,
+            etcd_history: &EtcdHistory::default(),
+            chains,
+            service: &|_| None,
+        })
+    };
+    let problems = assess_with(&BTreeMap::new());
+    let suspect = problems
+        .iter()
+        .flat_map(|problem| &problem.nodes)
+        .find(|node| cluster.hosts_control_plane_or_etcd(node));
+    let Some(row) = suspect.and_then(|node| cluster.nodes.get(node)) else { return problems };
+    let Some(hosts) = backends.ssh_hosts_of(row) else { return problems };
+    let Ok(chain) =
+        tokio::time::timeout(HOST_TIMEOUT, hosts.trace_startup(&NodeReports::new(&cluster, row))).await
+    else {
+        return problems;
+    };
+    let evidence = chain.evidence();
+    let mut problems = assess_with(&[(row.name.clone(), chain)].into());
+    if let Some(problem) =
+        problems.iter_mut().find(|problem| problem.kind == ProblemKind::ControlPlaneComponent)
+    {
+        problem.details.splice(0..0, evidence);
+    }
+    problems
 }
 
 fn unknown_checks(gates: &[Gate]) -> impl Iterator<Item = &Gate> {

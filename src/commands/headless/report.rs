@@ -32,12 +32,11 @@ pub fn of_run(state_dir: &Path, record: &Record, detail: Detail, format: Format)
     let run = report::run_report(state_dir, record);
     match (format, detail) {
         (Format::Json, Detail::Full) => print_json(&run)?,
-        (Format::Json, Detail::Summary) => {
+        (Format::Json, Detail::Summary | Detail::Brief) => {
             let result = run.result.as_deref().unwrap_or(run.state.label());
             print_json(&SummaryJson { id: &run.id, context: &run.context, result, summary: &run.summary })?;
         }
-        (Format::Text, Detail::Full) => print_line(report::render_markdown(&run).trim_end())?,
-        (Format::Text, Detail::Summary) => print_line(report::render_summary(&run).trim_end())?,
+        (Format::Text, _) => print_line(report::render_report(&run, detail).trim_end())?,
     }
     Ok(Exit::Done)
 }
@@ -47,7 +46,7 @@ pub fn of_update(state_dir: &Path, id: &str, detail: Detail, format: Format) -> 
     let update = report::update_report(state_dir, id)?;
     match (format, detail) {
         (Format::Json, Detail::Full) => print_json(&update)?,
-        (Format::Json, Detail::Summary) => {
+        (Format::Json, Detail::Summary | Detail::Brief) => {
             let (id, context, result) = (&update.id, &update.context, &update.result);
             print_json(&SummaryJson { id, context, result, summary: &update.summary })?;
         }

@@ -1,4 +1,4 @@
-//! `pitstop plan resolve` and `pitstop run resolve`.
+//! `pitstop plan resolve` and `pitstop resolve`.
 //!
 //! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies one of
 //! them.

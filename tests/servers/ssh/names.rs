@@ -225,3 +225,17 @@ async fn reports_output_of_shell_startup_files() {
         "{error}"
     );
 }
+
+#[tokio::test]
+async fn never_bypasses_a_jump_host_that_fails() {
+    require!("sshd", "ssh", "ssh-keygen");
+    let server = Server::start("");
+    let node = node_with_addresses("localhost", &["127.0.0.1"]);
+    for pattern in ["localhost", "127.0.0.1"] {
+        let options =
+            options_with_config(&server, &format!("Host {pattern}\n  ProxyJump {UNUSED_ADDRESS}\nHost *"));
+        run_echo(options.clone(), &node).await.expect_err(pattern);
+        let shell = Hosts::new(options, Dialer::tcp()).ssh_command(&node).expect("a command");
+        assert_eq!(shell.last().map(String::as_str), Some(pattern));
+    }
+}

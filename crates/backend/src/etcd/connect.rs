@@ -319,6 +319,10 @@ pub(super) fn connect_timeout_error(slot: &MemberSlot, time_limit: Duration) -> 
 
 /// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.
 fn all_routes_failed(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
+    // The member's own host has found the port closed, so the errors of the other routes only distract.
+    if failed.iter().any(|(_, error)| error.op == crate::host::OPEN_TUNNEL) {
+        return Error::unreachable("connect to", &slot.label, "its host responds, but etcd is not listening");
+    }
     if failed.len() == 1 {
         return failed.remove(0).1;
     }

@@ -13,7 +13,7 @@ use pitstop_domain::{HostFinding, NodeRow};
 /// The standalone kubelet's unit. Swap is only checked for this unit, because the distributions that bundle a kubelet
 /// allow swap.
 const KUBELET: &str = "kubelet";
-const RUNTIME_UNITS: [&str; 3] = ["containerd", "crio", "cri-docker"];
+pub(super) const RUNTIME_UNITS: [&str; 3] = ["containerd", "crio", "cri-docker"];
 /// The units of distributions that bundle the kubelet, keyed by the suffix of the kubelet version.
 const DISTRIBUTION_UNITS: [(&str, [&str; 2]); 3] = [
     ("+k3s", ["k3s", "k3s-agent"]),
@@ -35,20 +35,6 @@ fn node_units(node: &NodeRow) -> Vec<&'static str> {
 }
 
 impl Hosts {
-    /// Describes the state of the node's kubelet and container runtime units, such as `kubelet is active`.
-    pub async fn describe_unit_states(&self, node: &NodeRow) -> Result<String> {
-        let units = node_units(node);
-        let argv = [&["systemctl", "is-active"], &units[..]].concat();
-        let stdout = self.run_in_c_locale(&self.target(node), &argv).await?.stdout;
-        let states: Vec<(&str, &str)> = units.iter().copied().zip(stdout.lines().map(str::trim)).collect();
-        // Units that are not installed are also reported as inactive.
-        let has_other = states.iter().any(|(unit, state)| *unit != KUBELET && *state == "active");
-        let relevant =
-            states.iter().filter(|(unit, state)| *unit == KUBELET || *state != "inactive" || !has_other);
-        let states: Vec<_> = relevant.map(|(unit, state)| sanitize(&format!("{unit} is {state}"))).collect();
-        Ok(states.join(", "))
-    }
-
     /// Reports disabled units, swap entries and missing devices that would break the node's next boot.
     pub(super) async fn check_boot_config(
         &self,

@@ -62,8 +62,10 @@ impl SshClient {
         }
         // Reuse the route of the cached session, if there is one.
         let cached = self.slot(node.name.as_str()).try_lock().ok().and_then(|slot| slot.clone());
-        let (destination, host) =
-            cached.map_or((target.host.clone(), target.host), |session| session.host.clone());
+        let (destination, host) = match cached {
+            Some(session) => session.host.clone(),
+            None => first_route(options, &target)?,
+        };
         if destination != host {
             set("HostName", &host);
         }
@@ -75,4 +77,23 @@ impl SshClient {
 /// Wraps a path in double quotes for use in an `ssh -o` option.
 fn quote_path(file: &Path) -> String {
     format!("\"{}\"", file.display())
+}
+
+/// Returns the destination and the address that a new connection would try first.
+///
+/// The console is suspended for the shell, so this may block. It needs a thread because the caller is inside a runtime.
+fn first_route(options: &super::SshOptions, target: &super::HostTarget) -> Result<(String, String)> {
+    let fail = |reason: String| Error::local("resolve the SSH route to", target.label(), reason);
+    let resolve = || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| fail(error.to_string()))?;
+        runtime.block_on(super::route::resolve_all(options, target))
+    };
+    let routes = std::thread::scope(|scope| scope.spawn(resolve).join())
+        .map_err(|_| fail("internal error".to_owned()))??;
+    let route =
+        routes.into_iter().find(|route| !route.is_bypass).ok_or_else(|| fail("no route found".to_owned()))?;
+    Ok((route.host.destination, route.host.target.host))
 }

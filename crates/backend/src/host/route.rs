@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// The maximum number of jump hosts in a route. This also stops cyclic configurations.
 const MAX_JUMPS: usize = 6;
+/// A name that only `Host *` matches. It is never connected to.
+const UNLISTED_HOST: &str = "unlisted.invalid";
 
 /// A chain of SSH connections that ends at a node's host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(super) struct HostRoute {
     /// Whether the route uses the node's name rather than one of its addresses. A host of that name could belong to
     /// another cluster.
     pub(super) is_by_name: bool,
+    /// Whether the route lacks the settings of the user's `Host` entry. It is used only if that entry is for another machine.
+    pub(super) is_bypass: bool,
 }
 
 /// One SSH connection in a route.
@@ -89,42 +93,58 @@ impl Destination<'_> {
 
 /// Returns the routes to a node's host, most likely first.
 ///
-/// The node's name comes first if the SSH configuration or a known hosts file mentions it, followed by the node's
-/// addresses. Otherwise the name depends on DNS alone and comes last.
+/// If the SSH configuration has an entry for the node's name, or else for one of its addresses, every other route is a
+/// bypass. Without an entry, the name comes first if a known hosts file mentions it, and otherwise last.
 pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Result<Vec<HostRoute>> {
-    let destination = |host: &String, address_override: Option<&String>| Destination {
-        host: host.clone(),
+    let destination = |host: &str, address_override: Option<&String>| Destination {
+        host: host.to_owned(),
         address_override: address_override.cloned(),
         port: (target.port != 0).then_some(target.port).or(options.port),
         user: options.user.clone(),
         node: Some(&target.node),
     };
-    let (first, config) = resolve_route(options, target, destination(&target.host, None)).await?;
-    let (mut routes, mut by_name) = (vec![first], Vec::new());
+    let mut candidates = vec![resolve_route(options, target, destination(&target.host, None)).await?];
     for host in &target.alternatives {
-        let (candidate, named_config) = match resolve_route(options, target, destination(host, None)).await {
-            Ok(candidate) => candidate,
+        match resolve_route(options, target, destination(host, None)).await {
+            Ok(candidate) => candidates.push(candidate),
             // Another address may still be valid.
-            Err(error) if error.kind == FailureKind::Denied => continue,
+            Err(error) if error.kind == FailureKind::Denied => {}
             Err(error) => return Err(error),
-        };
-        if *host != *target.node.0 {
-            routes.push(candidate);
-            continue;
-        }
-        let has_entry = !named_config.has_same_settings(&config);
-        let is_bare = candidate.host.target.host == *host && candidate.host.proxy_command.is_none();
-        let is_known = has_entry || !is_bare || has_known_key(&candidate.host);
-        by_name.push((is_known, candidate));
-        // Combine the login settings of the `Host` entry with the address that the cluster reports.
-        if has_entry && is_bare {
-            by_name
-                .push((true, resolve_route(options, target, destination(host, Some(&target.host))).await?.0));
         }
     }
-    let (known, guessed): (Vec<_>, Vec<_>) = by_name.into_iter().partition(|(is_known, _)| *is_known);
-    routes.splice(0..0, known.into_iter().map(|(_, route)| route));
-    routes.extend(guessed.into_iter().map(|(_, route)| route));
+    let is_uniform = candidates.iter().all(|(_, config)| config.has_same_settings(&candidates[0].1));
+    let defaults = if is_uniform {
+        candidates[0].1.clone()
+    } else {
+        resolve_hop(options, destination(UNLISTED_HOST, None)).await?.1
+    };
+    let entries = candidates.iter().filter(|(_, config)| !config.has_same_settings(&defaults));
+    let entry =
+        entries.min_by_key(|(route, _)| !route.is_by_name).map_or(&defaults, |(_, config)| config).clone();
+
+    let mut routes = Vec::new();
+    for (route, config) in candidates {
+        let route = HostRoute { is_bypass: !config.has_same_settings(&entry), ..route };
+        let is_bare = route.host.target.host == route.host.destination && route.host.proxy_command.is_none();
+        let has_entry = !config.has_same_settings(&defaults);
+        if route.is_by_name && has_entry && is_bare {
+            // Combine the settings of the entry with the addresses that the cluster reports.
+            let addresses = std::iter::once(&target.host).chain(&target.alternatives);
+            for address in addresses.filter(|address| **address != route.host.destination) {
+                routes.push(
+                    resolve_route(options, target, destination(target.node.as_str(), Some(address))).await?.0,
+                );
+            }
+        }
+        if route.is_by_name && (has_entry || !is_bare || has_known_key(&route.host)) {
+            routes.insert(0, route);
+        } else {
+            routes.push(route);
+        }
+    }
+    if let Some(rest) = routes.get_mut(1..) {
+        rest.sort_by_key(|route| route.is_by_name);
+    }
     let names: Vec<HostNames> = routes.iter().map(|route| route.host.names.clone()).collect();
     for route in &mut routes {
         route.host.other_names = names.iter().filter(|names| **names != route.host.names).cloned().collect();
@@ -132,6 +152,11 @@ pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Re
     // Simulated nodes may share their names with real hosts, so stay on loopback.
     if is_loopback(&target.host) {
         routes.retain(|route| is_loopback(&route.host.target.host));
+        if routes.iter().all(|route| route.is_bypass) {
+            for route in &mut routes {
+                route.is_bypass = false;
+            }
+        }
     }
     Ok(routes)
 }
@@ -175,7 +200,7 @@ async fn resolve_route(
         host.proxy_command = None;
     }
     jumps.reverse();
-    Ok((HostRoute { jumps, host, is_by_name }, config))
+    Ok((HostRoute { jumps, host, is_by_name, is_bypass: false }, config))
 }
 
 /// Selects the most informative error from several failed routes.

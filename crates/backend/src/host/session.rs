@@ -152,7 +152,13 @@ impl HostSession {
     /// Opens a stream to `host:port` that is forwarded through this session.
     pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream> {
         let opened = self.handle.channel_open_direct_tcpip(host, u32::from(port), "127.0.0.1", 0);
-        let channel = map_channel_result(target, timeout(CHANNEL_OPEN_TIMEOUT, opened).await)?;
+        let opened = timeout(CHANNEL_OPEN_TIMEOUT, opened).await;
+        // `MaxSessions` gives the same reason, but does not apply to tunnels.
+        if let Ok(Err(russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed))) = opened {
+            let message = format!("nothing is listening on port {port}, or the host could not connect");
+            return Err(Error::new(FailureKind::Unreachable, OPEN_TUNNEL, target.label(), message));
+        }
+        let channel = map_channel_result(target, opened)?;
         self.carries_tunnels.store(true, Ordering::Relaxed);
         Ok(Box::new(channel.into_stream()))
     }
@@ -264,6 +270,9 @@ pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh
         other => fail(FailureKind::Unexpected, &other.to_string()),
     }
 }
+
+/// The operation of a tunnel that a responding host could not connect.
+pub(crate) const OPEN_TUNNEL: &str = "open a tunnel through";
 
 #[cfg(test)]
 mod tests {

@@ -108,15 +108,18 @@ impl SshClient {
     /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
     pub(super) async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>> {
         let routes = route::resolve_all(&self.inner.options, target).await?;
-        let (mut remaining, mut attempts, mut failures) =
-            (routes.iter(), FuturesUnordered::new(), Vec::new());
+        let (mut bypasses, mut remaining): (VecDeque<_>, VecDeque<_>) =
+            routes.iter().partition(|route| route.is_bypass);
+        let mut attempts = FuturesUnordered::new();
+        let mut failures = Vec::new();
         loop {
-            attempts
-                .extend(remaining.next().map(|route| async move { (route, self.dial_route(route).await) }));
+            attempts.extend(
+                remaining.pop_front().map(|route| async move { (route, self.dial_route(route).await) }),
+            );
             let dialed = tokio::select! {
                 biased;
                 Some(dialed) = attempts.next() => dialed,
-                () = tokio::time::sleep(CONNECT_ATTEMPT_DELAY), if remaining.len() > 0 => continue,
+                () = tokio::time::sleep(CONNECT_ATTEMPT_DELAY), if !remaining.is_empty() => continue,
                 else => {
                     // Prefer the error from the last working address: while the host is down, anything that responds at
                     // another of its addresses is a different machine.
@@ -136,7 +139,16 @@ impl SshClient {
                     Arc::new(HostSession::open(hop, cache_key.to_owned(), via, stream, prompts).await?);
                 // A host that was reached by node name must have the node's machine ID.
                 if route.is_by_name && !target.machine_id.is_empty() {
-                    ssh_exec::verify_machine_id(&session, &hop.target, &target.machine_id).await?;
+                    let verified =
+                        ssh_exec::verify_machine_id(&session, &hop.target, &target.machine_id).await;
+                    // The entry is for a machine of the same name in another cluster.
+                    if verified
+                        .as_ref()
+                        .is_err_and(|error| error.no_login == Some(pitstop_domain::LoginFailure::NoRoute))
+                    {
+                        remaining.append(&mut bypasses);
+                    }
+                    verified?;
                 }
                 Ok(session)
             };

@@ -40,14 +40,20 @@ pub(super) struct HostConfig {
     pub(super) tokens: SshTokens,
     pub(super) jump: Vec<String>,
     pub(super) proxy_command: Option<String>,
+    /// The same command before its tokens are expanded.
+    proxy_template: Option<String>,
     pub(super) connect_timeout: Option<Duration>,
 }
 
 impl HostConfig {
     /// Returns whether both have the same settings, ignoring the host name and tokens.
     pub(super) fn has_same_settings(&self, other: &Self) -> bool {
-        let normalize =
-            |config: &Self| Self { hostname: None, tokens: SshTokens::default(), ..config.clone() };
+        let normalize = |config: &Self| Self {
+            hostname: None,
+            proxy_command: None,
+            tokens: SshTokens::default(),
+            ..config.clone()
+        };
         normalize(self) == normalize(other)
     }
 }
@@ -160,6 +166,7 @@ fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
         revoked_keys_file: first("revokedhostkeys").map(|file| tokens.expand_path(file)).transpose()?,
         known_hosts_command: first("knownhostscommand").map(str::to_owned),
         jump: jump.map(|hops| hops.split(',').map(|hop| hop.trim().to_owned()).collect()).unwrap_or_default(),
+        proxy_template: first("proxycommand").map(str::to_owned),
         proxy_command: first("proxycommand").map(|command| tokens.expand_command(command)).transpose()?,
         connect_timeout: first("connecttimeout").and_then(|text| text.parse().ok()).map(Duration::from_secs),
         tokens,

@@ -129,6 +129,12 @@ impl ListCache {
         Some((rows.iter().map(|row| PodRow::clone(row)).collect(), version))
     }
 
+    /// Like `take_pods`, but leaves the list in the cache.
+    pub(super) fn peek_pods(&self) -> Option<Snapshot<PodRow>> {
+        let (rows, version) = self.pods.get()?;
+        Some((rows.iter().map(|row| PodRow::clone(row)).collect(), version))
+    }
+
     /// Invalidates the cached pods. Call this before and after a cordon or uncordon, because an earlier list misses
     /// pods scheduled since.
     pub(super) fn invalidate_pods(&self) {

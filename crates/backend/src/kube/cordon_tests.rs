@@ -204,7 +204,7 @@ async fn reports_and_removes_guards_left_by_manual_uncordon() {
         "karpenter.sh/do-not-disrupt": "true", "pitstop.dev/kept-from-autoscalers": "karpenter.sh/do-not-disrupt"
     });
     let locks = node_row(leftover.clone()).foreign_locks;
-    assert_eq!(locks[0].clear_command("w").as_deref(), Some("pitstop run uncordon w"));
+    assert_eq!(locks[0].clear_command("w").as_deref(), Some("pitstop uncordon w"));
     let (api, log) = node_server(leftover.clone(), 0);
     api.uncordon(&node_row(leftover), &permit(Kind::Uncordon, "w"), &CancellationToken::new()).await.unwrap();
     let patch = log.all().into_iter().find(|request| request.method == "PATCH").unwrap();

@@ -168,6 +168,8 @@ struct RouteState {
     reachable: Option<(Instant, Vec<Arc<Route>>)>,
     /// The warning about the last endpoint that accepted a request but did not respond.
     stall_warning: Option<String>,
+    /// Whether the cluster has listed the alternate routes. Otherwise they come from an earlier process, and may be outdated.
+    is_listed: bool,
 }
 
 impl Routes {
@@ -179,11 +181,13 @@ impl Routes {
     /// Creates a set that shares the routes of `other` but tracks its own preference from now on.
     pub(super) fn fork(other: &Self) -> Self {
         let state = other.state.read();
-        Self::with_preferred(state.all.clone(), state.preferred.clone())
+        let fork = Self::with_preferred(state.all.clone(), state.preferred.clone());
+        fork.state.write().is_listed = state.is_listed;
+        fork
     }
 
     fn with_preferred(all: Vec<Arc<Route>>, preferred: Arc<Route>) -> Self {
-        let state = RouteState { all, preferred, reachable: None, stall_warning: None };
+        let state = RouteState { all, preferred, reachable: None, stall_warning: None, is_listed: false };
         Self { state: state.into(), restarts: watch::Sender::default() }
     }
 
@@ -285,9 +289,10 @@ impl Routes {
         reachable
     }
 
-    /// Returns all routes except the kubeconfig's server.
+    /// Returns the listed routes except the kubeconfig's server.
     fn alternates(&self) -> Vec<Arc<Route>> {
-        self.state.read().all[1..].to_vec()
+        let state = self.state.read();
+        if state.is_listed { state.all[1..].to_vec() } else { Vec::new() }
     }
 
     /// Replaces the alternate routes with `addresses`. Existing routes keep their clients.
@@ -373,7 +378,29 @@ impl Cluster {
         addresses.sort();
         addresses.dedup();
         self.inner.routes.set_alternates(&addresses);
+        self.inner.routes.state.write().is_listed = true;
         Ok(addresses)
+    }
+
+    /// Returns the kubeconfig's server as `host:port`.
+    pub fn configured_server(&self) -> String {
+        self.inner.routes.state.read().all[0].address.clone()
+    }
+
+    /// Registers addresses from an earlier process for failover, until the cluster lists its own.
+    pub fn seed_endpoints(&self, addresses: &[String]) {
+        self.inner.routes.set_alternates(addresses);
+    }
+
+    /// Returns the other API servers that a later process can fail over to.
+    pub async fn failover_addresses(&self) -> Vec<String> {
+        let routes = &self.inner.routes;
+        let is_listed = routes.state.read().is_listed;
+        if !is_listed && routes.current().config.as_ref().is_some_and(supports_failover) {
+            // Without the list, the nodes' addresses are used.
+            let _ = self.discover_endpoints().await;
+        }
+        routes.alternates().iter().map(|route| route.address.clone()).collect()
     }
 
     /// Returns the API server addresses that the cluster lists, and the `/readyz` result of each.
@@ -449,7 +476,7 @@ mod tests {
         let name = |url: &str| {
             let routes = routes_to(url);
             routes.set_alternates(&["10.0.0.9:6443".into()]);
-            routes.alternates()[0].config.as_ref().and_then(|config| config.tls_server_name.clone())
+            routes.state.read().all[1].config.as_ref().and_then(|config| config.tls_server_name.clone())
         };
         assert_eq!(name("https://api.example.org:6443").as_deref(), Some("api.example.org"));
         assert_eq!(name("https://[fd00::1]:6443").as_deref(), Some("kubernetes"));

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 /// How far back Events from the initial list are logged.
-const BACKLOG_WINDOW: Duration = Duration::from_mins(10);
+const BACKLOG_WINDOW: Duration = Duration::from_hours(1);
 const MAX_BACKLOG_LINES: usize = 50;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_TRACKED_SUBJECTS: usize = 2048;

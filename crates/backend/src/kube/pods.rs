@@ -15,6 +15,15 @@ use tokio_util::task::AbortOnDropHandle;
 const MAX_CONCURRENT_LISTS: usize = 4;
 
 impl Cluster {
+    /// Watches the pods of a namespace, or all pods, without using up the cached list that a drain starts from.
+    pub fn observe_pods(&self, namespace: Option<&str>) -> super::WatchStream<PodRow> {
+        let (scope, start) = match namespace {
+            Some(namespace) => (super::namespace_pods_scope(namespace), None),
+            None => (pods_scope(), self.inner.cache.peek_pods()),
+        };
+        super::watch::spawn_watcher::<super::PodWire>(&self.inner, scope.with_short_timeouts(), start)
+    }
+
     /// Lists all pods, using the result of `prefetch_pods` if one is pending.
     pub async fn list_pods(&self) -> Result<Pods> {
         match self.join_prefetch() {

@@ -2,9 +2,12 @@
 
 use super::{Choice, ConfirmDialog, Fact, FactTone, NodeSnapshot, Prompt, Toggle, etcd, host};
 use crate::Model;
+use crate::dialog::COMMAND;
+use crate::dialog::IMPACT;
 use crate::forecast::{DrainSummary, summarize_drain};
 use crate::phase::{SourceState, describe_quorum, node_phase, source_state};
 use pitstop_domain::access;
+use pitstop_domain::assessment::{Problem, ProblemKind};
 use pitstop_domain::guard::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, required_level};
 use pitstop_domain::kinds::Kind;
 use pitstop_domain::text::pluralize;
@@ -177,7 +180,7 @@ fn title(request: &Request) -> String {
 }
 
 fn impact_fact(request: &Request) -> Fact {
-    Fact::plain("impact", request.kind.rules().consequence)
+    Fact::plain(IMPACT, request.kind.rules().consequence)
 }
 
 type KindFacts = fn(&Model, &Request, &DrainSummary, &mut Vec<Fact>);
@@ -222,7 +225,7 @@ fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
         facts.push(Fact::with_tone(FactTone::Attention, "lock", text));
     }
     if request.kind != Kind::Query {
-        facts.push(Fact::with_tone(FactTone::Dim, "command", equivalent_command(request)));
+        facts.push(Fact::with_tone(FactTone::Dim, COMMAND, equivalent_command(request)));
     }
     facts
 }
@@ -380,16 +383,15 @@ fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     facts
 }
 
-/// Returns a warning if `node` is a control-plane node and another one is not Ready.
+/// Returns a warning if `node` is a control-plane node and another one has a problem.
 pub fn control_plane_down_fact(model: &Model, node: &NodeName) -> Option<Fact> {
-    let nodes = &model.known.cluster.nodes;
-    nodes.get(node).filter(|row| row.is_control_plane())?;
-    let is_down = |row: &&NodeRow| row.name != *node && row.is_control_plane() && !row.is_ready();
-    let others: Vec<&str> = nodes.values().filter(is_down).map(|row| row.name.as_str()).collect();
-    (!others.is_empty()).then(|| {
-        let text = format!("another control-plane node is down: {}", others.join(", "));
-        Fact::with_tone(FactTone::Bad, "warning", text)
-    })
+    model.known.cluster.nodes.get(node).filter(|row| row.is_control_plane())?;
+    let is_peer = |problem: &Problem| {
+        matches!(problem.kind, ProblemKind::ControlPlaneComponent | ProblemKind::ControlPlaneNode)
+            && !problem.nodes.contains(node)
+    };
+    let problem = crate::alarm::problems(model).into_iter().find(is_peer)?;
+    Some(Fact::with_tone(FactTone::Bad, "warning", problem.text))
 }
 
 fn unlock_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {

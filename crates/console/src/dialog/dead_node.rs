@@ -76,6 +76,13 @@ pub fn facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
     let mut facts = vec![Fact::with_tone(FactTone::Bad, VERDICT, format!("{node} has been down{since}"))];
     facts.extend(known.unreachable.get(node).map(|host| Fact::plain("ssh", host.report.message.as_str())));
+    if let Some(link) = known.startups.broken(node) {
+        facts.push(Fact::with_tone(
+            FactTone::Bad,
+            "cause",
+            format!("the host responds, but {}; Esc, then v shows its log", link.text),
+        ));
+    }
     let state = known.power.get(node).and_then(|reading| reading.state.as_ref().ok());
     facts.extend(state.map(|state| Fact::plain("power", state.to_string())));
     if panes::pod_count(model, node).is_some() {

@@ -4,6 +4,7 @@
 
 use super::{Fact, FactTone, Prompt};
 use crate::Model;
+use crate::dialog::IMPACT;
 use pitstop_domain::{ConfirmLevel, NodeName, SshPrompt, UnknownHost};
 use serde::{Deserialize, Serialize};
 
@@ -129,6 +130,6 @@ pub(super) fn power_facts(model: &Model, request: &pitstop_domain::guard::Reques
             ));
         }
     }
-    facts.push(Fact::with_tone(FactTone::Attention, "impact", request.kind.rules().consequence));
+    facts.push(Fact::with_tone(FactTone::Attention, IMPACT, request.kind.rules().consequence));
     facts
 }

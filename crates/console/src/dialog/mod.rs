@@ -269,6 +269,10 @@ pub enum Subject {
     Source(Source),
     Yaml(ObjectRef),
     Report(RunId),
+    Problems,
+    /// The components that a node needs, and their states.
+    Startup(NodeName),
+    HostLog(NodeName, pitstop_domain::startup::HostLog),
     /// The results of the cluster-wide checks. With `hosts`, they include SSH access.
     Checks {
         hosts: bool,
@@ -400,3 +404,8 @@ impl Dialog {
         self.prompt().is_some_and(|prompt| !prompt.is_armed(now))
     }
 }
+
+/// The labels of the facts that have a fixed place in a dialog.
+pub const HINT: &str = "hint";
+pub const IMPACT: &str = "impact";
+pub const COMMAND: &str = "command";

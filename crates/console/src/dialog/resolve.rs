@@ -2,6 +2,7 @@
 
 use super::{Fact, FactTone};
 use crate::Model;
+use crate::dialog::IMPACT;
 use pitstop_domain::remedy::{Met, Offer};
 use pitstop_domain::{Remedy, Request};
 
@@ -52,20 +53,20 @@ pub(super) fn title(request: &Request) -> String {
     }
 }
 
-/// Returns the equivalent `pitstop run resolve` command.
+/// Returns the equivalent `pitstop resolve` command.
 pub(super) fn equivalent_command(request: &Request) -> String {
     let Some(resolution) = &request.resolve else { return String::new() };
     match resolution.targets.first() {
         _ if !resolution.pending.is_empty() => {
-            crate::cmd!("pitstop run resolve {} --remedy {} --ahead", resolution.budget, resolution.remedy)
+            crate::cmd!("pitstop resolve {} --remedy {} --ahead", resolution.budget, resolution.remedy)
         }
         Some(target) => crate::cmd!(
-            "pitstop run resolve {} --remedy {} --pod {}",
+            "pitstop resolve {} --remedy {} --pod {}",
             resolution.budget,
             resolution.remedy,
             target.pod
         ),
-        None => crate::cmd!("pitstop run resolve {} --remedy {}", resolution.budget, resolution.remedy),
+        None => crate::cmd!("pitstop resolve {} --remedy {}", resolution.budget, resolution.remedy),
     }
 }
 
@@ -105,7 +106,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
 /// counted.
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
-    let mut facts = vec![Fact::with_tone(tone, "impact", &*offer.effect)];
+    let mut facts = vec![Fact::with_tone(tone, IMPACT, &*offer.effect)];
     if let Some(undo) = offer.undo() {
         facts.push(Fact::plain("undo", undo));
     }
@@ -123,8 +124,6 @@ pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     for (index, warning) in offer.traps.iter().enumerate() {
         facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "warning" } else { "" }, &**warning));
     }
-    for (index, command) in offer.commands.iter().enumerate() {
-        facts.push(Fact::with_tone(FactTone::Dim, if index == 0 { "manual" } else { "" }, &**command));
-    }
+
     facts
 }

@@ -2,6 +2,7 @@
 
 use super::{Fact, FactTone};
 use crate::Model;
+use crate::dialog::IMPACT;
 use crate::forecast::{DrainSummary, summarize_roll};
 use pitstop_domain::roll::{order, up_to_date};
 use pitstop_domain::text::pluralize;
@@ -88,7 +89,7 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
         RollAction::Upgrade(_) => "Drains, upgrades and verifies each node in sequence",
         RollAction::Command(_) => "Runs the command for each node in sequence",
     };
-    facts.insert(0, Fact::plain("impact", impact));
+    facts.insert(0, Fact::plain(IMPACT, impact));
     let undo = match options.action {
         RollAction::Reboot => "Aborting does not undo evictions or reboots",
         RollAction::DrainOnly => "Aborting uncordons the nodes; evicted pods do not move back",
@@ -104,7 +105,7 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
     facts
 }
 
-/// Returns the equivalent `pitstop run roll` or `pitstop upgrade` command.
+/// Returns the equivalent `pitstop roll` or `pitstop upgrade` command.
 pub(super) fn equivalent_command(request: &Request) -> String {
     let nodes: Vec<&str> = request.nodes.iter().map(NodeName::as_str).collect();
     if let Some(RollAction::Upgrade(upgrade)) = request.roll.as_ref().map(|roll| &roll.action) {
@@ -114,10 +115,10 @@ pub(super) fn equivalent_command(request: &Request) -> String {
     let action =
         request.roll.as_ref().map(|roll| &roll.action).filter(|action| **action != RollAction::Reboot);
     match action {
-        Some(action) => crate::cmd!("pitstop run roll {} --action {}", ..nodes, action),
+        Some(action) => crate::cmd!("pitstop roll {} --action {}", ..nodes, action),
         None if request.roll.as_ref().is_some_and(|roll| roll.if_needed) => {
-            crate::cmd!("pitstop run roll {} --if-needed", ..nodes)
+            crate::cmd!("pitstop roll {} --if-needed", ..nodes)
         }
-        None => crate::cmd!("pitstop run roll {}", ..nodes),
+        None => crate::cmd!("pitstop roll {}", ..nodes),
     }
 }

@@ -2,9 +2,8 @@
 
 use super::confirm::control_plane_down_fact;
 use super::{Fact, FactTone, Prompt, StepDialog, VERDICT, etcd};
-use crate::phase::{SourceState, source_state};
+use crate::dialog::COMMAND;
 use crate::{Command, Model};
-use pitstop_domain::Source;
 use pitstop_domain::kinds::Kind;
 use pitstop_domain::run::prompt::ActionPrompt;
 use pitstop_domain::text::pluralize;
@@ -83,22 +82,13 @@ fn find_obstacle(model: &Model, view: &StepView) -> Option<String> {
     };
     let node = view.step.node.as_ref().filter(|_| disrupts && !view.is_undo)?;
     let cluster = &model.known.cluster;
-    if let Some(down) = cluster.unready_control_plane(node) {
-        return Some(format!("control-plane node {} is not Ready", down.name));
-    }
-    if let Some(other) = cluster.control_planes().find(|row| row.name != *node && row.is_reboot_pending) {
-        return Some(format!("control-plane node {} has a pending reboot", other.name));
-    }
-    if cluster.hosts_control_plane_or_etcd(node)
-        && let Some(problem) = etcd::current(model).and_then(|etcd| etcd.unreliable_peer(node))
-    {
-        return Some(problem);
+    if let Some(obstacle) = crate::alarm::with_observations(model, |seen| seen.obstacle_to_disrupting(node)) {
+        return Some(obstacle);
     }
     if view.step.kind != StepKind::RemoveMember && cluster.nodes.get(node).is_some_and(|row| !row.cordoned) {
         return Some(format!("{node} is no longer cordoned"));
     }
-    let is_api_lost = matches!(source_state(model, Source::Api), SourceState::Lost(_));
-    is_api_lost.then(|| "the API server does not respond".to_owned())
+    None
 }
 
 /// Returns whether confirming step `index` also moves etcd's leadership away from its node.
@@ -210,7 +200,7 @@ fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     if let StepState::Ended(Outcome::Failed(failure), _) = &view.state {
         facts.push(Fact::with_tone(FactTone::Bad, "failed", failure.to_line()));
     }
-    facts.push(Fact::with_tone(FactTone::Dim, "command", &*step.command));
+    facts.push(Fact::with_tone(FactTone::Dim, COMMAND, &*step.command));
     facts.extend(step.undo.as_deref().map(|undo| Fact::with_tone(FactTone::Dim, UNDO, undo)));
     if !step.timeout.is_zero() {
         facts.push(Fact::with_tone(FactTone::Dim, "timeout", format_duration(step.timeout)));

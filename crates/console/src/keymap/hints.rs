@@ -132,14 +132,22 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Block if pdb_to_open(model).is_none() && dead_node::to_resolve(model).is_none() => {
             Some("no blocked evictions; press 3 to list PDBs".to_owned())
         }
-        C::Cause if crate::cause::current(model).is_none() => {
-            Some("no unhealthy pod is blocking anything".to_owned())
+        C::Cause
+            if crate::cause::current(model).is_none() && crate::startup::node_to_explain(model).is_none() =>
+        {
+            Some("no unhealthy node or blocking pod".to_owned())
         }
         C::Report if model.focus == Pane::RollingUpdate => {
             (!model.watch.rolling_update.is_roll()).then(|| "no rolling update".to_owned())
         }
         C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
-        C::Focus(Pane::Run) if model.shows_unfinished() => None,
+        C::Focus(Pane::Run)
+            if model.shows_unfinished()
+                || model.shows_colleagues_run()
+                || !model.background_runs.is_empty() =>
+        {
+            None
+        }
         C::NextRun | C::Focus(Pane::Run) if model.runs.is_empty() => Some("no runs yet".to_owned()),
         C::Extend => crate::phase::extendable_step(model)
             .is_none()

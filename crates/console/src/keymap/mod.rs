@@ -147,7 +147,7 @@ pub enum Command {
     Reverse,
     /// Copies the name of the selected row, or the text of a log line.
     Copy,
-    /// Copies the open run's report as Markdown.
+    /// Copies the open run's summary as Markdown.
     Report,
     Mark,
     Details,
@@ -173,6 +173,8 @@ pub enum Command {
     Block,
     /// Opens the log of the pod that explains a blocker.
     Cause,
+    /// Shows which of a node's components are up.
+    Why,
     #[serde(rename = "story")]
     Timeline,
     #[serde(rename = "orphans")]

@@ -34,6 +34,9 @@ pub(super) fn markdown(out: &mut Rows, text: &str) {
             let rows: Vec<Vec<String>> =
                 std::iter::once(line).chain(body).map(|line| split(line.trim_end_matches(" |"))).collect();
             table(out, &rows);
+        } else if line.starts_with("```") {
+            // The source of a chart.
+            lines.find(|line| line.starts_with("```"));
         } else if line.starts_with('#') {
             out.gap();
             out.line(Tone::Accent, &unescape(line.trim_start_matches('#').trim()));

@@ -71,6 +71,11 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
         ));
     }
     facts.extend(foreign_run_facts(model, lock));
+    if let Some(failure) =
+        crate::service::colleagues_run(model).and_then(|run| run.decision_target().0.describe_failure())
+    {
+        facts.insert(0, Fact::with_tone(FactTone::Bad, VERDICT, failure));
+    }
     facts
 }
 

@@ -62,6 +62,12 @@ pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
         },
         None => Fact::with_tone(FactTone::Dim, "power", format!("not queried; use :power {node}")),
     });
+    if let Some(chain) = observed.startups.chains.get(node).filter(|chain| chain.broken().is_some()) {
+        let lines = crate::startup::explanation(chain).into_iter().map(|(_, text)| text);
+        facts.splice(1..1, super::labeled_list(FactTone::Bad, "cause", lines));
+        facts.push(Fact::plain("options", "v its log; x a shell; T retry; X abort"));
+        return facts;
+    }
     let options = [
         "T retry; + add 5m to a running step".to_owned(),
         format!(":power-cycle {node} power-cycle the machine"),

@@ -10,6 +10,7 @@ mod lost_node;
 mod node;
 mod node_run;
 mod pod;
+mod problems;
 mod rows;
 mod source;
 mod state;
@@ -34,6 +35,9 @@ pub fn title(subject: &Subject) -> String {
         Subject::Budget(key) => format!("PDB {key}"),
         Subject::Remedy(key, remedy) => format!("{key}: {remedy}"),
         Subject::Unfinished => "Unfinished runs".to_owned(),
+        Subject::Problems => "Problems, causes first".to_owned(),
+        Subject::Startup(node) => format!("Components of {node}"),
+        Subject::HostLog(node, log) => format!("Log of {} on {node}, read from the host", log.name()),
         Subject::Lock => "Maintenance lock".to_owned(),
         Subject::Runs => "Run history (newest first)".to_owned(),
         Subject::Line(_) => "log line".to_owned(),
@@ -57,9 +61,13 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         Subject::Remedy(key, remedy) => remedy_facts(model, key, *remedy),
         Subject::Unfinished => Some(unfinished_run_facts(model)),
         Subject::Lock => Some(lock::facts(model)),
-        Subject::Runs | Subject::Yaml(_) | Subject::Report(_) | Subject::Checks { .. } => {
-            Some(vec![placeholder(model, subject)])
-        }
+        Subject::Problems
+        | Subject::Startup(_)
+        | Subject::HostLog(..)
+        | Subject::Runs
+        | Subject::Yaml(_)
+        | Subject::Report(_)
+        | Subject::Checks { .. } => Some(vec![placeholder(model, subject)]),
         Subject::Line(number) => model.log.get(*number).map(|line| self::log_line_facts(model, line)),
         Subject::Step(op, step) => step::facts(model, *op, *step),
         Subject::NodeRun(node) => node_run::facts(model, node),
@@ -78,6 +86,7 @@ fn remedy_facts(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fa
         facts.push(Fact::with_tone(FactTone::Attention, "manual", text));
     }
     facts.extend(offer_facts(offer));
+    facts.extend(labeled_list(FactTone::Dim, "manual", offer.commands.iter().cloned()));
     Some(facts)
 }
 

@@ -72,6 +72,7 @@ impl Subject {
         match self {
             Self::Yaml(object) => Some(FetchRequest::Yaml(object.clone())),
             Self::Report(run) => Some(FetchRequest::Report(run.clone())),
+            Self::HostLog(node, log) => Some(FetchRequest::HostLog(node.clone(), log.clone())),
             Self::Runs => Some(FetchRequest::History),
             Self::Checks { hosts } => Some(FetchRequest::Checks { hosts: *hosts }),
             _ => self.object().map(FetchRequest::Describe),

@@ -4,9 +4,17 @@ use super::{Column, ColumnWidth, PaneSummary};
 use crate::cell::text_cell;
 use crate::phase::{planned_outage, quorum_summary, quorum_tone};
 use crate::{Cell, Model, StatusBadge, Tone};
+use pitstop_domain::etcd::history::HealthMark;
 use pitstop_domain::text::format_bytes;
+use pitstop_domain::text::pluralize;
+use pitstop_domain::time::format_age;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus, Source};
+use std::time::Duration;
+
+const STRIP_WIDTH: u32 = 15;
+/// How long a member that has returned is set apart from the others.
+const RECENT_RETURN: Duration = Duration::from_mins(1);
 
 type MemberColumn = Column<MemberRow>;
 
@@ -41,6 +49,8 @@ pub const COLUMNS: &[MemberColumn] = &[
             };
             (urgency, String::new())
         }),
+    MemberColumn::new("LAST 5m", ColumnWidth::fit_content(2), history_cell),
+    MemberColumn::new("UP", ColumnWidth::right_aligned(4), uptime_cell),
     MemberColumn::new("LAG", ColumnWidth::right_aligned(3), |model, row| match row.lag {
         None => text_cell(Tone::Unknown, model.glyphs().unknown),
         Some(lag) => text_cell(if row.is_lagging() { Tone::Warn } else { Tone::Text }, lag.to_string()),
@@ -74,9 +84,9 @@ pub const COLUMNS: &[MemberColumn] = &[
     })
     .filter_by(&["version"], |_, row| row.status.iter().map(|status| status.version.clone()).collect())
     .sort_by(|_, row| (0, row.status.as_ref().map(|status| status.version.clone()).unwrap_or_default())),
-    MemberColumn::new("NOTES", ColumnWidth::flexible(2, 24, 90), |model, row| {
+    MemberColumn::new("NOTES", ColumnWidth::flexible(3, 24, 90), |model, row| {
         if expected_outage(model, row).is_some() {
-            return text_cell(Tone::Muted, "expected during this run");
+            return text_cell(Tone::Muted, "expected");
         }
         let tone = if row.health.is_healthy() { Tone::Warn } else { Tone::Bad };
         text_cell(tone, [row.concerns(), row.advisories()].concat().join("; "))
@@ -87,11 +97,14 @@ pub const COLUMNS: &[MemberColumn] = &[
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let view = model.known.cluster.etcd.as_ref();
     let margin = quorum_summary(model, false).map(|text| (quorum_tone(model), text));
+    let count = model.known.etcd_history.election_count();
+    let elections = (count > 0)
+        .then(|| (if count > 1 { Tone::Warn } else { Tone::Text }, pluralize(count, "leader change")));
     let access = view.map_or("", |view| view.access.as_str());
     PaneSummary {
         source: Source::Etcd,
         table: None,
-        counts: margin.into_iter().collect(),
+        counts: margin.into_iter().chain(elections).collect(),
         empty_message: if access.is_empty() { "no members found" } else { access },
         footnote: view.and_then(|view| view.clusters().find_map(cluster_problem)),
     }
@@ -114,7 +127,7 @@ fn cluster_problem(view: &EtcdView) -> Option<String> {
     let alarm = || view.alarms().first().map(|alarm| alarm.describe(&view.member_name(alarm.member)));
     let is_leaderless = !view.members.is_empty() && !view.is_unreachable() && view.leader().is_none();
     let problem = view.disagreement.clone().or_else(|| view.unseen.clone()).or_else(alarm);
-    problem.or_else(|| is_leaderless.then(|| view.describe_no_leader()))
+    problem.or_else(|| is_leaderless.then(|| "no leader; ! next steps".to_owned()))
 }
 
 /// Returns a key that sorts the largest values first and unknown values last.
@@ -154,7 +167,10 @@ pub(super) fn health_badge(model: &Model, row: &MemberRow) -> StatusBadge {
         row.status.as_ref().map(|status| format!(" {}", format_duration(model.now.since(status.at))));
     match &row.health {
         MemberHealth::Healthy if row.is_lagging() => StatusBadge::new(glyphs.warn, "lagging", Tone::Warn),
-        MemberHealth::Healthy => StatusBadge::new(glyphs.good, "healthy", Tone::Good),
+        MemberHealth::Healthy => match time_since_return(model, row) {
+            Some(age) => StatusBadge::new(glyphs.warn, format!("back for {}", format_age(age)), Tone::Warn),
+            None => StatusBadge::new(glyphs.good, "healthy", Tone::Good),
+        },
         MemberHealth::Unhealthy(_) => StatusBadge::new(glyphs.bad, "unhealthy", Tone::Bad),
         MemberHealth::Silent(_) => StatusBadge::new(
             glyphs.bad,
@@ -172,4 +188,36 @@ pub(super) fn role_cell(is_leader: bool, row: &MemberRow) -> Cell {
         (_, true) => text_cell(Tone::Warn, "learner"),
         _ => text_cell(Tone::Text, "voter"),
     }
+}
+
+fn time_since_return(model: &Model, row: &MemberRow) -> Option<Duration> {
+    let (since, _) = model.known.etcd_history.of(row)?.last_return()?;
+    Some(model.now.since(since)).filter(|age| *age < RECENT_RETURN)
+}
+
+fn history_cell(model: &Model, row: &MemberRow) -> Cell {
+    let glyphs = model.glyphs();
+    let Some(history) = model.known.etcd_history.of(row) else { return Cell::new() };
+    let draw = |mark| match mark {
+        None => (Tone::Faint, glyphs.dot),
+        Some(HealthMark::Healthy) => (Tone::Good, glyphs.rule),
+        Some(HealthMark::Unknown) => (Tone::Unknown, glyphs.unknown),
+        Some(HealthMark::Elected) => (Tone::Strong, "L"),
+        Some(HealthMark::Serviced) => (Tone::Busy, glyphs.rebooting),
+        Some(HealthMark::Down) => (Tone::Bad, if model.setup.appearance.ascii { "x" } else { "×" }),
+    };
+    history
+        .strip(model.now, STRIP_WIDTH)
+        .into_iter()
+        .map(draw)
+        .map(|(tone, glyph)| (tone, glyph.to_owned()))
+        .collect()
+}
+
+/// Shows how long the member has been healthy. Unless its return is in the history, that is a lower bound.
+fn uptime_cell(model: &Model, row: &MemberRow) -> Cell {
+    let history = model.known.etcd_history.of(row);
+    let Some(since) = history.and_then(|history| history.healthy_since()) else { return Cell::new() };
+    let bound = if history.and_then(|history| history.last_return()).is_some() { "" } else { ">" };
+    text_cell(Tone::Text, format!("{bound}{}", format_age(model.now.since(since))))
 }

@@ -1,7 +1,7 @@
 //! The log pane, which shows lines in arrival order.
 //!
-//! Without a filter, Kubernetes Events appear only if they are warnings, and only the latest of each repeating Event is
-//! shown.
+//! Without a filter, Kubernetes Events appear only if they are warnings or predate the console, and only the latest of
+//! each repeating Event is shown.
 
 use crate::Model;
 use crate::filter::Filter;
@@ -12,16 +12,35 @@ use std::collections::BTreeSet;
 ///
 /// Node Events that the console already reports are hidden. Events with the same reason are deduplicated across pods
 /// whose names differ only in their last segment.
-fn is_shown_by_default<'l>(line: &'l LogLine, seen: &mut BTreeSet<(&'l str, &'l str)>) -> bool {
+fn is_shown_by_default<'l>(
+    line: &'l LogLine,
+    opened: pitstop_domain::Stamp,
+    seen: &mut BTreeSet<(&'l str, &'l str)>,
+) -> bool {
     if line.origin != Origin::Event {
         return true;
     }
     let mut tokens = line.text.split([' ', ':']);
     let (reason, object) = (tokens.next().unwrap_or_default(), tokens.next().unwrap_or_default());
-    let object = object.rsplit_once('-').map_or(object, |(group, _)| group);
-    line.level != Level::Info && !REDUNDANT_REASONS.contains(&reason) && seen.insert((reason, object))
+    let object = object.rsplit_once('-').filter(|_| object.contains('/')).map_or(object, |(group, _)| group);
+    let is_news = if line.at < opened {
+        !ROUTINE_REASONS.contains(&reason)
+    } else {
+        line.level != Level::Info && !REDUNDANT_REASONS.contains(&reason)
+    };
+    is_news && !NOISY_REASONS.contains(&reason) && seen.insert((reason, object))
 }
 
+/// Every start of a kubelet causes these.
+const NOISY_REASONS: [&str; 2] = ["InvalidDiskCapacity", "CgroupV1"];
+const ROUTINE_REASONS: [&str; 6] = [
+    "Starting",
+    "RegisteredNode",
+    "NodeAllocatableEnforced",
+    "NodeHasSufficientMemory",
+    "NodeHasSufficientPID",
+    "NodeHasNoDiskPressure",
+];
 const REDUNDANT_REASONS: [&str; 2] = ["NodeNotReady", "Rebooted"];
 
 /// Returns the lines that pass the filter, with their sequence numbers.
@@ -35,8 +54,14 @@ pub fn visible_log(model: &Model) -> Vec<(u64, &LogLine)> {
             .collect();
     }
     let mut seen = BTreeSet::new();
-    let mut lines: Vec<(u64, &LogLine)> =
-        model.log.iter().rev().filter(|(_, line)| is_shown_by_default(line, &mut seen)).collect();
+    let mut lines: Vec<(u64, &LogLine)> = model
+        .log
+        .iter()
+        .rev()
+        .filter(|(number, line)| {
+            !model.log.is_detail(*number) && is_shown_by_default(line, model.log.opened, &mut seen)
+        })
+        .collect();
     lines.reverse();
     lines
 }

@@ -36,21 +36,21 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         NodeColumn::new("STATUS", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
             .filter_by(&["state", "status"], state_terms)
             .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
-        NodeColumn::new("ROLES", ColumnWidth::flexible(5, 13, 24), |model, row| {
+        NodeColumn::new("ROLES", ColumnWidth::flexible(2, 13, 24), |model, row| {
             text_or_placeholder(model.glyphs(), Tone::Text, row.roles.join(","))
         })
         .filter_by(&["roles", "role"], |_, row| row.roles.clone())
         .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
-        NodeColumn::new("ETCD", ColumnWidth::fit_content(4), etcd_cell).filter_by(&["etcd"], etcd_terms),
+        NodeColumn::new("ETCD", ColumnWidth::fit_content(1), etcd_cell).filter_by(&["etcd"], etcd_terms),
         NodeColumn::new("PODS", ColumnWidth::right_aligned(1), pods_cell)
             .filter_by(&["pods"], |_, _| Vec::new())
             .sort_by(|model, row| largest_first_key(pod_count(model, &row.name))),
-        NodeColumn::new(cpu_title, ColumnWidth::right_aligned(2), |model, row| {
+        NodeColumn::new(cpu_title, ColumnWidth::right_aligned(4), |model, row| {
             share_cell(model, cpu(model, row))
         })
         .filter_by(&["cpu"], |_, _| Vec::new())
         .sort_by(|model, row| largest_first_key(cpu(model, row).map(Share::percent))),
-        NodeColumn::new(memory_title, ColumnWidth::right_aligned(2), |model, row| {
+        NodeColumn::new(memory_title, ColumnWidth::right_aligned(4), |model, row| {
             share_cell(model, memory(model, row))
         })
         .filter_by(&["memory", "mem"], |_, _| Vec::new())
@@ -181,6 +181,9 @@ pub fn pod_count(model: &Model, node: &NodeName) -> Option<usize> {
 
 fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
     let glyphs = model.glyphs();
+    if model.known.nodes_saved_at.is_some() {
+        return StatusBadge::new(glyphs.unknown, "unknown", Tone::Unknown);
+    }
     let extra = if row.cordoned { ", cordoned" } else { "" };
     let elapsed = |since: Option<Stamp>| {
         since.map(|at| format!(" {}", format_age(model.now.since(at)))).unwrap_or_default()

@@ -32,6 +32,12 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Option<Vec<Ef
     Some(notices::handle_background_event(model, event))
 }
 
+/// Switches to the context of the background run that most needs the user.
+pub(super) fn switch_back(model: &Model) -> Vec<Effect> {
+    let run = model.background_runs.iter().max_by_key(|run| (run.needs_input(), run.is_live()));
+    run.map(|run| Effect::Switch(run.context.clone())).into_iter().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -88,7 +88,7 @@ fn choose_out_of_service(model: &mut Model, node: &NodeName) {
         budgets.iter().find_map(|budget| model.analyses.get(budget)?.as_ref().err().map(Failure::to_line));
     let cause =
         cause.unwrap_or_else(|| "its PDBs also cover pods on another dead or cordoned node".to_owned());
-    let command = crate::cmd!("pitstop run resolve NAMESPACE/NAME --remedy out-of-service --pod POD");
+    let command = crate::cmd!("pitstop resolve NAMESPACE/NAME --remedy out-of-service --pod POD");
     let failure = Failure::new(FailureKind::Denied, format!("cannot mark {node} out of service"))
         .with_cause(cause)
         .with_hint(format!("specify one of its pods: {command}"));

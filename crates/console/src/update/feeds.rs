@@ -2,6 +2,7 @@
 
 use super::{background_runs, detached, rolling_updates};
 use crate::model::{ClusterData, Lists};
+use crate::phase::{planned_outage, source_state};
 use crate::rolling_update::RollWatch;
 use crate::{Effect, Model, Pane, UnfinishedRun};
 use pitstop_domain::access::AccessReview;
@@ -26,6 +27,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     }
     model.known.generation = generation;
     model.known.is_joined = true;
+    model.log.opened = model.now;
     model.known.cluster.clear_failures();
     model.known.probed_boots.clear();
     for source in [Source::Api, Source::Etcd, Source::Ssh] {
@@ -65,7 +67,7 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
     model.known.rollouts.observe(&observation);
     match observation {
         Observation::Nodes(delta) => apply_node_delta(model, delta),
-        Observation::Event(line) => model.log.push(line),
+        Observation::Event(line) => log_event(model, line),
         Observation::Version(version) => model.known.version = Some(version),
         Observation::Liveness(liveness) => {
             model.known.cluster.observe(Observation::Liveness(liveness.clone()));
@@ -119,6 +121,11 @@ pub(super) fn log_rollouts(model: &mut Model) {
 
 fn apply_node_delta(model: &mut Model, delta: Delta<NodeRow>) {
     let is_initial_list = !model.known.cluster.was_listed(TableKind::Nodes);
+    if is_initial_list {
+        model.known.cluster.nodes = pitstop_domain::Table::default();
+        model.known.saved_nodes.clear();
+        model.known.nodes_saved_at = None;
+    }
     model.known.cluster.mark_listed(TableKind::Nodes);
     match delta {
         Delta::Reset(rows) => {
@@ -148,7 +155,7 @@ fn upsert_node(model: &mut Model, old: Option<&NodeRow>, mut row: NodeRow, is_in
         Some(old) => {
             carry_over_boot_time(old, &mut row, model.now);
             for (level, text) in describe_node_changes(old, &row) {
-                push_log(model, level, Some(name.clone()), text);
+                push_node_log(model, level, &name, text);
             }
         }
         None if is_initial_list => {}
@@ -227,10 +234,15 @@ pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect
             && !(old.is_unreachable() || view.is_unreachable())
         {
             let is_worse = before.iter().zip(&after).any(|(before, after)| after < before);
-            let level = if is_worse { Level::Warn } else { Level::Info };
+            let is_planned =
+                view.all_members().all(|member| member.health.is_healthy() || is_serviced(model, member));
+            let level = if is_worse && !is_planned { Level::Warn } else { Level::Info };
             lines.push((level, view.describe_clusters().unwrap_or_else(|| quorum.describe())));
         }
     }
+    let mut history = std::mem::take(&mut model.known.etcd_history);
+    history.record(&view, |member| is_serviced(model, member));
+    model.known.etcd_history = history;
     model.known.cluster.etcd = Some(view);
     for (level, text) in lines {
         push_log(model, level, None, text);
@@ -283,10 +295,15 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
         (_, Liveness::Absent(reason)) => Some((Level::Info, reason.clone())),
         _ => None,
     };
-    if let Some((level, text)) = line {
-        push_log(model, level, None, format!("{name}: {text}"));
+    // Once SSH has worked, each host's failure has a line of its own.
+    let is_repeat = source == Source::Ssh && !model.known.hosts.is_empty();
+    if let Some((level, text)) = line.filter(|_| !is_repeat) {
+        let is_planned = source != Source::Ssh
+            && model.known.cluster.control_planes().any(|row| planned_outage(model, &row.name).is_some());
+        push_log(model, if is_planned { Level::Info } else { level }, None, format!("{name}: {text}"));
     }
     model.known.sources.insert(source, liveness);
+    show_saved_nodes(model);
     if !model.known.is_joined {
         // Without a cluster there are no etcd members or hosts to query.
         for other in [Source::Etcd, Source::Ssh] {
@@ -368,4 +385,44 @@ pub(super) fn handle_recording_saved(
 pub(super) fn push_log(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
     let at = model.now;
     model.log.push(LogLine { at, level, origin: Origin::System, op: None, node, text });
+}
+
+/// Logs a change of a node. If a run of this console causes it, that run's own lines already report it.
+pub(super) fn push_node_log(model: &mut Model, level: Level, node: &NodeName, text: String) {
+    let level = if planned_outage(model, node).is_some() { Level::Info } else { level };
+    let line =
+        LogLine { at: model.now, level, origin: Origin::System, op: None, node: Some(node.clone()), text };
+    if level == Level::Info && model.run_on(node).is_some_and(|run| run.roll.is_none()) {
+        model.log.push_detail(line);
+    } else {
+        model.log.push(line);
+    }
+}
+
+fn log_event(model: &mut Model, mut line: LogLine) {
+    if line.node.as_ref().is_some_and(|node| planned_outage(model, node).is_some()) {
+        line.level = Level::Info;
+    }
+    model.log.push(line);
+}
+
+fn is_serviced(model: &Model, member: &pitstop_domain::MemberRow) -> bool {
+    member.node.as_ref().is_some_and(|node| planned_outage(model, node).is_some())
+}
+
+pub(super) fn keep_saved_nodes(model: &mut Model, rows: Vec<NodeRow>, at: Stamp) -> Vec<Effect> {
+    if !model.known.cluster.was_listed(TableKind::Nodes) {
+        model.known.saved_nodes = rows;
+        model.known.nodes_saved_at = Some(at);
+        show_saved_nodes(model);
+    }
+    Vec::new()
+}
+
+/// Shows the saved nodes once the API has failed. They do not count as listed, so no check accepts them.
+fn show_saved_nodes(model: &mut Model) {
+    if !model.known.saved_nodes.is_empty() && source_state(model, Source::Api).is_lost() {
+        model.known.cluster.nodes = std::mem::take(&mut model.known.saved_nodes).into_iter().collect();
+        model.lists.node_order.clear();
+    }
 }

@@ -16,10 +16,10 @@ const TIMEOUT_EXTENSION: Duration = Duration::from_mins(5);
 pub(super) fn handle_facts(model: &mut Model, node: NodeName, facts: HostFacts) -> Vec<Effect> {
     if let Some(outage) = model.known.unreachable.remove(&node) {
         let downtime = pitstop_domain::time::format_duration(model.now.since(outage.since));
-        feeds::push_log(
+        feeds::push_node_log(
             model,
             Level::Info,
-            Some(node.clone()),
+            &node,
             format!("{node} is reachable over SSH again after {downtime}"),
         );
     }
@@ -33,10 +33,10 @@ pub(super) fn handle_unreachable(model: &mut Model, node: NodeName, failure: Fai
     let is_new = model.known.unreachable.get(&node).is_none_or(|outage| outage.report.kind != failure.kind);
     // If no host has ever responded, the SSH source logs the failure once for the whole cluster.
     if is_new && !model.known.hosts.is_empty() {
-        feeds::push_log(
+        feeds::push_node_log(
             model,
             Level::Warn,
-            Some(node.clone()),
+            &node,
             format!("SSH to {node} failed: {}", failure.to_line()),
         );
     }
@@ -65,6 +65,9 @@ pub(super) fn query_power(model: &mut Model, target: Option<NodeName>) -> Vec<Ef
 /// Opens a shell on the given node, or else on the selected one.
 pub(super) fn open_shell(model: &mut Model, target: Option<NodeName>) -> Vec<Effect> {
     let node = target.or_else(|| {
+        if model.focus != crate::Pane::Nodes {
+            return crate::startup::selected_node(model).cloned();
+        }
         let keys = panes::node_keys(model);
         model.lists.nodes.current(&keys).cloned()
     });

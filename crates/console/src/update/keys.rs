@@ -159,6 +159,8 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
     match command {
         C::Unfinished => open_unfinished(model),
         C::Focus(Pane::Run) if model.shows_unfinished() => open_unfinished(model),
+        C::Focus(Pane::Run) if model.shows_colleagues_run() => pages::open(model, Subject::Lock),
+        C::Focus(Pane::Run) if model.runs.is_empty() => return super::background_runs::switch_back(model),
         C::Focus(pane) => focus(model, pane),
         C::NextPane => cycle_focus(model, 1),
         C::PriorPane => cycle_focus(model, -1),
@@ -181,12 +183,11 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         }
         C::Check => pages::open(model, Subject::Checks { hosts: false }),
         C::Moved => pods::open_evicted(model),
-        C::Problem => return open_problem(model),
+        C::Problem => return super::problems::open(model),
+        C::Why => return super::problems::open_startup(model, target),
         C::Events => show_events(model),
         C::Block => return remedies::open_current(model),
-        C::Cause => {
-            return crate::cause::current(model).map(|pod| pods::open_cause(model, pod)).unwrap_or_default();
-        }
+        C::Cause => return super::problems::open_cause(model),
         C::Extend => return hosts::extend_timeout(model),
         C::Shell => return hosts::open_shell(model, target),
         C::Power => return hosts::query_power(model, target),
@@ -209,21 +210,6 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Confirm | C::Automatic | C::Pause | C::HandOver | C::Retry | C::Skip | C::Last | C::Abort => {
             return runs::handle_command(model, command);
         }
-    }
-    Vec::new()
-}
-
-/// Opens the pod behind the problem in the banner or, if there is none, shows the problem in full.
-fn open_problem(model: &mut Model) -> Vec<Effect> {
-    match alarm::top_offender(model).map(|offender| (alarm::offending_pod(model, offender), offender)) {
-        Some((Some(pod), _)) => return pods::open_page(model, pod),
-        Some((None, offender)) => {
-            let hint = offender.hint.iter().map(|hint| format!("hint: {hint}"));
-            let lines = std::iter::once(offender.describe()).chain(hint).collect();
-            let title = format!("{} {}", offender.kind, offender.title());
-            model.dialogs.push(Dialog::Message(crate::dialog::Message { level: Level::Warn, title, lines }));
-        }
-        None => flash(model, Level::Info, "no problems found"),
     }
     Vec::new()
 }

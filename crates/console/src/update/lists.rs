@@ -233,7 +233,7 @@ pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     flash(
         model,
         Level::Info,
-        format!("report copied{}", pitstop_domain::text::prefixed("; see also ", command)),
+        format!("summary copied{}", pitstop_domain::text::prefixed("; see also ", command)),
     );
     vec![Effect::CopyReport(run)]
 }

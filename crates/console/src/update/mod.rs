@@ -18,6 +18,7 @@ mod pages;
 mod palette;
 mod pods;
 mod probes;
+mod problems;
 mod remedies;
 mod rolling_updates;
 mod run_log;
@@ -81,6 +82,8 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         | Msg::HostUnreachable(..)
         | Msg::Need(..)
         | Msg::Questions(..)
+        | Msg::Traced(..)
+        | Msg::SavedNodes(..)
         | Msg::Power(..)) => handle_host_msg(model, msg),
         msg @ (Msg::Usage(..) | Msg::Fetched(..) | Msg::Inspected(..) | Msg::ContainerLog(..)) => {
             handle_detail_msg(model, msg)
@@ -195,6 +198,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects.extend(rolling_updates::save_if_due(model));
     effects.extend(probes::probe_visible(model));
     effects.extend(pods::refresh(model));
+    effects.extend(crate::startup::refresh(model));
     effects
 }
 
@@ -225,6 +229,13 @@ fn handle_host_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         Msg::HostUnreachable(generation, node, report) => {
             when_current(model, generation, |model| hosts::handle_unreachable(model, node, report))
+        }
+        Msg::Traced(generation, node, chain) => when_current(model, generation, |model| {
+            model.known.startups.store(node, chain, model.now);
+            Vec::new()
+        }),
+        Msg::SavedNodes(generation, rows, at) => {
+            when_current(model, generation, |model| feeds::keep_saved_nodes(model, rows, at))
         }
         Msg::Need(generation, node, need) => {
             when_current(model, generation, |model| needs::handle_result(model, node, need))

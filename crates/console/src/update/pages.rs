@@ -215,6 +215,9 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         scroll(model, &subject, delta, height);
         return Vec::new();
     }
+    if let Some(effects) = super::problems::handle_page_key(model, &subject, key) {
+        return effects;
+    }
     if let (Some(command), Some(object)) = (object_command(key), subject.object()) {
         close(model);
         return open_object(model, command, Some(object));
@@ -224,6 +227,10 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         (Code::Enter, Subject::Runs) => open_report(model),
         (Code::Esc | Code::Enter | Code::Char('q'), _) => close(model),
         (Code::Char('c' | 'y'), _) => return copy(model, &subject),
+        (Code::Char('e'), Subject::Report(run)) => {
+            flash(model, Level::Info, "summary copied");
+            return vec![Effect::CopyReport(run.clone())];
+        }
         (Code::Char('r'), _) => model.page.fetch = None,
         (Code::Char('h'), Subject::Checks { hosts }) => {
             close(model);

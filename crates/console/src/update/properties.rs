@@ -119,6 +119,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::KeepRollingUpdate
         | Effect::RecallRollingUpdate(_)
         | Effect::Probe(_)
+        | Effect::Trace(_)
         | Effect::Quit => {}
     }
 }

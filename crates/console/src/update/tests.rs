@@ -432,7 +432,7 @@ fn drain_prompt_shows_forecast_and_down_nodes() {
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
     type_keys(&mut model, "N");
     let Some(Dialog::Step(question)) = model.dialog() else { panic!("{:?}", model.dialog()) };
-    for expected in ["3 move, 1 blocked", "team-a/api: blocked", "another control-plane node is down: cp-2"] {
+    for expected in ["3 move, 1 blocked", "team-a/api: blocked", "cp-2 down for 24h"] {
         assert!(question.facts.iter().any(|fact| fact.text == expected), "{expected}: {:?}", question.facts);
     }
 }

@@ -9,8 +9,10 @@ use super::theme::Tone;
 use super::{banner, checks, drain};
 use crate::layout::split_top;
 use crate::list::visible_range;
+use crate::startup::{chain_cell, explanation};
 use crate::{Command, Model, history};
 use pitstop_domain::run::phase::describe_activity;
+use pitstop_domain::startup::StartupChain;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::time::format_timer;
 use pitstop_domain::{Failure, Outcome, RunView, StepKind, StepState, StepView};
@@ -35,6 +37,10 @@ impl Action<'_> {
         let Some(view) = run.steps.get(index) else { return 0 };
         let (max_width, height) = (usize::from(area.width), usize::from(area.height));
         let pods = view.progress.as_ref().map_or(&[][..], |progress| &progress.pods);
+        if let Some(lines) = self.broken_lines(view, max_width, height) {
+            style.draw_lines(buf, area, lines);
+            return 0;
+        }
         let mut lines = self.main_lines(view, max_width, true);
         if lines.len() > height {
             lines = self.main_lines(view, max_width, false);
@@ -56,6 +62,44 @@ impl Action<'_> {
             rest = draw_section(style, buf, split_top(rest, saturating_u16(gap)).1, section);
         }
         hidden
+    }
+
+    /// Returns the startup chain of the node that this step waits for.
+    fn chain(&self, view: &StepView) -> Option<&StartupChain> {
+        let awaits_node = matches!(
+            view.step.kind,
+            StepKind::Back
+                | StepKind::Verify
+                | StepKind::Settle
+                | StepKind::Kubelet
+                | StepKind::Command
+                | StepKind::Join
+        );
+        let node =
+            view.step.node.as_ref().filter(|_| awaits_node && self.run.current() == Some(self.index))?;
+        self.model.known.startups.chains.get(node).filter(|chain| chain.links.len() > 1)
+    }
+
+    /// Renders the cause instead of the step's symptoms, if a component of its node is broken.
+    fn broken_lines<'l>(self, view: &StepView, max_width: usize, height: usize) -> Option<Vec<Line<'l>>> {
+        let style = self.style;
+        let chain = self.chain(view).filter(|chain| chain.broken().is_some())?;
+        let mut lines = vec![style.cell_line(chain_cell(style.glyphs, chain))];
+        for (tone, text) in explanation(chain) {
+            lines.extend(labeled_lines(style, tone, "", &text, max_width));
+        }
+        lines.truncate(height.saturating_sub(1));
+        lines.extend((lines.len() + 1 < height).then(Line::default));
+        let next = if matches!(view.state, StepState::Running(_)) {
+            "The run continues once this is fixed."
+        } else {
+            "Fix this, then press T to retry."
+        };
+        lines.push(Line::from(vec![
+            style.span(Tone::Text, next),
+            style.span(Tone::Accent, "   v log   x shell"),
+        ]));
+        Some(lines)
     }
 
     fn main_lines<'l>(self, view: &StepView, max_width: usize, is_detailed: bool) -> Vec<Line<'l>> {
@@ -91,6 +135,7 @@ impl Action<'_> {
         if is_drain {
             return lines;
         }
+        lines.extend(self.chain(view).map(|chain| style.cell_line(chain_cell(style.glyphs, chain))));
         if has_status {
             let status = progress.map(|progress| &progress.text).filter(|text| !text.is_empty());
             let status = status.unwrap_or(&view.step.what);

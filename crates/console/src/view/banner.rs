@@ -61,10 +61,10 @@ impl Banner {
 /// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs no attention
 /// and its pane is on screen.
 pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> Vec<Banner> {
-    let problem = top_problem(model).map(|TopProblem { is_critical, text, key }| {
+    let problem = top_problem(model).map(|TopProblem { is_critical, text, keys }| {
         let (tone, glyph) =
             if is_critical { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
-        Banner::new(tone, format!("{glyph} {text}"), key.into_iter().collect())
+        Banner::new(tone, format!("{glyph} {text}"), keys.into_iter().map(str::to_owned).collect())
     });
     let shown = model.open.filter(|_| single_pane.is_none_or(|pane| pane == Pane::Run));
     let active = featured_run(model).and_then(|run| {
@@ -230,8 +230,10 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
         }
         _ => {
             let activity = describe_activity(&step?.step);
+            let is_explained =
+                run.single_node().is_some_and(|node| model.known.startups.broken(node).is_some());
             // A held run finishes its current step but does not continue on its own.
-            match (history::slow_step_warning(model, run, step?), &run.held) {
+            match (history::slow_step_warning(model, run, step?).filter(|_| !is_explained), &run.held) {
                 (Some(warning), _) => {
                     let details =
                         if model.focus == Pane::Run { Command::Details } else { Command::Focus(Pane::Run) };

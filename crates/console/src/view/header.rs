@@ -93,7 +93,15 @@ fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Li
     facts.extend(lock_item(style, model));
     facts.extend(model.background_runs.iter().map(|background| {
         let tone = if background.needs_input() { Tone::Warn } else { Tone::Busy };
-        style.line(tone, format!("{}: {}", background.context, headline(&background.run)))
+        let key = if model.runs.is_empty() && !model.shows_colleagues_run() && !model.shows_unfinished() {
+            "  5 open"
+        } else {
+            "  :ctx"
+        };
+        Line::from(vec![
+            style.span(tone, format!("{}: {}", background.context, headline(&background.run))),
+            style.span(Tone::Accent, key),
+        ])
     }));
     facts
 }
@@ -156,10 +164,24 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
             // A run ID starts with the kind of run.
             let run = lease.run.as_ref().and_then(|run| run.as_str().split('-').next().map(str::to_owned));
             let node = lease.node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
-            format!("Locked by {holder}: {}{node}", run.unwrap_or_else(|| "maintenance".to_owned()))
+            let state = crate::service::colleagues_run(model).and_then(describe_position).unwrap_or_default();
+            format!("{holder}: {}{node}{state}", run.unwrap_or_else(|| "maintenance".to_owned()))
         }
     };
-    Some(style.line(Tone::Warn, text))
+    let key = if model.shows_colleagues_run() && !model.shows_unfinished() { "  5 open" } else { "  l open" };
+    let text = truncate_middle(
+        &text,
+        usize::from(model.size.0).saturating_sub(key.len() + 3),
+        style.glyphs.ellipsis,
+    )
+    .into_owned();
+    Some(Line::from(vec![style.span(Tone::Warn, text), style.span(Tone::Accent, key)]))
+}
+
+fn describe_position(run: &RunView) -> Option<String> {
+    let (target, step) = run.decision_target();
+    let state = if target.state == RunState::Failed { "failed" } else { "is" };
+    Some(format!(" {state} at {}", target.steps.get(step?)?.step.kind.label()))
 }
 
 fn ssh_prompt_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {

@@ -124,7 +124,7 @@ impl<'l, R> TablePane<'l, R> {
         let is_shown = |column: &&Column<R>| {
             has_headers
                 || column.width.drop_order == 0
-                || self.pane != Pane::Nodes && ["ROLE", "NOTES"].contains(&column.title)
+                || self.pane != Pane::Nodes && ["ROLE", "LAST 5m", "NOTES"].contains(&column.title)
                 || is_version(column)
         };
         let columns: Vec<&Column<R>> = self.columns.iter().filter(is_shown).collect();

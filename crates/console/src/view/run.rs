@@ -169,6 +169,10 @@ fn progress_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width
     };
     let basis = if estimate.remaining.is_measured { "" } else { " (default estimate)" };
     let mut spans = style.gauge(estimate.percent.into(), 100, (max_width / 3).min(MAX_BAR_WIDTH));
+    if condition.is_empty() && crate::history::has_outrun_estimate(model, run) {
+        spans.push(style.span(Tone::Warn, "  time left unknown"));
+        return Line::from(spans);
+    }
     spans.push(style.span(Tone::Text, format!("  about {} left{condition}", estimate.remaining.rounded())));
     spans.push(style.span(Tone::Muted, basis));
     Line::from(spans)

@@ -45,7 +45,10 @@ pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>
 pub fn stale_label(model: &Model, source: Source) -> Option<String> {
     match source_state(model, source) {
         SourceState::Lost(Some(age)) => Some(format!("as of {} ago", format_duration(age))),
-        SourceState::Lost(None) => Some("no response yet".to_owned()),
+        SourceState::Lost(None) => match model.known.nodes_saved_at.filter(|_| source == Source::Api) {
+            Some(at) => Some(format!("stale, as of {} ago", format_duration(model.now.since(at)))),
+            None => Some("no response yet".to_owned()),
+        },
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ pub(super) static RULES: KindRules = KindRules {
     about: "Migrate to another cluster, specified by context. Runs the automated checks, prompts for the manual steps \
          and records both in the journal",
     prompt: "Migrate to another cluster",
-    command: "pitstop run move",
+    command: "pitstop move",
     result: |_| "all steps were confirmed or skipped".to_owned(),
     confirms_each_step: true,
     needs_api: false,

@@ -12,7 +12,7 @@ pub(super) static CYCLE: KindRules = KindRules {
     about: "Power-cycle a machine through its management controller (BMC)",
     prompt: "Power-cycle",
     done: "power-cycled",
-    command: "pitstop run power-cycle",
+    command: "pitstop power-cycle",
     result: |on| {
         if on.has_cordon_state(None) { format!("{} was power-cycled", on.nodes) } else { on.ready_message() }
     },
@@ -28,7 +28,7 @@ pub(super) const OFF: KindRules = KindRules {
     verb: "cut power",
     done: "powered off",
     consequence: "Cuts power without a clean shutdown; unwritten data is lost",
-    command: "pitstop run power-off",
+    command: "pitstop power-off",
     result: |on| format!("{} is powered off; power-cycle it to start it", on.nodes),
     nodes: NodeScope::One("start the next run after the first node is back"),
     access_rules: &[access::NODE],

@@ -18,7 +18,7 @@ pub(super) static RULES: KindRules = KindRules {
     prompt: "Reboot",
     done: "rebooted",
     consequence: "Stops the host and everything running on it. You confirm each action",
-    command: "pitstop run reboot",
+    command: "pitstop reboot",
     result: NodesOutcome::ready_message,
     nodes: NodeScope::One(
         "start the next run after the first node is back, or reboot them all with pitstop roll NODE...",

@@ -12,7 +12,7 @@ pub(super) static RULES: KindRules = KindRules {
     about: "Replace a lost node with a new machine, removing its etcd member and Node object",
     prompt: "Replace",
     done: "replaced",
-    command: "pitstop run replace",
+    command: "pitstop replace",
     result: NodesOutcome::ready_message,
     nodes: NodeScope::One("start the next run after the first node is back"),
     access_rules: &[&[

@@ -36,9 +36,27 @@ pub struct NodeRunView {
     /// Whether the node still needed a reboot after its run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub still_needs_reboot: bool,
+    /// When the node was sent its reboot request, and when it was Ready again. A quick reboot never shows in its status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub down: Option<(Stamp, Option<Stamp>)>,
 }
 
 impl NodeRunView {
+    fn track_outage(&mut self, event: &RunEvent) {
+        let kind = |step: usize| Some(self.child.as_ref()?.steps.get(step)?.step.kind);
+        match &event.change {
+            RunChange::RequestSent { step, is_withdrawn } if kind(*step) == Some(StepKind::Reboot) => {
+                self.down = (!is_withdrawn).then_some((event.at, None))
+            }
+            RunChange::StepStarted { step, .. } if kind(*step) == Some(StepKind::Verify) => {
+                if let Some((_, back)) = &mut self.down {
+                    back.get_or_insert(event.at);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Returns whether the node's step has ended and its run needs no further attention.
     pub fn is_finished(&self) -> bool {
         self.ended.is_some() && self.child.is_none()
@@ -270,6 +288,7 @@ impl RollView {
                     },
                     _ => node_run.child = RunView::from_first_event(child).map(Box::new),
                 }
+                node_run.track_outage(child);
                 node_run.still_needs_reboot |=
                     matches!(&child.change, RunChange::Queried { need, .. } if need.is_persistent);
                 node_run.patch = node_run.child.as_deref().and_then(RunView::patch_state);

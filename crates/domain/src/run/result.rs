@@ -99,6 +99,8 @@ pub struct RunResult {
     is_held: bool,
     /// Whether the run left changes, or had any warning, even one that a user has passed.
     has_remarks: bool,
+    /// The warning of a remedy's step that has stopped nothing. It explains why the result is not clean.
+    remark: Option<String>,
 }
 
 impl RunResult {
@@ -132,6 +134,13 @@ impl RunResult {
             failure: view.describe_failure(),
             is_held: view.unanswered.hold.is_some() || view.held.is_some(),
             has_remarks: !view.left.is_empty() || view.steps.iter().any(|step| step.warning().is_some()),
+            remark: view
+                .steps
+                .iter()
+                .rev()
+                .find_map(StepView::warning)
+                .filter(|_| view.resolve.is_some())
+                .map(str::to_owned),
             warnings,
         }
     }
@@ -144,7 +153,7 @@ impl RunResult {
     /// Describes a completed run in one line, with its first warning.
     pub fn headline(&self) -> String {
         match &self.warnings[..] {
-            [] => self.summary.clone(),
+            [] => self.summary.clone() + &crate::text::prefixed("; note: ", self.remark.as_ref()),
             [warning] => format!("{}, but {}", self.summary, warning.text),
             [first, more @ ..] => {
                 format!(

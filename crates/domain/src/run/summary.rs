@@ -18,6 +18,9 @@ pub(super) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     {
         return message.clone();
     }
+    if let Some(resolution) = &run.resolve {
+        return summarize_remedy(run, resolution);
+    }
     let suffix = match run.roll.as_ref().map(|roll| &roll.options.action) {
         Some(RollAction::Upgrade(upgrade)) => format!(" with {}", upgrade.to),
         _ => String::new(),
@@ -32,6 +35,19 @@ pub(super) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
         0 => message,
         skipped => format!("{message}; {} skipped", pluralize(skipped, "node")),
     }
+}
+
+/// Names the remedy and its PDB, and what its step has observed.
+fn summarize_remedy(run: &RunView, resolution: &crate::remedy::Resolution) -> String {
+    let mut text = format!("applied {} to PDB {}", resolution.remedy, resolution.budget);
+    let step = run.steps.iter().rfind(|view| view.step.kind == StepKind::Remedy);
+    if let Some(StepState::Ended(Outcome::Done(message), _)) = step.map(|view| &view.state) {
+        text += &format!(": {message}");
+    }
+    if resolution.remedy.makes_temporary_change() && run.temporary_changes.is_empty() {
+        text += "; all temporary changes were reverted";
+    }
+    text
 }
 
 fn describe_persistent_needs(run: &RunView) -> String {

@@ -7,7 +7,7 @@ use crate::{Kind, StepKind};
 pub(super) fn describe(history: &NodeHistory<'_>) -> Option<String> {
     let step = history.steps(StepKind::Power).find(|step| step.request_sent || step.state.is_done())?;
     let node = history.node;
-    let hint = format!("if it is off, power it on with {}", crate::cmd!("pitstop run power-cycle {}", node));
+    let hint = format!("if it is off, power it on with {}", crate::cmd!("pitstop power-cycle {}", node));
     let action = if history.view.kind == Kind::PowerOff { "powered off" } else { "power-cycled" };
     Some(if step.state.is_done() {
         format!("{node} was {action}: {hint}")

@@ -67,7 +67,7 @@ pub(super) fn plan_roll_undo(roll: &RollView, view: &RunView, plan: &mut UndoPla
                 format!(
                     "changes made by command {name} on {nodes} remain; to revert them, edit the command to restore \
                      the old state, then run {}",
-                    crate::cmd!("pitstop run roll {} --action command:{}", ..again, name)
+                    crate::cmd!("pitstop roll {} --action command:{}", ..again, name)
                 )
             }
             _ => format!("{nodes} rebooted; a reboot cannot be undone"),

@@ -72,7 +72,7 @@ fn reboots_and_commands_cannot_be_undone() {
     let remaining = vec!["2 nodes rebooted; a reboot cannot be undone".to_owned()];
     assert_eq!(plan(RollAction::Reboot), UndoPlan { steps: Vec::new(), remaining });
     let command = plan(RollAction::Command("fix".to_owned())).remaining.concat();
-    assert!(command.ends_with("pitstop run roll w1 w2 --action command:fix"), "{command}");
+    assert!(command.ends_with("pitstop roll w1 w2 --action command:fix"), "{command}");
 }
 
 #[test]

@@ -271,6 +271,11 @@ impl RunContext {
         self.checkpoint.lock().moved.entry(step).or_default().extend(pods);
     }
 
+    /// Updates the observed impact, which is journaled with the next checkpoint.
+    pub fn with_impact<T>(&self, update: impl FnOnce(&mut pitstop_domain::impact::Impact) -> T) -> T {
+        update(&mut self.checkpoint.lock().impact)
+    }
+
     /// Returns the lease renewer, if the run holds the lock.
     pub fn renewer(&self) -> Option<Arc<LeaseRenewer>> {
         self.renewer.lock().clone()

@@ -9,7 +9,7 @@ use pitstop_domain::{FailureKind, NodeRow};
 ///
 /// If the API server is unavailable, the next call retries discovery. The default locations are tried until then.
 pub async fn locate_etcd(backends: &Backends, nodes: &[NodeRow]) {
-    let Some(etcd) = &backends.etcd else { return };
+    let Some(etcd) = &backends.etcd else { return node_cache::store(backends, nodes).await };
     if etcd.needs_discovery() && !nodes.is_empty() {
         match backends.cluster.list_control_plane_pods().await {
             Ok(pods) => etcd.set_discovery(discover(nodes, &pods)),
@@ -19,7 +19,7 @@ pub async fn locate_etcd(backends: &Backends, nodes: &[NodeRow]) {
         }
     }
     etcd.set_nodes(nodes);
-    node_cache::store(backends, nodes);
+    node_cache::store(backends, nodes).await;
     if let Some(Discovery::NotAvailable { reason: why, .. }) = etcd.discovery() {
         tracing::info!(why, "etcd is not available");
     }

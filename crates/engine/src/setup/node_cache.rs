@@ -6,11 +6,13 @@
 use crate::setup::rolling_updates::write_atomically;
 use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
-use pitstop_domain::etcd::RESTORE_HINT;
+use pitstop_backend::dial::{joined, split_port};
+use pitstop_domain::assessment::quorum_loss;
 use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation};
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, cmd};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -23,6 +25,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for listing nodes if there is no fallback.
 const LIST_TIMEOUT_NO_FALLBACK: Duration = Duration::from_secs(30);
+const MAX_WORKERS: usize = 200;
+/// The port of the API server under kubeadm, k3s and RKE2.
+const DEFAULT_API_PORT: u16 = 6443;
 const ETCD_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,16 +37,48 @@ struct CachedNodes {
     at: Stamp,
     nodes: Vec<NodeRow>,
     place: Option<EtcdLocation>,
+    /// The kubeconfig's server when the file was written.
+    #[serde(default)]
+    server: String,
+    #[serde(default)]
+    api_servers: Vec<String>,
+    /// The first `MAX_WORKERS` other nodes, for display and for a shell.
+    #[serde(default)]
+    workers: Vec<NodeRow>,
 }
 
 impl CachedNodes {
     fn is_equivalent(&self, other: &Self) -> bool {
         let hosts = |cached: &Self| -> Vec<_> {
-            cached.nodes.iter().map(|row| (row.uid.clone(), row.address.clone())).collect()
+            cached
+                .nodes
+                .iter()
+                .chain(&cached.workers)
+                .map(|row| (row.uid.clone(), row.address.clone()))
+                .collect()
         };
         // Compare the serialized form, because not all of a location is stored.
         let location = |cached: &Self| serde_json::to_value(&cached.place).ok();
-        hosts(self) == hosts(other) && location(self) == location(other)
+        hosts(self) == hosts(other)
+            && self.server == other.server
+            && self.api_servers == other.api_servers
+            && location(self) == location(other)
+    }
+
+    /// Returns the addresses to try if `server` is down.
+    fn failover_addresses(&self, server: &str) -> Vec<String> {
+        let (host, port) = split_port(server);
+        let hosts = self.nodes.iter().filter(|row| row.is_control_plane());
+        let is_node = hosts.clone().any(|row| row.address.as_deref() == Some(host));
+        // Two clusters can share a certificate authority, and therefore this file.
+        if !is_node && self.server != server && !self.api_servers.iter().any(|known| known == server) {
+            return Vec::new();
+        }
+        let listed_port = self.api_servers.first().and_then(|address| split_port(address).1);
+        let port = listed_port.or(port.filter(|_| is_node)).unwrap_or(DEFAULT_API_PORT);
+        // A server that was down at the time is missing from the list.
+        let of_nodes = hosts.filter_map(|row| Some(joined(row.address.as_deref()?, port)));
+        of_nodes.chain(self.api_servers.clone()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 
@@ -60,14 +97,20 @@ fn load(backends: &Backends) -> Option<CachedNodes> {
 }
 
 /// Caches the nodes that host the control plane or etcd. Write errors are only logged.
-pub(crate) fn store(backends: &Backends, nodes: &[NodeRow]) {
-    let Some(etcd) = &backends.etcd else { return };
-    let location = match etcd.discovery() {
-        Some(Discovery::Found(location)) if !etcd.needs_discovery() => Some(location),
+pub(crate) async fn store(backends: &Backends, nodes: &[NodeRow]) {
+    let etcd = backends.etcd.as_ref();
+    let location = match etcd.filter(|etcd| !etcd.needs_discovery()).and_then(|etcd| etcd.discovery()) {
+        Some(Discovery::Found(location)) => Some(location),
         _ => None,
     };
-    let hosts = nodes.iter().filter(|row| row.is_control_plane() || etcd.may_host(&row.name));
+    let is_host =
+        |row: &&NodeRow| row.is_control_plane() || etcd.is_some_and(|etcd| etcd.may_host(&row.name));
+    let api_servers = Box::pin(backends.cluster.failover_addresses()).await;
+    let hosts = nodes.iter().filter(is_host);
     let cached = CachedNodes {
+        server: backends.cluster.configured_server(),
+        api_servers,
+        workers: nodes.iter().filter(|row| !is_host(row)).take(MAX_WORKERS).cloned().collect(),
         format: FORMAT_VERSION,
         cluster: backends.cluster.identity(),
         at: now(),
@@ -84,6 +127,19 @@ pub(crate) fn store(backends: &Backends, nodes: &[NodeRow]) {
     if let Err(error) = text.and_then(|text| write_atomically(&dir, &name, &text)) {
         tracing::warn!("could not write {}: {error}", dir.display());
     }
+}
+
+/// Lets a new process fail over to the API servers that an earlier one has seen.
+pub fn seed_failover(backends: &Backends) {
+    if let Some(cached) = load(backends) {
+        backends.cluster.seed_endpoints(&cached.failover_addresses(&backends.cluster.configured_server()));
+    }
+}
+
+/// Returns the cached nodes, including workers, and the time they were saved.
+pub fn last_known_nodes(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
+    let cached = load(backends)?;
+    Some(([cached.nodes, cached.workers].concat(), cached.at))
 }
 
 /// Seeds the etcd back end from the cache until the API server provides current data. Returns the cached nodes and the
@@ -153,8 +209,35 @@ pub async fn diagnose_api_failure(backends: &Backends, failure: Failure) -> Fail
     }
     restore(backends);
     let Ok(Ok(view)) = timeout(ETCD_TIMEOUT, etcd.fetch_status()).await else { return failure };
-    let Some(lost) = view.clusters().find(|cluster| cluster.has_lost_quorum()) else { return failure };
-    let hint = format!("save the remaining data with {}; {RESTORE_HINT}", cmd!("pitstop snapshot"));
-    let unreachable = failure!(Unreachable, "the API server is unreachable: {}", lost.describe_quorum_loss());
+    let Some(lost) = view.clusters().find_map(quorum_loss) else { return failure };
+    let hint = lost.next_steps.join("; ");
+    let unreachable = failure!(Unreachable, "the API server is unreachable: {}", lost.text);
     unreachable.with_cause(failure.to_line()).with_hint(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fails_over_only_from_a_server_of_the_cached_cluster() {
+        let node = |address: &str| NodeRow {
+            roles: vec!["control-plane".into()],
+            address: Some(address.into()),
+            ..NodeRow::placeholder(address.into())
+        };
+        let cached = CachedNodes {
+            format: FORMAT_VERSION,
+            cluster: String::new(),
+            at: Stamp(0),
+            nodes: vec![node("10.0.0.1"), node("10.0.0.2")],
+            place: None,
+            server: "east:443".into(),
+            api_servers: Vec::new(),
+            workers: Vec::new(),
+        };
+        assert_eq!(cached.failover_addresses("east:443"), ["10.0.0.1:6443", "10.0.0.2:6443"]);
+        assert_eq!(cached.failover_addresses("10.0.0.1:8443"), ["10.0.0.1:8443", "10.0.0.2:8443"]);
+        assert!(cached.failover_addresses("west:443").is_empty());
+    }
 }

@@ -8,13 +8,17 @@ use crate::setup::settings::Timing;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
 use pitstop_domain::node::platform::Platform;
+use pitstop_domain::startup::{NodeReports, StartupChain};
+use pitstop_domain::text::prefixed;
 use pitstop_domain::text::short_boot_id;
 use pitstop_domain::time::{format_duration, format_timer};
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Progress, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
 
-/// How long to wait before the host's unit states are added to the progress message.
-const UNIT_STATUS_DELAY: Duration = Duration::from_secs(30);
+/// How often the host is read for the component that is not up.
+const TRACE_INTERVAL: Duration = Duration::from_secs(20);
+/// How long a node usually takes at most from its boot to Ready.
+const EARLY_PERIOD: Duration = Duration::from_secs(30);
 /// How many times more often the Node is read until then. Its stability window starts when it is first seen Ready.
 const EARLY_POLL_FACTOR: u32 = 4;
 /// How long a host key mismatch is tolerated while the host boots.
@@ -117,10 +121,10 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     let mut hint =
         "Check the machine's console (BMC); the node stays cordoned. Retry to keep waiting".to_owned();
     if ctx.settings().service.bmc.contains_key(node) {
-        let cycle = cmd!("pitstop run power-cycle {}", node);
+        let cycle = cmd!("pitstop power-cycle {}", node);
         hint += &format!(". Power-cycle it with {cycle} (:power-cycle {node} in the console), then retry");
     }
-    let replace = cmd!("pitstop run replace {}", node);
+    let replace = cmd!("pitstop replace {}", node);
     hint += &format!(
         ". If it is permanently lost, abort and replace it with {replace} (:replace {node} in the console)"
     );
@@ -128,21 +132,17 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     failure.with_cause(current).with_cause(power).with_causes(repair).with_hint(hint)
 }
 
-/// Returns the host's unit states as a message suffix, or an empty string if they are unavailable.
-async fn describe_units(ctx: &StepContext, row: &NodeRow) -> String {
-    let Some(hosts) = ctx.backends().hosts_of(row) else { return String::new() };
-    let states = hosts.describe_unit_states(row).await;
-    states.map(|states| format!("; on the host, {states}")).unwrap_or_default()
-}
-
-/// Adds the last lines of the kubelet log to `failure`, or the reason that they cannot be read.
-async fn add_kubelet_log(ctx: &StepContext, row: &NodeRow, failure: Failure) -> Failure {
-    let Some(hosts) = ctx.backends().hosts_of(row) else { return failure };
-    match hosts.kubelet_log(row).await {
-        Ok(lines) if lines.is_empty() => failure.with_cause("the kubelet log is empty"),
-        Ok(lines) => failure.with_causes(lines.iter().map(|line| format!("kubelet log: {line}"))),
-        Err(error) => failure.with_cause(format!("could not read the kubelet log: {}", error.to_failure())),
-    }
+/// Reads from the host which component keeps the node from being Ready.
+async fn trace_startup(ctx: &StepContext, row: &NodeRow) -> Option<StartupChain> {
+    let hosts = ctx.backends().ssh_hosts_of(row)?;
+    let reports = NodeReports {
+        node: row.clone(),
+        has_member: ctx.checkpoint().member_before.is_some(),
+        is_member_healthy: None,
+        is_api_server_ready: None,
+        is_ready: Some(false),
+    };
+    Some(Box::pin(hosts.trace_startup(&reports)).await)
 }
 
 /// Says how to read the kubelet log of a node that is not Ready, where no pod can start.
@@ -166,15 +166,15 @@ async fn wait_for_ready(
 ) -> Result<NodeRow, Failure> {
     let timing = &ctx.settings().timing;
     let started = now();
+    let mut chain: Option<StartupChain> = None;
     loop {
         let deadline = started.plus(timing.ready_timeout + ctx.extra_time());
-        let text = match ctx.cluster().fetch_node(&row.name).await {
+        let mut text = match ctx.cluster().fetch_node(&row.name).await {
             Ok(current) => {
                 super::node_check::ensure_same_node(ctx, &current)?;
                 match pending_reason(&current, boot, checkpoint) {
                     None => return Ok(current),
-                    Some(reason) if now().since(started) < UNIT_STATUS_DELAY => reason,
-                    Some(reason) => format!("{reason}{}", describe_units(ctx, row).await),
+                    Some(reason) => reason,
                 }
             }
             Err(error) if error.kind.is_transient() => {
@@ -182,16 +182,35 @@ async fn wait_for_ready(
             }
             Err(error) => return Err(super::node_check::explain_not_found(error.into(), &row.name)),
         };
+        if now() >= deadline
+            || now().since(chain.as_ref().map_or(started, |chain| chain.at)) >= TRACE_INTERVAL
+        {
+            let known = chain.as_ref().and_then(StartupChain::broken).map(|link| link.name.clone());
+            chain = trace_startup(ctx, row).await;
+            if let Some(chain) = &chain
+                && let Some(link) = chain.broken()
+                && known.as_ref() != Some(&link.name)
+            {
+                ctx.warn(format!("{}{}", link.text, prefixed("; ", chain.evidence().first()))).await;
+            }
+        }
+        if let Some(link) = chain.as_ref().and_then(StartupChain::broken) {
+            text = format!("{}: {}", row.name, link.text);
+        }
         if now() >= deadline {
             let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
             let node = &row.name;
             let failure =
                 failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
-            let failure = add_kubelet_log(ctx, row, failure.with_cause(text)).await;
-            return Err(failure.with_hint(format!("{}; the node stays cordoned", kubelet_log_hint(ctx, row))));
+            let failure = failure.with_cause(text).with_causes(chain.iter().flat_map(StartupChain::evidence));
+            let hint = match chain.as_ref().filter(|chain| !chain.errors.is_empty()) {
+                Some(_) => format!("fix that on {node}, then retry or resume"),
+                None => kubelet_log_hint(ctx, row),
+            };
+            return Err(failure.with_hint(format!("{hint}; the node stays cordoned")));
         }
-        ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
-        let is_early = now().since(started) < UNIT_STATUS_DELAY;
+        ctx.progress(Progress { text, deadline: Some(deadline), is_host_up: true, ..Progress::default() });
+        let is_early = now().since(started) < EARLY_PERIOD;
         tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
     }
 }

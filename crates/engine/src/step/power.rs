@@ -31,7 +31,7 @@ fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
     let caveat = "whether another user or tool is working on the node (the maintenance lock is not acquired)";
     let mut unchecked: Vec<String> = (!is_locked).then(|| caveat.to_owned()).into_iter().collect();
     let (action, minutes, undo, what) = if kind == Kind::PowerOff {
-        let undo = format!("power it on with {}", cmd!("pitstop run power-cycle {}", node));
+        let undo = format!("power it on with {}", cmd!("pitstop power-cycle {}", node));
         ("off", 3, undo, format!("power off {node} immediately, without a graceful shutdown; it stays off"))
     } else {
         unchecked

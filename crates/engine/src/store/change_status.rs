@@ -149,7 +149,7 @@ async fn evaluate_node(
     }
 }
 
-fn cordon_state(row: &NodeRow, runs: &[RunId]) -> LeftoverState {
+pub(crate) fn cordon_state(row: &NodeRow, runs: &[RunId]) -> LeftoverState {
     match &row.cordon {
         _ if !row.cordoned => LeftoverState::PutBack,
         Some(note) if note.run.as_ref().is_some_and(|run| runs.contains(run)) => LeftoverState::Still,

@@ -4,6 +4,7 @@ use crate::store::journal::LARGE_RUN;
 use pitstop_domain::apps::AppBefore;
 use pitstop_domain::block_log::BlockLog;
 use pitstop_domain::change::RecordedChanges;
+use pitstop_domain::impact::Impact;
 use pitstop_domain::node::baseline::NodeBaseline;
 use pitstop_domain::state_diff::StateSnapshot;
 use pitstop_domain::{
@@ -108,6 +109,8 @@ pub struct Checkpoint {
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Impact::is_empty")]
+    pub impact: Impact,
     pub baseline: Baseline,
     #[serde(default)]
     pub manifests: BTreeMap<String, String>,

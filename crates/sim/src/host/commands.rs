@@ -146,12 +146,17 @@ impl Host {
             "systemd-inhibit" => systemd::inhibit(self, arguments),
             "reboot" => systemd::reboot(self, caller),
             "env" => self.env(arguments, caller).await,
+            "pgrep" if arguments.len() == 2 && arguments[0] == "-x" => self.find_process(arguments[1]),
             "pgrep" => self.pgrep(),
+            "date" if arguments == ["+%s"] => Output::line(crate::entropy::now().as_second().to_string()),
+            "find" | "tail" if arguments.iter().any(|argument| argument.starts_with("/var/log/pods")) => {
+                self.read_pod_logs(name, arguments, caller)
+            }
             "fuser" => Output::status(u32::from(!self.faults().upgrading)),
             "journalctl" if units::is_invocation_query(arguments) => {
                 self.inner.software.units.journal(arguments)
             }
-            "journalctl" if caller.is_root => Output::line("\"Starting kubelet\" version=v1.34.2"),
+            "journalctl" if caller.is_root => self.kubelet_journal(),
             "flock" => Output::status(u32::from(self.faults().upgrading)),
             "sleep" => self.sleep(arguments).await,
             "sh" | "bash" => self.subshell(arguments, caller).await,
@@ -299,7 +304,7 @@ impl Host {
     }
 
     fn has_directory(&self, path: &str) -> bool {
-        matches!(path, "/" | "/etc" | "/run" | "/boot" | "/var" | "/tmp")
+        matches!(path, "/" | "/proc/1" | "/etc" | "/run" | "/boot" | "/var" | "/tmp")
             || (path == "/run/nextroot" && self.faults().nextroot)
             || self.inner.files.has_directory(path)
     }

@@ -13,6 +13,7 @@ mod patch;
 mod pending_reboot;
 mod server;
 mod shell;
+pub(crate) mod startup;
 pub(crate) mod storage;
 mod sudo;
 mod systemd;
@@ -124,6 +125,8 @@ pub struct HostFaults {
     pub upgrade: Option<UpgradeFault>,
     /// `crictl` is not installed, as on hosts provisioned with 1.32 or later.
     pub no_crictl: bool,
+    /// A component that fails to start after the next boot.
+    pub breaks_at_boot: Option<startup::BootFault>,
     /// The running kernel release, if it differs from the initial one.
     pub kernel: Option<String>,
 }
@@ -198,9 +201,16 @@ impl Host {
     ) -> Result<Self, Error> {
         let ssh = server::config(credentials.host_key(parts.machine.name())?);
         let faults = parts.faults.clone();
-        // `/run` is a tmpfs.
+        let node = parts.machine.name().to_owned();
+        let breakage = parts.machine.breakage().clone();
+        // The members refer to their machines, so only a host with this fault keeps them alive.
+        let etcd = parts.etcd.clone().filter(|_| faults.lock().breaks_at_boot.is_some());
         parts.machine.on_boot(move || {
             let mut faults = faults.lock();
+            if let Some(fault) = faults.breaks_at_boot.take() {
+                fault.begin(node.clone(), breakage.clone(), etcd.clone(), pace);
+            }
+            // `/run` is a tmpfs.
             (faults.reboot_required, faults.reboot_hint) = (false, false);
         });
         let inner = Inner {

@@ -33,6 +33,7 @@ pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
         }
         Some((&"list-jobs", _)) if arguments.contains(&"--no-legend") => Output::default(),
         Some((&"list-jobs", _)) => Output::line("No jobs running."),
+        Some((&"show", units)) if units.contains(&"kubelet") => host.show_node_units(units),
         Some((&"show", [.., unit])) => host.inner.software.units.show(host, unit),
         Some((&"stop" | &"reset-failed", [unit])) => host.inner.software.units.unload(unit),
         Some((&"daemon-reload", [])) => Output::default(),

@@ -38,6 +38,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("default", include_str!("../../assets/scenarios/default.toml")),
     ("tight-budgets", include_str!("../../assets/scenarios/tight-budgets.toml")),
     ("one-member-down", include_str!("../../assets/scenarios/one-member-down.toml")),
+    ("bad-reboot", include_str!("../../assets/scenarios/bad-reboot.toml")),
     ("lost-master", include_str!("../../assets/scenarios/lost-master.toml")),
     ("ailing", include_str!("../../assets/scenarios/ailing.toml")),
     ("big", include_str!("../../assets/scenarios/big.toml")),

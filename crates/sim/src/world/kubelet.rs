@@ -96,6 +96,9 @@ impl Kubelets {
             if !context.is_due(&Key::cluster(name), due) {
                 return;
             }
+            if context.machines.get(name).is_some_and(|machine| machine.breakage().get().is_some()) {
+                return context.enqueue_after(Key::cluster(name), Duration::from_secs(5));
+            }
             self.starting.remove(name);
             context.kubelets.insert(name.to_owned());
             let report_delay = node_status::start_kubelet(context, name);

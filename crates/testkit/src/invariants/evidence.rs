@@ -3,6 +3,7 @@
 use super::{Checker, Since};
 use crate::history::{Goal, MachineState, ProcessNumber, RunNumber};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long the console may take to notice that an etcd member is down.
@@ -15,6 +16,8 @@ pub(super) struct Evidence {
     /// How long a rebooted node must have been up before its uncordon.
     pub stability_window: Duration,
     serving_since: BTreeMap<String, Duration>,
+    /// The nodes that have been up again after a reboot.
+    pub returned: BTreeSet<String>,
     /// For each node, the latest boot in which it has served for that long, and was then up.
     stable_boots: BTreeMap<String, u32>,
 }
@@ -22,6 +25,9 @@ pub(super) struct Evidence {
 impl Checker {
     pub(super) fn update_machine(&mut self, name: String, state: MachineState) {
         self.note_stability(&name);
+        if state.is_up && state.reboots > 0 {
+            self.evidence.returned.insert(name.clone());
+        }
         if state.is_serving {
             self.evidence.serving_since.entry(name.clone()).or_insert(self.now);
         } else {

@@ -2,6 +2,8 @@
 
 mod evidence;
 mod programs;
+mod screen;
+mod summary;
 
 use crate::history::{
     Entry, Fact, Goal, MachineState, Mark, NodeState, ProcessNumber, Report, RunNumber, Write,
@@ -89,6 +91,7 @@ pub fn check(entries: &[Entry]) -> Vec<Violation> {
         checker.now = entry.at;
         checker.apply(&entry.fact);
     }
+    checker.violations.extend(summary::check(entries));
     checker.violations
 }
 
@@ -178,7 +181,8 @@ impl Checker {
                 self.violate("recovery/hang", format!("process {process} does not end"));
             }
             Fact::Recovered => self.check_recovery(),
-            Fact::Exited { .. } | Fact::Note(_) => {}
+            Fact::Screen(screen) => self.check_screen(&screen),
+            Fact::Summarized { .. } | Fact::Exited { .. } | Fact::Note(_) => {}
         }
     }
 

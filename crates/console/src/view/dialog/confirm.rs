@@ -4,10 +4,11 @@
 
 use super::facts;
 use super::sheet::{Sheet, SheetLayout, content_width, mark_dangerous};
-use crate::alarm::{is_unreachable, preflight_warning};
+use crate::alarm::{is_unreachable, with_observations};
 use crate::dialog::FactTone::{Attention, Bad};
 use crate::dialog::rehearsal::simulation_fact;
 use crate::dialog::resolve::risk;
+use crate::dialog::{COMMAND, HINT, IMPACT};
 use crate::dialog::{Choice, QuitDialog, StepDialog};
 use crate::keymap::rejection_reason;
 use crate::layout::{rows, split_left};
@@ -40,7 +41,9 @@ fn reboot_obstacle(model: &Model, confirm: &ConfirmDialog) -> Option<String> {
     let unreachable =
         request.nodes.iter().find(|node| request.kind == Kind::Reboot && is_unreachable(model, node));
     let unreachable = unreachable.map(|node| format!("cannot reboot {node} because it is unreachable"));
-    unreachable.or_else(|| request.nodes.iter().find_map(|node| preflight_warning(model, node)))
+    unreachable.or_else(|| {
+        request.nodes.iter().find_map(|node| with_observations(model, |seen| seen.obstacle_to_starting(node)))
+    })
 }
 
 fn confirm_verb(confirm: &ConfirmDialog) -> &'static str {
@@ -240,7 +243,7 @@ pub(super) fn draw_prompt(
 ) -> SheetLayout {
     let max_width = content_width(area, WIDTH);
     let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
-    let body = facts::render_to_fit(style, list, max_width, height);
+    let body = facts::render_to_fit(style, &in_reading_order(list), max_width, height);
     Sheet {
         title: title.to_owned(),
         tone: Tone::Accent,
@@ -251,6 +254,18 @@ pub(super) fn draw_prompt(
         max_width,
     }
     .draw(style, buf, area)
+}
+
+/// Moves the impact to the top and the command to the end, each with the unlabeled lines that continue it.
+fn in_reading_order(facts: &[Fact]) -> Vec<Fact> {
+    let mut groups: Vec<&[Fact]> = facts.chunk_by(|_, next| next.label.is_empty()).collect();
+    groups.sort_by_key(|group| match group[0].label.as_str() {
+        HINT => 0,
+        IMPACT => 1,
+        COMMAND => 3,
+        _ => 2,
+    });
+    groups.concat()
 }
 
 /// Renders a warning followed by a blank line, or nothing if there is no notice.

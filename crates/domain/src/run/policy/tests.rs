@@ -398,7 +398,7 @@ fn why_a_job_has_stopped() {
         (closed_window(reboot()), None),
         (fails(reboot(), 0).finished(RunState::Failed), None),
         (fails(reboot(), 0), Some((C::Refusal, "acquire lock of w1 failed: broken"))),
-        (fails(locked.clone(), 1), Some((C::Refusal, "backup of w1 failed: broken"))),
+        (fails(locked.clone(), 1), Some((C::Refusal, "snapshot of w1 failed: broken"))),
         (fails(locked.clone().ran(1, done()), 2), Some((C::Problem, "forecast drain of w1 failed: broken"))),
         (waiting(locked.with(alarm())), Some((C::Problem, "too many errors"))),
         (waiting(run(Kind::Drain, &[S::Cordon, S::Drain]).ran(0, warned())), Some((C::Problem, "waiting"))),

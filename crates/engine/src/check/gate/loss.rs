@@ -60,7 +60,7 @@ impl LossEvidence {
         if let Some(Ok(state)) = &self.power
             && *state != PowerState::Off
         {
-            let power_off = cmd!("pitstop run power-off {}", node);
+            let power_off = cmd!("pitstop power-off {}", node);
             signs.push(format!("its power is {state}; power it off with {power_off}"));
         }
         signs

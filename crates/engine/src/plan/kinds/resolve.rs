@@ -34,7 +34,7 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
         _ => {
             let rounds = u32::try_from(resolution.rounds()).unwrap_or(1);
             let timeout = if remedy == Remedy::Wait { WAIT_TIMEOUT } else { REMEDY_TIMEOUT * rounds };
-            let mut command = cmd!("pitstop run resolve {} --remedy {}", budget, remedy);
+            let mut command = cmd!("pitstop resolve {} --remedy {}", budget, remedy);
             let mut title = remedy.title();
             if !resolution.pending.is_empty() {
                 command += " --ahead";

@@ -97,7 +97,7 @@ fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> 
     let (description, command, undo) = match &options.action {
         RollAction::Reboot => (
             format!("reboot {node} {scheduling}"),
-            cmd!("pitstop run reboot {}", node),
+            cmd!("pitstop reboot {}", node),
             "a node that has not rebooted yet is uncordoned; a reboot cannot be undone",
         ),
         RollAction::DrainOnly => (

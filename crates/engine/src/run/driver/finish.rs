@@ -5,6 +5,7 @@ use super::attempt::Attempt;
 use super::commands::Decision;
 use super::handover::{complete_handover, is_handed_over};
 use super::leftovers::{LOCK_RELEASE_TIMEOUT, Leftovers};
+use super::remaining::{self, Reading, Unanswered};
 use crate::context::RunContext;
 use crate::run::roll::report_remaining_nodes;
 use crate::setup::backoff::backoff_delay;
@@ -14,7 +15,9 @@ use crate::store::lock::taken_over_failure;
 use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
 use pitstop_backend::{Error, Etcd};
+use pitstop_domain::NodeRow;
 use pitstop_domain::etcd::discovery::control_plane_paths;
+use pitstop_domain::impact::FinalNodeState;
 use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
 use pitstop_domain::undo::plan_undo;
@@ -48,7 +51,9 @@ impl Driver {
             return RunState::Interrupted;
         }
         leftovers.adopt_unrecorded_taints().boxed().await;
-        leftovers.adopt_unrecorded_reboot().boxed().await;
+        if !leftovers.adopt_unrecorded_reboot().boxed().await {
+            return RunState::Failed;
+        }
         let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         self.control.begin_undo();
         // Commands queued for the plan's steps do not apply to the undo steps.
@@ -120,33 +125,45 @@ impl Driver {
         }
         let audit = Leftovers { shared, is_resumed: self.is_resumed() };
         // Read first, so that the reads below find a request that takes effect meanwhile.
-        let mut unanswered = audit.find_unanswered(end).boxed().await;
+        let pending = audit.find_unanswered(end).boxed().await;
         audit.untaint_if_parked(end).boxed().await;
-        let mut leftovers = audit.finalize_leftovers(end).await;
+        let Some(mut run) = audit.ending_run(end) else { return };
+        run.has_released_lock = audit.settle_lock(&run).boxed().await;
         let uncleared = self.status.finish(shared, end).await;
         shared.doubts.uncleared.lock().extend(uncleared);
-        let unrecorded = audit.find_unrecorded(&leftovers, end).boxed().await;
-        leftovers.extend(unrecorded);
-        leftovers.extend(audit.find_unrecorded_hooks(end));
-        leftovers.extend(audit.release_lost_cordons(end).boxed().await);
+
         compare_with_initial_state(shared, end).await;
         self.finish_probes().await;
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
         // Read last, so that the result is as recent as possible.
-        let late = audit.find_late_arrivals(&leftovers, end).boxed().await;
-        leftovers.extend(late);
-        // A stopped run with leftovers needs an abort anyway, which waits for these requests.
-        if leftovers.is_empty() || end == RunState::Aborted {
-            unanswered.retain(|request| leftovers.iter().all(|leftover| leftover.change != request.change));
-            leftovers.extend(unanswered);
-        }
+        let observed = audit.observe(&run).boxed().await;
+        let unanswered = Unanswered {
+            pending,
+            host_pods: shared.doubts.unanswered_pods(),
+            uncleared: shared.doubts.uncleared.lock().clone(),
+        };
+        let leftovers = remaining::leftovers(&run, &observed, &unanswered);
+        record_final_states(shared, &observed.nodes);
+        self.impact.save(shared);
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         shared.events.emit(RunChange::Finished { state: end, left, open }).await;
         shared.sync_journal_copy(step, false).await;
         store_final_copy(shared).await;
     }
+}
+
+fn record_final_states(shared: &RunContext, nodes: &Reading<Vec<NodeRow>>) {
+    // The report of a roll takes the states from its node runs.
+    let rows = match nodes {
+        Reading::Known(rows) if shared.plan.roll.is_none() => &rows[..],
+        _ => &[],
+    };
+    let states = rows
+        .iter()
+        .map(|row| (row.name.clone(), FinalNodeState { readiness: row.readiness, cordoned: row.cordoned }));
+    shared.with_impact(|impact| impact.nodes = states.collect());
 }
 
 /// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.

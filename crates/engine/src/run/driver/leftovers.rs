@@ -1,17 +1,20 @@
-//! Determines the changes that a run leaves behind, and releases or marks its lock.
+//! Settles the lock of a run that is ending, and reads the cluster for what the run leaves behind.
 
 use super::handover::is_handed_over;
+use super::remaining::{EndingRun, Observed, Reading, has_stale_marks};
 use crate::context::RunContext;
+use crate::context::host_access;
 use crate::store::change_status;
-use pitstop_domain::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover};
-use pitstop_domain::{
-    Change, FailureKind, Kind, Leftover, LeftoverState, NodeName, RunState, RunView, StepKind,
-};
+use futures::FutureExt as _;
+use pitstop_domain::undo::is_cordon_unconfirmed;
+use pitstop_domain::{Change, FailureKind, Kind, Leftover, LeftoverState, RunState, RunView, StepKind};
+use pitstop_domain::{NodeRow, RunId, TemporaryChange};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A run that is ending.
 pub(super) struct Leftovers<'a> {
@@ -47,69 +50,138 @@ impl Leftovers<'_> {
         !leftovers.is_empty()
     }
 
-    /// Returns the changes that the run leaves behind, and settles the lock.
-    ///
-    /// A failed or interrupted run leaves a note on the lock, so that the next user sees who did what and when. If
-    /// nothing else is left over, the lock is released instead.
-    pub(super) async fn finalize_leftovers(&self, end: RunState) -> Vec<Leftover> {
-        let Some(view) = self.shared.events.view() else { return Vec::new() };
-        let leftovers = self.verify_leftover_changes(&view, end).await;
+    pub(super) fn ending_run(&self, end: RunState) -> Option<EndingRun> {
+        let shared = self.shared;
+        Some(EndingRun {
+            view: shared.events.view()?,
+            end,
+            is_resumed: self.is_resumed,
+            keeps_cordons: shared.plan.kind.rules().leaves_cordoned || shared.leaves_nodes_cordoned(),
+            has_released_lock: false,
+            initial: shared.checkpoint().found,
+        })
+    }
+
+    /// Releases the lock of a failed or interrupted run that leaves nothing else, and returns whether it has. Otherwise it leaves
+    /// a note on the lock, so that the next user sees who did what and when.
+    pub(super) async fn settle_lock(&self, run: &EndingRun) -> bool {
         // The lock of a node run belongs to its roll.
         let keeps_lock =
-            self.shared.plan.parent.is_some() || matches!(end, RunState::Done | RunState::Aborted);
-        let Some(renewer) = self.shared.replace_renewer(None).filter(|_| !keeps_lock) else {
-            return leftovers.into_iter().chain(marked_lock_leftover(&view)).collect();
-        };
-        let step = view.current().and_then(|index| view.steps.get(index));
+            self.shared.plan.parent.is_some() || matches!(run.end, RunState::Done | RunState::Aborted);
+        let Some(renewer) = self.shared.replace_renewer(None).filter(|_| !keeps_lock) else { return false };
+        let mut recorded = run.recorded(&Reading::Unknown);
+        if recorded.iter().any(
+            |it| matches!(&it.change, Some(Change::Cordon(node)) if is_cordon_unconfirmed(&run.view, node)),
+        ) {
+            recorded = run.recorded(&self.read_nodes(run).await);
+        }
+        let step = run.view.current().and_then(|index| run.view.steps.get(index));
         let step = step.map_or("the end", |view| view.step.kind.label());
-        let ending = match end {
+        let ending = match run.end {
             RunState::Failed => "failed",
-            _ if is_handed_over(self.shared, end) => "handed over",
+            _ if is_handed_over(self.shared, run.end) => "handed over",
             _ => "interrupted",
         };
         let message = format!("{ending} at {step}");
-        let failure_note = self.must_keep_lock(&leftovers).then_some(message.as_str());
+        let failure_note = self.must_keep_lock(&recorded).then_some(message.as_str());
         match tokio::time::timeout(LOCK_RELEASE_TIMEOUT, renewer.release(failure_note)).await {
-            Ok(Ok(())) if failure_note.is_none() => return leftovers,
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => return failure_note.is_none(),
             Ok(Err(error)) => tracing::warn!("could not release or mark the maintenance lock: {error}"),
             Err(_) => tracing::warn!("timed out releasing or marking the maintenance lock"),
         }
-        leftovers.into_iter().chain(marked_lock_leftover(&view)).collect()
+        false
     }
 
-    /// Returns the leftover changes other than the lock.
-    ///
-    /// Cordons are verified against the cluster, because an unconfirmed one may never have been applied and someone may
-    /// have removed another.
-    async fn verify_leftover_changes(&self, view: &RunView, end: RunState) -> Vec<Leftover> {
-        let mut leftovers = Vec::new();
-        for mut leftover in collect_leftovers(view, end) {
-            if let Some(Change::Cordon(node)) = leftover.change.clone() {
-                let later_change = match self.fetch_change_state(&Change::Cordon(node.clone())).await {
-                    LeftoverState::Still | LeftoverState::Unknown(_) => None,
-                    _ if is_cordon_unconfirmed(view, &node) && !self.may_have_marks(&node).await => continue,
-                    LeftoverState::PutBack => Some(
-                        "another user or tool uncordoned it; abort the run to remove pitstop's annotations"
-                            .to_owned(),
-                    ),
-                    LeftoverState::Changed(message) => Some(message),
-                };
-                if let Some(message) = later_change {
-                    leftover.description = format!("{node} was cordoned by this run; later, {message}");
-                }
-            }
-            leftovers.push(leftover);
+    /// Returns whether other processes can know the run's ID, and act under it.
+    fn is_shared(&self) -> bool {
+        let follows_query = self.shared.plan.roll.as_ref().is_some_and(|roll| roll.options.is_selected);
+        self.is_resumed || self.shared.attendance.is_job() || follows_query
+    }
+
+    /// Reads the nodes, the lock and the host pods, once each. Marks that have outlived their cordon are removed if possible.
+    pub(super) async fn observe(&self, run: &EndingRun) -> Observed {
+        let has_tried = run.view.steps.iter().any(|step| step.step.kind.is_mutating() && step.attempts > 0);
+        if !has_tried && !self.is_shared() && self.shared.doubts.unanswered_pods().is_empty() {
+            return Observed::default();
         }
-        leftovers
+        if run.view.parent.is_some() {
+            return Observed { nodes: self.read_nodes(run).await, ..Observed::default() };
+        }
+        let (mut nodes, lock, host_pods) =
+            futures::join!(self.read_nodes(run), self.read_lock(), self.read_host_pods());
+        self.remove_stale_marks(run, &mut nodes).await;
+        Observed { nodes, lock, host_pods }
     }
 
-    /// Returns whether the node has, or may have, marks that came with a cordon which is gone.
-    async fn may_have_marks(&self, node: &NodeName) -> bool {
-        match tokio::time::timeout(READ_TIMEOUT, self.shared.backends.cluster.fetch_node_object(node)).await {
-            Ok(Ok(row)) => row.has_stale_marks || row.has_stale_annotations,
-            Ok(Err(error)) => error.kind != FailureKind::NotFound,
-            Err(_) => true,
+    async fn read_nodes(&self, run: &EndingRun) -> Reading<Vec<NodeRow>> {
+        let cluster = &self.shared.backends.cluster;
+        let nodes = &run.view.nodes;
+        if nodes.is_empty()
+            || !(run.view.kind.rules().drains || self.shared.events.any_step(StepKind::Cordon, |_| true))
+        {
+            return Reading::Unaffected;
+        }
+        read(|| async {
+            let [node] = &nodes[..] else {
+                return Ok(cluster
+                    .list_node_objects()
+                    .await?
+                    .into_iter()
+                    .filter(|row| nodes.contains(&row.name))
+                    .collect());
+            };
+            match cluster.fetch_node_object(node).await {
+                Err(error) if error.kind == FailureKind::NotFound => Ok(Vec::new()),
+                row => Ok(vec![row?]),
+            }
+        })
+        .boxed()
+        .await
+    }
+
+    /// Two pods of a Job can start the same run, and two users can resume a run that has released its lock.
+    async fn read_lock(&self) -> Reading<Option<RunId>> {
+        let backends = &self.shared.backends;
+        if !self.shared.events.any_step(StepKind::Lock, |step| step.attempts > 0 || self.is_shared()) {
+            return Reading::Unaffected;
+        }
+        read(|| async {
+            match backends.cluster.fetch_lease(&backends.settings.lease_namespace).await {
+                // The roles allow no lock at all, for any process.
+                Err(error) if error.kind == FailureKind::Forbidden => Ok(None),
+                lease => Ok(lease?.and_then(|lease| lease.run)),
+            }
+        })
+        .boxed()
+        .await
+    }
+
+    async fn read_host_pods(&self) -> Reading<Vec<TemporaryChange>> {
+        if self.shared.backends.host_pods().is_none() {
+            return Reading::Unaffected;
+        }
+        read(|| host_access::list_all(self.shared)).boxed().await
+    }
+
+    async fn remove_stale_marks(&self, run: &EndingRun, nodes: &mut Reading<Vec<NodeRow>>) {
+        // An abort removes the marks of a cordon that is still recorded.
+        let recorded = if run.end == RunState::Done { Vec::new() } else { run.recorded(nodes) };
+        let (Reading::Known(rows), Some(ctx)) = (nodes, self.shared.step_context(0)) else { return };
+        if !run.has_begun() || !run.view.kind.rules().drains {
+            return;
+        }
+        let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
+        for row in rows.iter_mut().filter(|row| has_stale_marks(row)) {
+            if recorded.iter().any(|it| it.change == Some(Change::Cordon(row.name.clone()))) {
+                continue;
+            }
+            let change = Change::Tidy(row.name.clone());
+            let remove =
+                ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
+            if let Ok(Ok(())) = tokio::time::timeout_at(deadline, Box::pin(remove)).await {
+                row.has_stale_marks = false;
+                row.has_stale_annotations = false;
+            }
         }
     }
 
@@ -119,4 +191,18 @@ impl Leftovers<'_> {
         let runs = self.shared.events.with_view(RunView::run_ids).unwrap_or_default();
         change_status::fetch_change_state(&backends.cluster, namespace, &runs, change).await
     }
+}
+
+/// Reads something, and repeats that once after an error.
+async fn read<T, F: Future<Output = Result<T, pitstop_backend::Error>>>(
+    request: impl Fn() -> F,
+) -> Reading<T> {
+    let attempts = async {
+        if let Ok(value) = request().await {
+            return Some(value);
+        }
+        tokio::time::sleep(READ_RETRY_DELAY).await;
+        request().await.ok()
+    };
+    tokio::time::timeout(READ_TIMEOUT, attempts).await.ok().flatten().map_or(Reading::Unknown, Reading::Known)
 }

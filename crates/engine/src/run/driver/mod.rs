@@ -16,9 +16,11 @@ mod attempt;
 mod commands;
 mod finish;
 mod handover;
+mod impact;
 mod imported;
 mod leftovers;
 mod probes;
+mod remaining;
 mod run_probes;
 mod selection;
 mod status;
@@ -217,6 +219,7 @@ pub(crate) struct Driver {
     /// Why the error budget was exhausted during a step. The next step reports this as its reason for waiting.
     alarm: Option<String>,
     status: status::StatusPublisher,
+    impact: impact::ImpactWatch,
     pub(crate) cancel: CancellationToken,
     /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be published in any case.
     pub(crate) state: Option<(RunState, bool)>,
@@ -236,6 +239,7 @@ impl Driver {
             probes: None,
             alarm: None,
             status: status::StatusPublisher::new(),
+            impact: impact::ImpactWatch::default(),
             cancel,
             state: None,
         }
@@ -308,7 +312,12 @@ impl Driver {
                 Decision::Abort => return self.abort().boxed().await,
                 Decision::Abandoned | Decision::Interrupt => return RunState::Interrupted,
             }
-            match self.attempt(index).boxed().await {
+            self.impact.before_step(&self.shared, index).boxed().await;
+            let attempt = self.attempt(index).boxed().await;
+            if matches!(step.kind, StepKind::Drain | StepKind::Remedy) {
+                self.impact.save(&self.shared);
+            }
+            match attempt {
                 Attempt::Interrupted => return RunState::Interrupted,
                 Attempt::Aborted | Attempt::Ended(Outcome::Aborted) => return self.abort().boxed().await,
                 Attempt::Ended(Outcome::Failed(_)) => match self.await_failure_decision(index).await {
@@ -390,8 +399,8 @@ impl Driver {
         }
         self.state = Some((state, automatic));
         self.shared.events.emit(RunChange::State { state, automatic }).await;
-        if self.shared.attendance.is_job() && state != RunState::Running {
-            // A successor must know of a pause.
+        if state == RunState::Failed || self.shared.attendance.is_job() && state != RunState::Running {
+            // Colleagues must see a failure, and a successor must know of a pause.
             self.shared.sync_journal_copy(0, false).await;
         }
     }

@@ -2,7 +2,7 @@
 
 use super::leftovers::Leftovers;
 use crate::setup::cancel::unless_cancelled;
-use pitstop_domain::{Change, Leftover, LeftoverState, RunState, RunView, cmd};
+use pitstop_domain::{Change, LeftoverState, RunState, RunView};
 
 impl Leftovers<'_> {
     /// Returns the changes that can still take effect, including those that cannot be read.
@@ -53,20 +53,11 @@ impl Leftovers<'_> {
         unless_cancelled(&shared.stop, unless_cancelled(&shared.hand_over, wait)).await.flatten().is_some()
     }
 
-    /// Reports the changes that a run which has stopped may still make.
-    pub(super) async fn find_unanswered(&self, end: RunState) -> Vec<Leftover> {
-        let shared = self.shared;
-        if end == RunState::Done || shared.plan.parent.is_some() {
+    /// Returns the changes that a run which has stopped may still make.
+    pub(super) async fn find_unanswered(&self, end: RunState) -> Vec<Change> {
+        if end == RunState::Done || self.shared.plan.parent.is_some() {
             return Vec::new();
         }
-        let next = match end {
-            RunState::Aborted => format!("in a minute, run {}", cmd!("pitstop check")),
-            _ => format!("run {}", cmd!("pitstop runs abort {}", shared.run)),
-        };
-        let leftover = |change: Change| Leftover {
-            description: format!("a request without a response may still {}; {next}", change.describe()),
-            change: Some(change),
-        };
-        self.read_unanswered().await.into_iter().map(leftover).collect()
+        self.read_unanswered().await
     }
 }

@@ -89,6 +89,7 @@ pub(super) fn build_progress(
         ended: format_removed_pods(removed),
         waits,
         pods,
+        is_host_up: false,
     }
 }
 

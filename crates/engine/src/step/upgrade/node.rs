@@ -266,7 +266,7 @@ async fn wait_for_kubelet(
         if Instant::now() >= deadline {
             let failure = Failure::new(FailureKind::Timeout, text)
                 .with_hint("find out why the kubelet is not running, then retry");
-            let log_lines = reboot::require_hosts(ctx)?.kubelet_log(&row).await.unwrap_or_default();
+            let log_lines = reboot::require_hosts(ctx)?.kubelet_errors(&row).await.unwrap_or_default();
             return Err(failure.with_causes(log_lines.iter().map(|line| format!("kubelet log: {line}"))));
         }
         ctx.set_status(text);

@@ -1,5 +1,6 @@
 //! Renders a run report as Markdown, for use in tickets or chat.
 
+use super::Detail;
 use super::page::Markdown;
 use super::steps::describe_verdict;
 use super::{DecisionReport, DrivingProcess, ProbeReport, RemedyReport, RunReport, escape, gantt};
@@ -22,22 +23,29 @@ fn format_millis(ms: u64) -> String {
     format_duration(Duration::from_millis(ms))
 }
 
-/// Renders the summary and the chart with which the report opens.
-pub fn render_summary(report: &RunReport) -> String {
+/// Renders as much of the report as `detail` specifies.
+pub fn render_report(report: &RunReport, detail: Detail) -> String {
+    if detail == Detail::Full {
+        return render_markdown(report);
+    }
     let mut page = Markdown::default();
     write_header(&mut page, report);
     for line in report.summary.lines() {
         page.item(&line);
     }
-    gantt::write(&mut page, &report.chart());
+    if detail == Detail::Summary {
+        gantt::write(&mut page, &report.chart());
+    }
     page.text
 }
 
 /// Renders the report as a Markdown document. Empty sections are omitted.
 pub fn render_markdown(report: &RunReport) -> String {
-    let mut page = Markdown { text: render_summary(report) };
+    let mut page = Markdown { text: render_report(report, Detail::Summary) };
     write_remedies(&mut page, &report.remedies);
     write_overrides(&mut page, report);
+    let pods = report.observed.pods.iter().map(|it| vec![it.pod.to_string(), it.how.describe()]);
+    page.table("Pods that left", &["pod", "how"], pods);
     write_steps(&mut page, report);
     write_simulation(&mut page, report);
     write_node_runs(&mut page, report);
@@ -173,12 +181,16 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
 }
 
 fn write_header(page: &mut Markdown, report: &RunReport) {
-    let subject = format!("{} {}", report.what, abbreviate(&report.nodes, MAX_TITLE_NODES));
+    let budget = report.remedy.as_ref().map(|remedy| format!("{} on ", remedy.budget)).unwrap_or_default();
+    let subject = format!("{} {budget}{}", report.what, abbreviate(&report.nodes, MAX_TITLE_NODES));
     let title = format!("{}: {}", subject.trim_end(), report.state.label());
     page.line(&format!("# {}", escape::text(&title)));
     page.line("");
     if let Some(result) = &report.result {
         page.item(result);
+    }
+    if let Some(reason) = &report.reason {
+        page.item(&format!("reason: {reason}"));
     }
     let (id, context) = (escape::code(report.id.as_str()), escape::code(&report.context));
     page.line(&format!("- run: {id} in context {context}"));

@@ -7,6 +7,7 @@
 mod escape;
 mod gantt;
 mod history;
+mod impact;
 mod markdown;
 mod page;
 mod remedies;
@@ -17,7 +18,8 @@ mod tests;
 mod update;
 
 pub use history::{is_update_id, rank_blocks, run_behind_newest_remedy, run_report, update_report};
-pub use markdown::{render_markdown, render_summary};
+pub use impact::{Departure, ObservedImpact, PodDeparture};
+pub use markdown::{render_markdown, render_report};
 pub use remedies::{RemedyReport, unblocked_run};
 pub use steps::{AttemptReport, GateReport, StepReport};
 pub use summary::Summary;
@@ -39,6 +41,8 @@ use std::collections::BTreeMap;
 /// How much of a report to render.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
+    /// The summary without its chart, whose source only some trackers can display.
+    Brief,
     Summary,
     Full,
 }
@@ -162,9 +166,14 @@ pub struct RunReport {
     /// The checks that were accepted when the run was started, each with its reason.
     #[serde(skip)]
     accepted: BTreeMap<String, String>,
-    /// The number of pods that have left the run's nodes.
-    #[serde(skip)]
-    moved: usize,
+    /// The value of `--reason`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The remedy that this run has applied, if it is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<RemedyReport>,
+    /// What the run and its node runs were observed to do.
+    pub observed: ObservedImpact,
 }
 
 impl RunReport {
@@ -176,6 +185,8 @@ impl RunReport {
     fn with_remedies(record: &Record, remedies: Vec<RemedyReport>) -> Self {
         let view = record.view.as_ref();
         let header = &record.header;
+        let node_runs = read_node_runs(record);
+        let observed = ObservedImpact::new(record, &node_runs, &remedies);
         let mut report = Self {
             id: header.run.clone(),
             kind: header.kind,
@@ -191,9 +202,9 @@ impl RunReport {
             sessions: std::iter::once(header).chain(&record.later_headers).map(driving_process).collect(),
             decisions: record.events.iter().filter_map(|event| decision_report(view?, event)).collect(),
             steps: steps::step_reports(record),
-            node_runs: read_node_runs(record).iter().map(Self::new).collect(),
+            node_runs: node_runs.iter().map(Self::new).collect(),
             changes: record.changes.iter().map(change_report).collect(),
-            predictions: prediction_reports(record, &remedies),
+            predictions: prediction_reports(record, &observed),
             probes: record.events.iter().flat_map(probe_reports).collect(),
             components: view.map(|view| view.watched.components.clone()).unwrap_or_default(),
             compared: view.map(|view| view.compared.clone()).unwrap_or_default(),
@@ -205,7 +216,9 @@ impl RunReport {
             remedies,
             blocks: record.checkpoint.blocks.clone(),
             accepted: record.plan().map(|plan| plan.accept.clone()).unwrap_or_default(),
-            moved: record.checkpoint.moved.values().map(std::collections::BTreeSet::len).sum(),
+            reason: record.plan().and_then(|plan| plan.drain.reason.clone()),
+            remedy: RemedyReport::new(record),
+            observed,
         };
         report.summary = Summary::of_run(&report);
         report
@@ -258,7 +271,7 @@ fn change_report(change: &AnnouncedChange) -> ChangeReport {
     }
 }
 
-fn prediction_reports(record: &Record, remedies: &[RemedyReport]) -> Vec<PredictionReport> {
+fn prediction_reports(record: &Record, observed: &ObservedImpact) -> Vec<PredictionReport> {
     let mut reports: Vec<PredictionReport> = Vec::new();
     let forecast = record.events.iter().filter_map(|event| match &event.change {
         RunChange::Forecast { pods, .. } => Some(pods),
@@ -266,16 +279,10 @@ fn prediction_reports(record: &Record, remedies: &[RemedyReport]) -> Vec<Predict
     });
     for forecast in forecast.flatten() {
         let mut report = prediction_report(record, &forecast.pod, forecast.description.clone());
-        let has_left = record.checkpoint.moved.values().any(|uids| uids.contains(forecast.pod.uid.as_str()));
-        let is_unanswered = record
-            .changes
-            .iter()
-            .any(|change| change.change.pod() == Some(&forecast.pod) && change.result.is_none());
-        if has_left && report.accepted.is_none() && !is_unanswered {
-            report.happened = match remedies.iter().rfind(|remedy| remedy.pods.contains(&forecast.pod)) {
-                Some(remedy) => format!("removed by the remedy {} for PDB {}", remedy.remedy, remedy.budget),
-                None => "left the node without a confirmed request of this run".to_owned(),
-            };
+        if report.accepted.is_none()
+            && let Some(departure) = observed.pods.iter().find(|it| it.pod == forecast.pod)
+        {
+            report.happened = departure.how.describe();
         }
         match reports.iter_mut().find(|existing| existing.pod == forecast.pod) {
             Some(existing) => *existing = report,

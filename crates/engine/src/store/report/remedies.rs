@@ -21,6 +21,8 @@ pub struct RemedyReport {
     pub pods: Vec<PodKey>,
     /// The changes that the remedy has left in place.
     pub left: Vec<String>,
+    #[serde(skip)]
+    pub(super) outages: Vec<pitstop_domain::impact::AppOutage>,
 }
 
 impl RemedyReport {
@@ -37,6 +39,7 @@ impl RemedyReport {
             state: record.state(),
             pods: resolution.targets.iter().map(|target| target.pod.clone()).collect(),
             left: record.describe_leftovers(),
+            outages: record.checkpoint.impact.outages.clone(),
         })
     }
 

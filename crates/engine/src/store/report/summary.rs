@@ -5,7 +5,7 @@ use pitstop_domain::block_log::BlockLog;
 use pitstop_domain::chart::{BarKind, ChartRow, RowState};
 use pitstop_domain::rolling_update::format_hour_minute;
 use pitstop_domain::run::text::describe_probe;
-use pitstop_domain::text::{join, pluralize};
+use pitstop_domain::text::join;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{NodeName, ReportTrigger, RunCommand, RunState, StepKind};
 use serde::Serialize;
@@ -35,10 +35,10 @@ impl Summary {
         }
     }
 
-    /// Formats one line per topic. What is still changed is never shortened.
+    /// Formats one line per topic. The impact and what is still changed are never shortened.
     pub(super) fn lines(&self) -> Vec<String> {
         let topics = [
-            ("Impact", &self.impact, MAX_ENTRIES),
+            ("Impact", &self.impact, usize::MAX),
             ("Decisions", &self.decisions, MAX_ENTRIES),
             ("Still changed", &self.still_changed, usize::MAX),
             ("Longest waits", &self.longest_waits, MAX_ENTRIES),
@@ -93,17 +93,7 @@ impl RunReport {
 }
 
 fn impact(report: &RunReport) -> Vec<String> {
-    let moved: usize = report.with_node_runs().map(|run| run.moved).sum();
-    let mut entries = Vec::from_iter((moved > 0).then(|| format!("{} evicted", pluralize(moved, "pod"))));
-    let downtime = |run: &RunReport| {
-        let is_down = |step: &&StepReport| BarKind::of_step(step.kind) == BarKind::Down;
-        Duration::from_millis(run.steps.iter().filter(is_down).map(|step| step.took_ms).sum())
-    };
-    let longest = report.with_node_runs().filter_map(|run| Some((downtime(run), run.nodes.first()?))).max();
-    if let Some((span, node)) = longest.filter(|(span, _)| span.as_secs() > 0) {
-        let rank = if report.node_runs.len() > 1 { ", the longest of any node" } else { "" };
-        entries.push(format!("{node} took {} to come back{rank}", format_duration(span)));
-    }
+    let mut entries = report.observed.statements();
     for probe in report.probes.iter().filter(|probe| probe.moment == ReportTrigger::End) {
         entries.push(format!(
             "probe {}: {}",
@@ -115,7 +105,8 @@ fn impact(report: &RunReport) -> Vec<String> {
 }
 
 fn decisions(report: &RunReport) -> Vec<String> {
-    let mut entries: Vec<String> = report.remedies.iter().map(RemedyReport::describe).collect();
+    let mut entries: Vec<String> =
+        report.remedy.iter().chain(&report.remedies).map(RemedyReport::describe).collect();
     entries.extend(report.accepted.iter().map(|(check, reason)| format!("accepted {check} ({reason})")));
     for decision in &report.decisions {
         let is_routine = matches!(

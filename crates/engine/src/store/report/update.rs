@@ -89,8 +89,10 @@ impl UpdateReport {
         for line in self.summary.lines() {
             page.item(&line);
         }
-        gantt::write(&mut page, &self.chart);
-        if detail == Detail::Summary {
+        if detail != Detail::Brief {
+            gantt::write(&mut page, &self.chart);
+        }
+        if detail != Detail::Full {
             return page.text;
         }
         let rows = self.nodes.iter().map(|node| {

@@ -1,0 +1,211 @@
+//! States what a run did to pods, applications and nodes, from what its journals have observed.
+
+use super::RemedyReport;
+use crate::store::journal::Record;
+use pitstop_domain::impact::{AppOutage, FinalNodeState};
+use pitstop_domain::text::{join, pluralize};
+use pitstop_domain::time::format_duration;
+use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy, RunChange, Stamp, StepKind};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How a pod left its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Departure {
+    Evicted,
+    Deleted,
+    Remedy(Remedy),
+    Other,
+}
+
+impl Departure {
+    pub(super) fn describe(self) -> String {
+        match self {
+            Self::Evicted => "evicted".to_owned(),
+            Self::Deleted => "deleted without an eviction".to_owned(),
+            Self::Remedy(remedy) => format!("removed by the remedy {remedy}"),
+            Self::Other => "removed without a confirmed request of this run".to_owned(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PodDeparture {
+    pub pod: PodKey,
+    pub how: Departure,
+}
+
+/// The time from the start of a node's reboot until it was Ready, or until the run last waited for that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Absence {
+    duration: Duration,
+    is_over: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct ObservedImpact {
+    pub pods: Vec<PodDeparture>,
+    /// Longest first.
+    pub outages: Vec<AppOutage>,
+    /// Whether the pods were not observed for a part of the run.
+    pub has_gap: bool,
+    /// The state of each node at the end of its run.
+    pub nodes: BTreeMap<NodeName, FinalNodeState>,
+    #[serde(skip)]
+    absences: BTreeMap<NodeName, Absence>,
+}
+
+impl ObservedImpact {
+    pub(super) fn new(record: &Record, node_runs: &[Record], remedies: &[RemedyReport]) -> Self {
+        let mut observed = Self::default();
+        let mut outages: Vec<AppOutage> = remedies.iter().flat_map(|remedy| remedy.outages.clone()).collect();
+        let remedies: Vec<RemedyReport> = remedies.iter().cloned().chain(RemedyReport::new(record)).collect();
+        for run in std::iter::once(record).chain(node_runs) {
+            let impact = &run.checkpoint.impact;
+            let pods = departures(run, &remedies);
+            // Earlier releases observed nothing, and a killed process has not stored what it saw last.
+            observed.has_gap |=
+                impact.has_gap || !pods.is_empty() && (impact.is_empty() || run.is_unfinished());
+            observed.pods.extend(pods.into_iter().map(|(pod, how)| PodDeparture { pod, how }));
+            outages.extend(impact.outages.iter().cloned());
+            observed.nodes.extend(impact.nodes.clone());
+            observed.absences.extend(run.header.nodes.first().cloned().zip(absence(run)));
+        }
+        Self { outages: merge(outages), ..observed }
+    }
+
+    /// Returns one statement per fact, with the worst news about nodes first.
+    pub(super) fn statements(&self) -> Vec<String> {
+        let mut statements = Vec::new();
+        for (node, absence) in self.absences.iter().filter(|(_, absence)| !absence.is_over) {
+            statements.push(format!("{node} was not back after {}", whole_seconds(absence.duration)));
+        }
+        statements.extend(self.describe_pods());
+        for outage in &self.outages {
+            let end = if outage.is_over { "" } else { ", and was still down when last observed" };
+            statements.push(format!("{} was down for {}{end}", outage.app, whole_seconds(outage.duration())));
+        }
+        if self.has_gap {
+            statements.push("applications were not observed for a part of the run".to_owned());
+        }
+        let returned = self.absences.iter().filter(|(_, absence)| absence.is_over);
+        if let Some((node, longest)) = returned.max_by_key(|(_, absence)| absence.duration) {
+            let rank = if self.absences.len() > 1 { ", the longest of any node" } else { "" };
+            statements.push(format!("{node} took {} to come back{rank}", whole_seconds(longest.duration)));
+        }
+        statements.extend(self.describe_nodes());
+        statements
+    }
+
+    fn describe_pods(&self) -> Option<String> {
+        let mut counts: BTreeMap<Departure, usize> = BTreeMap::new();
+        for departure in &self.pods {
+            *counts.entry(departure.how).or_default() += 1;
+        }
+        let total = pluralize(self.pods.len(), "pod");
+        if counts.len() <= 1 {
+            return counts.keys().next().map(|how| format!("{total} {}", how.describe()));
+        }
+        Some(format!(
+            "{total} left ({})",
+            join(counts.iter().map(|(how, count)| format!("{count} {}", how.describe())), ", ")
+        ))
+    }
+
+    fn describe_nodes(&self) -> Vec<String> {
+        let mut by_state: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
+        for (node, state) in &self.nodes {
+            let readiness = match state.readiness {
+                // The condition of a node that is down stays Ready for most of a minute.
+                Readiness::Ready if self.absences.get(node).is_some_and(|absence| !absence.is_over) => {
+                    "unverified"
+                }
+                Readiness::Ready => "Ready",
+                Readiness::NotReady => "NotReady",
+                Readiness::Unknown => "down",
+            };
+            let cordon = if state.cordoned { "cordoned" } else { "schedulable" };
+            by_state.entry(format!("{readiness} and {cordon}")).or_default().push(node);
+        }
+        by_state
+            .into_iter()
+            .map(|(state, nodes)| format!("{} ended {state}", pitstop_domain::text::abbreviate(nodes, 3)))
+            .collect()
+    }
+}
+
+fn whole_seconds(duration: Duration) -> String {
+    format_duration(Duration::from_secs(duration.as_secs().max(1)))
+}
+
+fn departures(run: &Record, remedies: &[RemedyReport]) -> BTreeMap<PodKey, Departure> {
+    let mut pods = BTreeMap::new();
+    for pod in &run.checkpoint.impact.left {
+        match remedies.iter().rfind(|remedy| {
+            remedy.pods.contains(pod)
+                && !matches!(remedy.remedy, Remedy::Wait | Remedy::SkipPod | Remedy::SkipNode)
+        }) {
+            Some(remedy) => pods.insert(pod.clone(), Departure::Remedy(remedy.remedy)),
+            // The drain that a remedy unblocks reports the node's other pods.
+            None if run.view.as_ref().is_some_and(|view| view.resolve.is_some()) => continue,
+            None => pods.insert(pod.clone(), Departure::Other),
+        };
+    }
+    for announced in run.changes.iter().filter(|announced| matches!(announced.result, Some((_, true, _)))) {
+        let how = if matches!(announced.change, Change::Delete { .. }) {
+            Departure::Deleted
+        } else {
+            Departure::Evicted
+        };
+        pods.extend(announced.change.pod().map(|pod| (pod.clone(), how)));
+    }
+    pods
+}
+
+fn absence(run: &Record) -> Option<Absence> {
+    let view = run.view.as_ref()?;
+    let mut from: Option<Stamp> = None;
+    let mut until = run.last_activity();
+    let kind = |step: &usize| view.steps.get(*step).map(|view| view.step.kind);
+    for event in &run.events {
+        match &event.change {
+            RunChange::RequestSent { step, is_withdrawn } if kind(step) == Some(StepKind::Reboot) => {
+                from = (!is_withdrawn).then_some(event.at)
+            }
+            RunChange::StepStarted { step, .. }
+                if matches!(kind(step), Some(StepKind::Down | StepKind::Back | StepKind::Join)) =>
+            {
+                from = from.or(Some(event.at))
+            }
+            RunChange::StepEnded { step, outcome, .. }
+                if matches!(kind(step), Some(StepKind::Back | StepKind::Join)) =>
+            {
+                until = event.at;
+                if matches!(outcome, pitstop_domain::Outcome::Done(_) | pitstop_domain::Outcome::Warned(_)) {
+                    return Some(Absence { duration: until.since(from?), is_over: true });
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(Absence { duration: until.since(from?), is_over: false })
+}
+
+/// Joins the outages that several runs have observed, as a drain and its remedy do.
+fn merge(mut outages: Vec<AppOutage>) -> Vec<AppOutage> {
+    outages.sort_by_key(|outage| (outage.app.clone(), outage.from));
+    let mut merged: Vec<AppOutage> = Vec::new();
+    for outage in outages {
+        match merged.last_mut().filter(|last| last.app == outage.app && outage.from <= last.until) {
+            Some(last) => {
+                last.until = last.until.max(outage.until);
+                last.is_over |= outage.is_over;
+            }
+            None => merged.push(outage),
+        }
+    }
+    merged.sort_by_key(|outage| std::cmp::Reverse(outage.duration()));
+    merged
+}
