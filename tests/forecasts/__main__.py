@@ -1,0 +1,119 @@
+"""Compares pitstop's forecasts and remedies with a real control plane."""
+
+import argparse
+import math
+import signal
+import sys
+import tempfile
+from collections import deque
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from .cluster import Cluster
+from .compare import Score
+from .control_plane import control_plane
+from .product import Pitstop
+from .replay import replay
+from .trial import Trial
+
+RESULTS = ["right", "optimistic", "pessimistic", "unclear"]
+TITLES = {
+    "drain": "The drain finishes",
+    "replacement": "A Ready pod's replacement",
+    "preemption": "A preemption past a PDB stops `--yes`",
+    "remedy": "The recommended remedy keeps its promise",
+    "watch": "`watch` announces the plan's block",
+    "rehearse": "`rehearse` reports the plan's block",
+    "simulator": "The simulated drain finishes",
+}
+# A prediction, some of its results, and the largest share that they may have together.
+LIMITS = [
+    ("drain", ["optimistic"], 0),
+    ("watch", ["optimistic"], 0),
+    ("rehearse", ["optimistic"], 0),
+    ("preemption", ["optimistic"], 0.03),
+    ("remedy", ["optimistic"], 0.03),
+    ("replacement", ["optimistic", "pessimistic"], 0.03),
+    ("replacement", ["unclear"], 0.05),
+    ("simulator", ["optimistic", "pessimistic"], 0.05),
+]
+# With fewer seeds, a share may exceed its limit by three standard deviations, because the scheduler breaks ties at random.
+FULL_SAMPLE = 300
+
+
+def work(seeds: deque[int], options: argparse.Namespace) -> Score:
+    total = Score()
+    with tempfile.TemporaryDirectory() as name, control_plane(Path(name)) as api:
+        cluster = Cluster(api)
+        while seeds:
+            seed = seeds.popleft()
+            try:
+                score = Trial(cluster, Pitstop(options.pitstop, Path(name), str(seed)), seed, options.keep).run()
+            except Exception as error:
+                score = Score(disagreements=[f"did not run: {error!r}"])
+                score.counts["cases that did not run", ""] += 1
+            print(f"seed {seed}: {'; '.join(score.disagreements) or 'ok'}", flush=True)
+            total.merge(score)
+    return total
+
+
+def report(score: Score, seeds: int) -> bool:
+    """Prints the table, and returns whether it is within the limits."""
+    print("\n| Prediction | Tried | Right | Too optimistic | Too pessimistic | Unclear |\n" + "| --- " * 6 + "|")
+    for prediction, title in TITLES.items():
+        counts = [score.counts[prediction, result] for result in RESULTS]
+        print(f"| {title} | {sum(counts)} | {' | '.join(map(str, counts))} |")
+    print("\n" + ", ".join(f"{count} {what}" for (what, result), count in sorted(score.counts.items()) if not result))
+    has_passed = not score.counts["cases that did not run", ""]
+    for prediction, results, share in LIMITS:
+        limit = share * sum(score.counts[prediction, result] for result in RESULTS)
+        if seeds < FULL_SAMPLE:
+            limit = math.ceil(limit + 3 * math.sqrt(limit))
+        if sum(score.counts[prediction, result] for result in results) > limit:
+            print(f"FAILED: more than {share:.0%} of {prediction} predictions are {' or '.join(results)}")
+            has_passed = False
+    return has_passed
+
+
+def run_seeds(options: argparse.Namespace) -> bool:
+    options.keep.mkdir(parents=True, exist_ok=True)
+    seeds, total = deque(range(options.seed, options.seed + options.seeds)), Score()
+    with ThreadPoolExecutor(options.jobs) as pool:
+        try:
+            for worker in [pool.submit(work, seeds, options) for _ in range(min(options.jobs, options.seeds))]:
+                total.merge(worker.result())
+        finally:
+            # After an interruption, each worker finishes its case and stops its control plane.
+            seeds.clear()
+    if total.disagreements:
+        print(f"\nThe clusters are in {options.keep}. To make one a test, move its file to tests/forecasts/saved.")
+    return report(total, options.seeds)
+
+
+def run_saved(options: argparse.Namespace) -> bool:
+    has_passed = True
+    for file in options.saved or sorted(Path(__file__).with_name("saved").iterdir()):
+        with tempfile.TemporaryDirectory() as name:
+            disagreements = replay(file, Pitstop(options.pitstop, Path(name))).disagreements
+        print(f"{file.stem}: {'; '.join(disagreements) or 'ok'}", flush=True)
+        has_passed &= not disagreements
+    return has_passed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("tests/differential", description=__doc__)
+    parser.add_argument("--pitstop", type=lambda path: Path(path).resolve(), required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--seeds", type=int, metavar="N", help="the number of clusters (default: 12, or 1 with --seed)")
+    parser.add_argument("--seed", type=int, metavar="S", help="the first seed (default: 1)")
+    parser.add_argument("--jobs", type=int, default=3, metavar="N", help="the number of control planes (default: 3)")
+    parser.add_argument("--keep", type=Path, default=Path("target/differential"), metavar="DIR", help="where to save disagreements")
+    parser.add_argument("--saved", type=Path, nargs="*", metavar="FILE", help="check saved cases instead (default: all)")
+    options = parser.parse_args()
+    options.seeds = options.seeds or (12 if options.seed is None else 1)
+    options.seed = 1 if options.seed is None else options.seed
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    has_passed = run_seeds(options) if options.saved is None else run_saved(options)
+    return 0 if has_passed else 1
+
+
+sys.exit(main())

@@ -1,0 +1,60 @@
+"""Runs pitstop as a user would."""
+
+import json
+import os
+import subprocess
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from .api import Json
+
+WATCH_TIMEOUT = 12
+
+
+@dataclass
+class Pitstop:
+    program: Path
+    # Holds the kubeconfig.
+    directory: Path
+    state: str = "state"
+
+    def start(self, *arguments: str) -> subprocess.Popen[bytes]:
+        home = self.directory / self.state
+        environment = {"PATH": os.environ["PATH"], "HOME": str(home), "USER": "test", "KUBECONFIG": str(self.directory / "kubeconfig")}
+        with open(self.directory / "stdout", "w") as out, open(self.directory / "stderr", "w") as errors:
+            return subprocess.Popen([self.program, *arguments], env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=errors)
+
+    def output(self, stream: str = "stdout") -> str:
+        return (self.directory / stream).read_text()
+
+    def query(self, *arguments: str) -> Json:
+        code = self.start(*arguments, "-o", "json").wait(300)
+        if not self.output():
+            raise RuntimeError(f"pitstop {' '.join(arguments)} exited {code}: {self.output('stderr')}")
+        return {**json.loads(self.output()), "exit": code}
+
+    def unannounced_blocks(self, node: str, plan: Json) -> list[str]:
+        """Returns the PDBs that block the plan for `node`, and that `pitstop watch` does not announce for it."""
+        missing = blocking_budgets(plan)
+        if not missing:
+            return []
+        with self.start("watch", "--to-version", "v1.99.0", "-o", "json") as process:
+            deadline = time.monotonic() + WATCH_TIMEOUT
+            while missing and time.monotonic() < deadline:
+                time.sleep(0.1)
+                events = [json.loads(line) for line in self.output().split("\n")[:-1]]
+                blocks = [block for event in events for block in event.get("will_block", []) if node in block["nodes"]]
+                missing -= {"{namespace}/{name}".format(**block["budget"]) for block in blocks}
+            process.kill()
+        return sorted(missing)
+
+
+def blocking_budgets(plan: Json) -> set[str]:
+    return {block["budget"] for block in plan["forecast"]["blocks"] if block["budget"]}
+
+
+def recommended(diagnosis: Json) -> Json | None:
+    """Returns the safest available remedy that moves a pod, other than `disable-eviction`."""
+    moving = ["surge", "restart", "allow-unhealthy", "delete-unready", "relax", "delete-healthy"]
+    return next((offer for offer in diagnosis["remedies"] if offer["may_run"] and offer["remedy"] in moving), None)
