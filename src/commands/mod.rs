@@ -176,13 +176,19 @@ async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Fail
             failure.with_hint("specify the nodes instead; a capture does not record which need a reboot")
         );
     }
-    let scenario_name = scenario;
+    let (scenario_name, mut real_block) = (scenario, None);
     let mut scenario = if let Some(name) = &scenario_name {
         sim::load_scenario(name)?
     } else {
         print_notice("capturing cluster state");
-        let cluster = connect(&environment).await?.cluster.read_only();
-        capture::read_cluster(&cluster, false, Some(&environment.state_dir))
+        let backends = connect(&environment).await?;
+        let request = flags.to_request(&backends, crate::domain::LockChoice::Take).await?;
+        real_block =
+            Box::pin(rehearse::forecast_block(&backends, &request)).await.unwrap_or_else(|failure| {
+                print_notice(&format!("could not forecast the drain: {}", failure.to_line()));
+                None
+            });
+        capture::read_cluster(&backends.cluster.read_only(), false, Some(&environment.state_dir))
             .await?
             .into_capture()
             .into_scenario()
@@ -208,6 +214,7 @@ async fn rehearse(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Fail
         dir,
         save_dir: keep_in,
         unsimulated,
+        real_block,
     };
     rehearse::rehearse(simulation, output).await
 }

@@ -150,6 +150,21 @@ impl ClusterConnection {
         }));
     }
 
+    /// Inspects the pods that a rolling update evicts next. After an error, the look-ahead works with what it knows.
+    pub(super) fn inspect_ahead(
+        &self,
+        pods: Vec<crate::domain::PodRow>,
+        all: crate::domain::Pods,
+        tx: &mpsc::Sender<Msg>,
+    ) {
+        let (cluster, generation, tx) = (self.backends.cluster.clone(), self.generation, tx.clone());
+        tokio::spawn(self.cancel.child_token().run_until_cancelled_owned(async move {
+            if let Ok(inspection) = cluster.inspect_for_forecast(&pods, &all).await {
+                let _ = tx.send(Msg::InspectedAhead(generation, inspection.into())).await;
+            }
+        }));
+    }
+
     /// Queries the power state of `node` in the background.
     pub(super) fn query_power(&self, node: NodeName, tx: &mpsc::Sender<Msg>) {
         let bmc = self.backends.settings.service.bmc.get(&node).cloned();

@@ -234,6 +234,10 @@ impl Executor {
                 self.reconnect(Duration::ZERO);
                 None
             }
+            Effect::InspectAhead(pods) => {
+                self.connection.as_ref()?.inspect_ahead(pods, model.known.cluster.pods().clone(), &self.tx);
+                None
+            }
             Effect::Diagnose(budget) => {
                 self.diagnose(budget, model);
                 None

@@ -198,7 +198,7 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
         escapes = driver.escapes.lock().unwrap().clone();
     });
     for title in [
-        "\x1b]2;? reboot cp-1 3/17 backup awaiting confirmation - pitstop ",
+        "\x1b]2;? reboot cp-1 3/17 snapshot awaiting confirmation - pitstop ",
         "\x1b]2;reboot cp-1 10/17 reboot - pitstop ",
         "\x1b]2;reboot cp-1 done - pitstop ",
     ] {
@@ -258,7 +258,7 @@ fn shows_other_users_run_and_denies_a_second_one() {
         driver.wait_for("can lose 1").await;
         let mut bob = start_other_users_run(env, "cp-2").await;
         let follow = tokio::spawn(async move { while bob.events.recv().await.is_some() {} });
-        driver.wait_for("Locked by bob@there: reboot of cp-2").await;
+        driver.wait_for("bob@there: reboot of cp-2").await;
         driver.type_line(":reboot cp-1").await;
         let denied = driver.wait_for("the maintenance lock is held").await;
         assert!(denied.contains("bob@there"), "{denied}");
@@ -292,7 +292,7 @@ fn dialog_plan_and_run_use_the_context_of_their_cluster() {
             driver.wait_for("can lose 1").await;
             driver.wait_for("cp-1").await;
             driver.type_line(":reboot cp-1").await;
-            driver.wait_for("pitstop --context green run reboot cp-1").await;
+            driver.wait_for("pitstop --context green reboot cp-1").await;
             driver.wait_for_dialog("Enter start").await;
             driver.type_line("cp-1").await;
             confirm_actions(driver, 0..2).await;

@@ -244,7 +244,12 @@ async fn warns_about_a_missing_image_pull_secret() {
     let env = ledger_as(None).await;
     edit_set(&env, |set| set["template"]["spec"]["imagePullSecrets"] = json!([{ "name": "gone" }]));
     let forecast = plan(&env, &Caller::Plan).await.forecast.unwrap();
-    let mut warnings = forecast.nodes.iter().flat_map(|node| &node.pods).flat_map(|pod| &pod.warnings);
+    let mut warnings = forecast
+        .nodes
+        .iter()
+        .flat_map(|node| &node.pods)
+        .flat_map(|pod| &pod.warnings)
+        .map(|warning| &warning.text);
     assert!(warnings.any(|warning| warning.ends_with("image pull Secret gone does not exist")));
 }
 

@@ -141,7 +141,11 @@ async fn pipeline_step_is_named_and_no_replacement_is_awaited() {
     let step = prediction.nodes[0].pods.iter().find(|pod| pod.pod.name == "step").expect("the step");
     assert_eq!(step.replacement, Replacement::Lost);
     for text in ["loses its work", "karpenter.sh/do-not-disrupt", "--wait-for-pods auto"] {
-        assert!(step.warnings.concat().contains(text), "{:?}", step.warnings);
+        assert!(
+            step.warnings.iter().any(|warning| warning.to_string().contains(text)),
+            "{:?}",
+            step.warnings
+        );
     }
     assert_eq!(env.backends.cluster.list_ready_endpoints("ci").await.expect("endpoints")["web"].len(), 4);
     assert_clean(&run(&env, Kind::Reboot, DrainOptions::default()).await);

@@ -29,6 +29,7 @@ fn run_flags(kind: Action, nodes: &[String]) -> RunFlags {
 /// Simulates the run `times` times on a capture of the cluster.
 async fn rehearse(env: &TestEnv, flags: &RunFlags, times: usize) -> Rehearsal {
     let config = Simulation {
+        real_block: None,
         scenario: Scenario::parse(&capture_to_string(env, false).await).expect("a copy"),
         flags: flags.clone(),
         settings: env.backends.settings.clone(),

@@ -3,6 +3,7 @@
 
 pub(crate) mod fixture;
 mod leftovers;
+mod outcomes;
 mod recheck;
 mod safety;
 

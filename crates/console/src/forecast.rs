@@ -8,12 +8,13 @@ use crate::dialog::IMPACT;
 use crate::{Fact, FactTone, Model};
 use pitstop_domain::drain::classify;
 use pitstop_domain::forecast::NodeForecast;
-use pitstop_domain::forecast::{ForecastInput, Inspection, blocking_findings, forecast};
+use pitstop_domain::forecast::{ForecastInput, blocking_findings, forecast};
+use pitstop_domain::forecast::{Victim, WarningKind};
 use pitstop_domain::pod_wait::PodWait;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     BudgetKey, DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodKey, PodRow,
-    Replacement, TableKind, WebhookBackends,
+    Replacement, TableKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +47,7 @@ pub struct DrainSummary {
     /// The number of pods whose replacement would be unschedulable, by reason.
     pub unschedulable: BTreeMap<String, usize>,
     pub warnings: Vec<String>,
+    pub victims: BTreeSet<Victim>,
     /// The number of pods with `emptyDir` data.
     pub local_data: usize,
     /// The number of pods without a controller.
@@ -123,6 +125,14 @@ impl DrainSummary {
             list.iter().map(|(pod, reason)| format!("{pod}: {reason}")).collect()
         };
         facts.extend(truncated_facts(FactTone::Bad, "blocked", &format_pods(&self.refused)));
+        for (tone, is_protected) in [(FactTone::Bad, true), (FactTone::Attention, false)] {
+            let victims = self.victims.iter().filter(|victim| victim.violates.is_some() == is_protected);
+            facts.extend(truncated_facts(
+                tone,
+                "preempts",
+                &victims.map(|victim| format!("possibly {victim}")).collect::<Vec<_>>(),
+            ));
+        }
         for (reason, pods) in &self.unschedulable {
             let text = format!("{} Pending until the node is back: {reason}", pluralize(*pods, "pod"));
             facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
@@ -215,7 +225,10 @@ impl DrainSummary {
             let reason = tied_to.map_or(reason, |node| format!("pinned to {node}"));
             *self.unschedulable.entry(reason).or_default() += 1;
         }
-        let warnings = expected.warnings.into_iter().filter(|text| duplicate_warning.as_ref() != Some(text));
+        let warnings = expected.warnings.into_iter().filter(|warning| {
+            duplicate_warning.as_ref() != Some(&warning.text) && warning.kind != WarningKind::Preemption
+        });
+        self.victims.extend(expected.preempts);
         self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));
     }
 }
@@ -273,14 +286,7 @@ fn summarize(
         return DrainSummary { is_unknown: true, ..DrainSummary::default() };
     }
     // The run's forecast step checks whether DaemonSets still exist and which pods serve webhooks.
-    let (lost_daemonsets, admission) = (BTreeSet::new(), WebhookBackends::default());
-    let input = ForecastInput {
-        cluster: &observed.cluster,
-        missing_daemonsets: lost_daemonsets,
-        admission,
-        inspection: Inspection::default(),
-        now: model.now,
-    };
+    let input = ForecastInput::from_state(&observed.cluster, model.now);
     let forecasts = predict(&input);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),

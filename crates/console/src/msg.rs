@@ -137,6 +137,8 @@ pub enum Msg {
     /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
     Theirs(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
+    /// What the forecast needs to know about the pods that a rolling update evicts next. Recordings omit it.
+    InspectedAhead(Generation, #[serde(skip)] pitstop_domain::Shared<pitstop_domain::forecast::Inspection>),
     /// The preflight of a request has finished.
     Prepared(Generation, Box<Request>, PreflightResult),
     /// The result of polling the metrics API.
@@ -212,6 +214,7 @@ pub enum Effect {
     #[serde(rename = "recall_rollout")]
     RecallRollingUpdate(String),
     Diagnose(BudgetKey),
+    InspectAhead(Vec<pitstop_domain::PodRow>),
     /// Run the read-only preflight for the request in the confirmation dialog.
     Prepare(Box<Request>),
     /// Loads the content of a page, cancelling the previous request.

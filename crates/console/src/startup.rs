@@ -36,11 +36,16 @@ impl Startups {
 
     pub fn store(&mut self, node: NodeName, chain: StartupChain, now: Stamp) {
         let Some(due) = self.due.get_mut(&node) else { return };
-        let is_refused = chain.unreadable.as_ref().is_some_and(|failure| !failure.kind.is_transient());
+        let was_refused = |chain: &StartupChain| {
+            chain.unreadable.as_ref().is_some_and(|failure| !failure.kind.is_transient())
+        };
+        let is_refused = was_refused(&chain);
         let interval = match (is_refused, chain.broken()) {
             (false, _) => INTERVAL,
             // The banner shows a broken link, so a repair must not go unnoticed for long.
             (true, Some(_)) => INTERVAL * 4,
+            // A host also refuses logins while it boots or shuts down.
+            (true, None) if !self.chains.get(&node).is_some_and(was_refused) => INTERVAL * 6,
             (true, None) => INTERVAL_AFTER_REFUSAL,
         };
         *due = now.plus(interval);

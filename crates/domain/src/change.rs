@@ -8,7 +8,7 @@ mod temporary;
 
 pub use patch::{PatchHistory, PatchState};
 pub use recorded::RecordedChanges;
-pub use temporary::{BudgetSpec, ObjectKey, SCHEDULED_TAINT, TemporaryChange};
+pub use temporary::{BudgetSpec, ObjectKey, RESTARTED_AT, SCHEDULED_TAINT, TemporaryChange, restart_patch};
 
 /// The key of the taint that marks a node as out of service.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -86,6 +86,7 @@ pub enum Change {
     Borrow(TemporaryChange),
     /// Reverts a temporary change.
     Return(TemporaryChange),
+    /// A restart that an older version recorded without its inverse.
     Restart(ObjectKey),
     /// Writes or removes a file. Holds a description of the operation.
     File(String),
@@ -125,7 +126,9 @@ impl Change {
             Self::Provision { node, program } => format!("provision a new machine for {node}: {program}"),
             Self::TakeLock => "acquire the maintenance lock".to_owned(),
             Self::ReturnLock => "release the maintenance lock".to_owned(),
-            Self::Borrow(temporary) | Self::Return(temporary) if temporary.is_host_pod() => {
+            Self::Borrow(temporary) | Self::Return(temporary)
+                if temporary.is_host_pod() || matches!(temporary, TemporaryChange::Restarting { .. }) =>
+            {
                 self.journal_key()
             }
             Self::Borrow(temporary) => {

@@ -91,7 +91,8 @@ fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
         refused.push(format!("has local data in emptyDir {dirs} (use --delete-emptydir-data to evict)"));
     }
     if pod.owner.is_none() && !options.force {
-        refused.push("has no controller and will not be recreated (use --force to evict)".into());
+        let fate = if pod.is_guard() { ", but OpenShift recreates it" } else { " and will not be recreated" };
+        refused.push(format!("has no controller{fate} (use --force to evict)"));
     }
     refused
 }

@@ -54,6 +54,9 @@ pub enum ObjectReading {
     Budget(BudgetSpec),
     /// A replica count. An unset autoscaler minimum counts as 1, as it does on the server.
     Count(i32),
+    Rollout {
+        is_complete: bool,
+    },
     /// The nodes that carry the taint.
     Marked(Vec<NodeName>),
     /// The object was replaced by another with the same name.
@@ -69,6 +72,8 @@ impl ObjectReading {
         match self {
             Self::Budget(spec) => spec.to_string(),
             Self::Count(count) => count.to_string(),
+            Self::Rollout { is_complete: true } => "complete".to_owned(),
+            Self::Rollout { is_complete: false } => "incomplete".to_owned(),
             Self::Marked(nodes) if nodes.is_empty() => "on no nodes".to_owned(),
             Self::Marked(nodes) => {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
@@ -88,6 +93,7 @@ impl TemporaryChange {
             Self::BudgetChanged { budget, .. } => format!("PDB {budget}"),
             Self::OwnerScaled { owner, .. } => format!("{owner} replicas"),
             Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minReplicas"),
+            Self::Restarting { owner, .. } => format!("{owner} rollout"),
             Self::NodesMarked { .. } => format!("taint {SCHEDULED_TAINT}"),
             Self::HostPod { namespace, name, .. } => format!("host pod {namespace}/{name}"),
         }
@@ -100,6 +106,7 @@ impl TemporaryChange {
             Self::HpaRaised { before, .. } => ObjectReading::Count(before.unwrap_or(1)),
             Self::NodesMarked { .. } => ObjectReading::Marked(Vec::new()),
             Self::HostPod { .. } => ObjectReading::Gone,
+            Self::Restarting { .. } => ObjectReading::Rollout { is_complete: true },
         }
     }
 
@@ -109,6 +116,7 @@ impl TemporaryChange {
             Self::OwnerScaled { ours, .. } | Self::HpaRaised { ours, .. } => ObjectReading::Count(*ours),
             Self::NodesMarked { nodes } => ObjectReading::Marked(nodes.clone()),
             Self::HostPod { .. } => ObjectReading::Present,
+            Self::Restarting { .. } => ObjectReading::Rollout { is_complete: false },
         }
     }
 

@@ -110,6 +110,9 @@ pub struct PodSpecRow {
     pub empty_dirs: Vec<String>,
     /// `spec.priority`.
     pub priority: i32,
+    /// Whether `spec.preemptionPolicy` is `Never`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_preempts: bool,
     /// `spec.priorityClassName`.
     pub priority_class: Text,
     /// Finalizers, which must be removed before the pod disappears.
@@ -161,9 +164,24 @@ impl PodRow {
 
     /// Returns `true` if the pod does work that ends, such as a Job or a pipeline step.
     ///
-    /// The pod of a KubeVirt virtual machine is never restarted either, but it is a service that migrates when evicted.
+    /// The pods of some operators, such as virtual machines and Longhorn's instance managers, are never restarted either,
+    /// but they are services.
     pub fn runs_to_completion(&self) -> bool {
-        self.owner_kind() == "Job" || self.may_exit && self.owner_kind() != "VirtualMachineInstance"
+        let is_service = || self.owner_kind() == "VirtualMachineInstance" || self.operator().is_some();
+        self.owner_kind() == "Job" || self.may_exit && !is_service()
+    }
+
+    /// Returns the known operator that creates the pod directly.
+    pub fn operator(&self) -> Option<&'static crate::Operator> {
+        self.owner.as_ref().filter(|owner| !owner.is_builtin())?;
+        crate::Operator::from_labels(&self.labels)
+    }
+
+    /// Returns `true` for an OpenShift guard pod, which has no owner but is recreated when its node is schedulable.
+    pub fn is_guard(&self) -> bool {
+        self.owner.is_none()
+            && self.key.namespace.starts_with("openshift-")
+            && self.labels.get("app") == Some("guard")
     }
 
     /// Returns `true` if the pod runs to completion and is not known to be retried after an eviction.

@@ -34,6 +34,7 @@ struct RunningPodSpec {
     #[serde(deserialize_with = "nullable")]
     volumes: Vec<Volume>,
     priority: Option<i32>,
+    preemption_policy: Option<Text>,
     #[serde(deserialize_with = "nullable")]
     priority_class_name: Text,
     #[serde(deserialize_with = "nullable")]
@@ -244,6 +245,7 @@ impl Wire for PodWire {
                 requests,
                 rules,
                 priority: spec.priority.unwrap_or(0),
+                never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
                 priority_class: sanitize_owned(spec.priority_class_name),
                 empty_dirs: sanitize_all(empty_dirs.map(|volume| volume.name.clone())),
                 finalizers: sanitize_all(metadata.finalizers),

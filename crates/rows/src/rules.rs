@@ -10,7 +10,6 @@ use crate::domain::placement::{
 use crate::domain::selector::Selector;
 use crate::domain::shared::Shared;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 /// Tolerations that admission adds to every pod. They do not affect where it can be scheduled.
 const DEFAULT_TOLERATION_KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
@@ -83,7 +82,7 @@ struct PodTermWire {
     label_selector: Option<SelectorWire>,
     #[serde(deserialize_with = "nullable")]
     namespaces: Vec<String>,
-    namespace_selector: Option<IgnoredAny>,
+    namespace_selector: Option<SelectorWire>,
     topology_key: String,
     #[serde(deserialize_with = "nullable")]
     match_label_keys: Vec<String>,
@@ -213,6 +212,10 @@ impl PodAffinity {
                 selector: selector_with_label_keys(term.label_selector, term.match_label_keys, labels),
                 namespaces: term.namespaces.into_iter().map(sanitize_owned).collect(),
                 everywhere: term.namespace_selector.is_some(),
+                namespace_selector: term
+                    .namespace_selector
+                    .map(|wire| parse_selector(Some(wire)))
+                    .filter(|selector| *selector != Selector::default()),
                 topology: sanitize_owned(term.topology_key),
             })
             .collect()

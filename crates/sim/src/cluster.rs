@@ -81,6 +81,7 @@ impl Cluster {
         scenario.webhooks.iter().cloned().for_each(|webhook| faults.add_webhook(webhook));
         let mut context = Context::new(store.clone(), &machines, &scenario, pace);
         context.faults = faults.clone();
+        context.etcd = Some(ensemble.clone());
         let world = world::start(context, &machines, &scenario, ensemble.writable(), &stop);
         let hosts = specs.iter().map(|spec| (spec.name.clone(), SharedFaults::new(spec.host.clone().into())));
         let fault_injector = FaultInjector::new(ensemble.clone(), hosts.collect());

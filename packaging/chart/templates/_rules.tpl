@@ -11,6 +11,10 @@
   - apiGroups: ["node.k8s.io"]
     resources: ["runtimeclasses"]
     verbs: ["get"]
+  # whether a replacement pod, or the extra pod of a remedy, fits its quota
+  - apiGroups: [""]
+    resources: ["resourcequotas"]
+    verbs: ["list"]
   # the annotation that pauses rolls; also capture, rehearse, compare and the diagnosis of a blocking PDB
   - apiGroups: [""]
     resources: ["namespaces"]

@@ -64,7 +64,11 @@ impl Timings {
             let key = WorkloadKey::from_object(pod);
             self.successors.insert((key.namespace, key.name), (created, owner.clone()));
         }
-        let Some((start, ready)) = startup_durations(&pod["status"]) else { return };
+        let Some((start, ready)) =
+            startup_durations(&pod["status"], parse_time(&pod["metadata"]["creationTimestamp"]))
+        else {
+            return;
+        };
         let samples = self.samples.entry(owner).or_default();
         samples.starts.push(start);
         samples.readies.push(ready);
@@ -124,7 +128,7 @@ impl Timings {
 /// Returns the time from scheduling until the containers ran, and from then until Ready.
 ///
 /// Returns `None` if the status no longer reflects the pod's first start.
-fn startup_durations(status: &Value) -> Option<(Duration, Duration)> {
+fn startup_durations(status: &Value, created: Option<Stamp>) -> Option<(Duration, Duration)> {
     let condition_time = |kind: &str| {
         let items = status["conditions"].as_array()?;
         let item = items.iter().find(|item| item["type"] == kind && item["status"] == "True")?;
@@ -137,6 +141,8 @@ fn startup_durations(status: &Value) -> Option<(Duration, Duration)> {
     let started =
         containers.iter().filter_map(|item| parse_time(&item["state"]["running"]["startedAt"])).max()?;
     let (scheduled, ready) = (condition_time("PodScheduled")?, condition_time("Ready")?);
+    // A static pod that was replaced keeps the time at which its predecessor was scheduled.
+    let scheduled = created.map_or(scheduled, |created| scheduled.max(created.min(started)));
     let total = ready.since(scheduled);
     // Identical timestamps cannot come from a real start, so something else wrote them.
     (scheduled <= started && started <= ready && total > Duration::ZERO && total < MAX_PLAUSIBLE_DURATION)

@@ -73,6 +73,26 @@ struct PodJson {
     replacement_why: Option<String>,
     tied_to: Option<String>,
     warnings: Vec<String>,
+    preempts: Vec<VictimJson>,
+}
+
+/// A pod that a replacement could preempt.
+#[derive(Debug, Serialize)]
+struct VictimJson {
+    pod: String,
+    node: String,
+    /// The PDB that this would violate, or null.
+    budget: Option<String>,
+}
+
+impl VictimJson {
+    fn new(victim: &crate::domain::forecast::Victim) -> Self {
+        Self {
+            pod: victim.pod.to_string(),
+            node: victim.node.to_string(),
+            budget: victim.violates.as_ref().map(ToString::to_string),
+        }
+    }
 }
 
 impl ForecastJson {
@@ -158,9 +178,9 @@ impl PodJson {
             Replacement::None => ("none", None, None),
             Replacement::Elsewhere => ("elsewhere", None, None),
             Replacement::Nowhere { why: reason, tied_to, .. } => ("nowhere", Some(reason), tied_to.as_ref()),
-            Replacement::Unclear { why: reason } | Replacement::Behind { why: reason } => {
-                ("unclear", Some(reason), None)
-            }
+            Replacement::Unclear { why: reason }
+            | Replacement::Behind { why: reason }
+            | Replacement::Untested { why: reason } => ("unclear", Some(reason), None),
             Replacement::CannotStart { why: reason } => ("nowhere", Some(reason), None),
             Replacement::Lost => ("lost", None, None),
             Replacement::FailsJob { why: reason } => ("lost", Some(reason), None),
@@ -178,16 +198,28 @@ impl PodJson {
             replacement,
             replacement_why: replacement_why.cloned(),
             tied_to: tied_to.map(ToString::to_string),
-            warnings: pod.warnings.clone(),
+            warnings: pod.warnings.iter().map(ToString::to_string).collect(),
+            preempts: pod.preempts.iter().map(VictimJson::new).collect(),
         }
     }
 }
 
-/// Formats a forecast: the verdict, the blockers, then the other pods. Pods that stay are listed only with `is_verbose`.
+/// Formats a forecast: the verdict and, with `is_verbose`, every pod.
 pub(super) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
-    let mut lines = wrap_labeled(label, &forecast.verdict().describe(), width());
+    let verdict = match forecast.verdict() {
+        // The summary has the details.
+        DrainVerdict::Waits { on } if !is_verbose && on.len() > 1 => {
+            format!("will finish after waiting for {} PDBs", on.len())
+        }
+        DrainVerdict::Unclear { .. } if !is_verbose => "unknown".to_owned(),
+        verdict => verdict.describe(),
+    };
+    let mut lines = wrap_labeled(label, &verdict, width());
     for note in &forecast.notes {
         lines.extend(wrap_labeled("note: ", note, width()));
+    }
+    if !is_verbose {
+        return lines;
     }
     for node in &forecast.nodes {
         if forecast.nodes.len() > 1 {
@@ -197,14 +229,14 @@ pub(super) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
         } else {
             lines.extend(wrap_labeled(&format!("{}: ", node.node), &summarize_pods(&node.pods), width()));
         }
-        lines.extend(format_pods(&node.pods, is_verbose));
+        lines.extend(format_pods(&node.pods));
     }
     lines
 }
 
 /// Formats a node's pods. Pods that delay or block the drain are listed individually, and the rest are grouped by
 /// outcome.
-fn format_pods(pods: &[Forecast], is_verbose: bool) -> Vec<String> {
+fn format_pods(pods: &[Forecast]) -> Vec<String> {
     let mut lines = Vec::new();
     let (mut evictable, mut rest): (Vec<&PodKey>, BTreeMap<String, Vec<&PodKey>>) =
         (Vec::new(), BTreeMap::new());
@@ -220,7 +252,7 @@ fn format_pods(pods: &[Forecast], is_verbose: bool) -> Vec<String> {
     for pod in pods.iter().filter(|pod| sort_rank(pod) == 4) {
         match (&pod.class, &pod.expectation) {
             (PodClass::Evict, Expectation::Moves) => evictable.push(&pod.pod),
-            (_, Expectation::Stays) if !is_verbose => {}
+
             _ => rest.entry(describe_pod(pod)).or_default().push(&pod.pod),
         }
     }

@@ -122,7 +122,12 @@ pub(crate) async fn print_prepared(
             let mut details = details(backends, &prepared, is_verbose);
             details.extend(no_drain::describe_impact(backends, request).await?);
             let mut overview = Summary::of_run(backends, &prepared);
-            overview.add("Components", components.map(|list| summary(&list)));
+            overview.add(
+                "Components",
+                components
+                    .filter(|list| is_verbose || !list.iter().all(ExpectedComponent::is_complete))
+                    .map(|list| summary(&list)),
+            );
             for (label, text) in rows {
                 overview.add(label, [text]);
             }
@@ -183,7 +188,9 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
     let Prepared { plan, request, facts: input, .. } = prepared;
     let mut lines = Vec::new();
     match &prepared.forecast {
-        Some(drains) if prepared.estimate.is_some() => lines.extend(super::roll::format_roll(plan, drains)),
+        Some(drains) if prepared.estimate.is_some() => {
+            lines.extend(super::roll::format_roll(plan, drains, is_verbose))
+        }
         Some(drains) => {
             lines.extend(
                 drains.single_node_hint().filter(|_| request.kind == Kind::Reboot && request.blocked),
@@ -244,8 +251,15 @@ fn print_plan_text(
         result.extend(wrap_labeled("  not checked: ", &GateId::join(&prepared.unchecked), width()));
     }
     result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
-    let steps =
-        prepared.plan.steps.iter().zip(1..).flat_map(|(step, number)| format_step(number, step, is_verbose));
+    // The steps around a drain are always the same, and would push its impact off the screen.
+    let lists_steps = is_verbose || prepared.forecast.is_none() || prepared.estimate.is_some();
+    let steps = prepared
+        .plan
+        .steps
+        .iter()
+        .filter(|_| lists_steps)
+        .zip(1..)
+        .flat_map(|(step, number)| format_step(number, step, is_verbose));
     let can_start = prepared.refusals.is_empty() && prepared.limits.is_empty();
     let next = match prepared.confirmation.as_ref().filter(|_| can_start) {
         None => "this run cannot start now; see the result above".to_owned(),

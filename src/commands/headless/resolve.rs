@@ -258,7 +258,17 @@ fn format_analysis(
     if !offers.is_empty() {
         lines.extend([String::new(), "remedies (safest first):".to_owned()]);
     }
-    lines.extend(offers.iter().flat_map(|offer| format_offer(offer, is_verbose)));
+    let (listed, folded): (Vec<_>, Vec<_>) =
+        offers.iter().partition(|it| is_verbose || it.offer.first_unmet().is_none() || it.offer.is_forbidden);
+    lines.extend(listed.into_iter().flat_map(|offer| format_offer(offer, is_verbose)));
+    if !folded.is_empty() {
+        let names = crate::domain::text::join(folded.iter().map(|it| it.offer.remedy), ", ");
+        lines.extend(wrap_labeled(
+            "  unavailable: ",
+            &format!("{names} (for the reasons, add --verbose)"),
+            width(),
+        ));
+    }
     if offers.iter().any(|offer| offer.may_run) {
         let mut command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
         if !analysis.pending.is_empty() {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_LISTED_PODS: usize = 20;
 
 /// Formats the forecast for a roll. Returns no lines if `plan` is not a roll.
-pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast) -> Vec<String> {
+pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
     let Some(roll) = &plan.roll else { return Vec::new() };
     let mut lines = Vec::new();
     let drained: BTreeSet<&NodeName> = forecast.nodes.iter().map(|node| &node.node).collect();
@@ -40,7 +40,9 @@ pub(super) fn format_roll(plan: &Plan, forecast: &DrainForecast) -> Vec<String> 
     for (reason, nodes) in alone {
         lines.extend(wrap_labeled("  excluded       ", &format!("{}: {reason}", nodes.join(", ")), width()));
     }
-    lines.extend(impact(forecast));
+    if is_verbose {
+        lines.extend(impact(forecast));
+    }
     lines.extend(forecast.notes.iter().flat_map(|note| wrap_labeled("  ", note, width())));
     let rollback = match &roll.options.action {
         RollAction::Reboot => "none; a reboot cannot be undone",
@@ -73,7 +75,10 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
                 Replacement::Elsewhere | Replacement::None => &mut other,
                 _ => &mut down,
             };
-            section.push((&node.node, format!("! {}: {}", pod.pod, pod.warnings.join("; "))));
+            section.push((
+                &node.node,
+                format!("! {}: {}", pod.pod, crate::domain::text::join(&pod.warnings, "; ")),
+            ));
         }
     }
     let mut lines = Vec::new();

@@ -1,22 +1,19 @@
 //! Builds the summary that precedes a confirmation and a plan: what the run does, what it affects and how long it takes.
 
 use super::text::{check_label, width, wrap_labeled};
-use crate::domain::forecast::DrainBlock;
 use crate::domain::guard::causes_outage;
 use crate::domain::run::TypicalDurations;
 use crate::domain::text::pluralize;
 use crate::domain::upgrade::summarize_changes;
 use crate::domain::{
-    BudgetKey, DrainVerdict, Expectation, Forecast, GateId, Kind, NodeName, Plan, RollAction, RunView, Step,
-    StepKind, Verdict,
+    BudgetKey, Expectation, Forecast, GateId, Kind, NodeName, Plan, RollAction, RunView, Step, StepKind,
+    Verdict,
 };
 use crate::engine::outage::describe_outage;
 use crate::engine::{Backends, DrainForecast, Prepared, Settings, journal, safeguards};
-use std::collections::BTreeSet;
 
 const MAX_NAMED_NODES: usize = 4;
 const MAX_PAST_RUNS: usize = 50;
-const MAX_POD_WARNINGS: usize = 10;
 
 /// A title and a list of labeled rows.
 #[derive(Debug)]
@@ -41,6 +38,13 @@ impl Summary {
         let mut summary =
             Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context));
         summary.add("Nodes", prepared.selection.clone());
+        if let Some(forecast) = &prepared.forecast {
+            summary.rows.extend(crate::domain::forecast::digest(
+                &forecast.nodes,
+                &forecast.cluster,
+                &forecast.balanced,
+            ));
+        }
         summary.add("Checks", count_checks(prepared));
         summary.add("Safeguards", safeguards::describe(backends, plan));
         for gate in &prepared.checks {
@@ -84,7 +88,7 @@ impl Summary {
         summary
     }
 
-    /// Adds what a plan lists in its own sections: version changes, blocked pods and the side effects of evictions.
+    /// Adds what a plan lists in its own sections: version changes, the backup and findings.
     pub(super) fn with_details(mut self, backends: &Backends, prepared: &Prepared) -> Self {
         self.add(
             "Versions",
@@ -110,23 +114,7 @@ impl Summary {
             .iter()
             .filter(|gate| gate.name != GateId::DrainBlocked && !gate.verdict.allows_progress());
         self.add("Warning", findings.map(|gate| gate.evidence.clone()));
-        let Some(forecast) = &prepared.forecast else { return self };
-        let pods = forecast.nodes.iter().flat_map(|node| &node.pods).filter(|pod| !pod.warnings.is_empty());
-        let mut warnings = pods.map(|pod| format!("{}: {}", pod.pod, pod.warnings.join("; ")));
-        self.add("Warning", warnings.by_ref().take(MAX_POD_WARNINGS));
-        let more = Some(warnings.count()).filter(|more| *more > 0);
-        self.add("Warning", more.map(|more| format!("and {more} more; use --dry-run to list them")));
-        self.add("Warning", forecast.notes.clone());
-        match forecast.verdict() {
-            DrainVerdict::Blocked { by } => {
-                self.add("Blocked", DrainBlock::lines(&by));
-                let budgets: BTreeSet<&BudgetKey> =
-                    by.iter().filter_map(|block| block.budget.as_ref()).collect();
-                self.add("Remedies", budgets.into_iter().map(remedy_command));
-            }
-            DrainVerdict::Unclear { why } => self.add("Unknown", why),
-            DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
-        }
+        self.add("Warning", prepared.forecast.iter().flat_map(|forecast| forecast.notes.clone()));
         self
     }
 

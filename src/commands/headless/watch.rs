@@ -67,31 +67,41 @@ pub async fn watch(
     let _cancel_guard = cancel.clone().drop_guard();
     let mut observations = observe(&backends.cluster, Generation(1), cancel.child_token());
     let mut actors = spawn_actor_poller(backends.cluster.clone(), &cancel);
+    let mut inspections = tokio::task::JoinSet::new();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let probes = Probes::start(&backends.probes, baseline)?;
     let mut watcher = Watcher::new(backends, args, selection, probes, format);
     loop {
         let changed = tokio::select! {
-            () = signals.next() => {
-                watcher.save(true);
-                return Ok(Exit::Interrupted);
-            }
-            Some(observation) = observations.recv() => {
-                if watcher.rolling_update.would_miss_change(&watcher.cluster, &observation) {
-                    watcher.rolling_update.observe(now(), &watcher.cluster);
-                }
-                watcher.apply(observation)?
-            }
-            Some(detected) = actors.recv() => {
-                watcher.cluster.actors = detected;
-                true
-            }
-            _ = tick.tick() => true,
-        };
+                    () = signals.next() => {
+                        watcher.save(true);
+                        return Ok(Exit::Interrupted);
+                    }
+                    Some(observation) = observations.recv() => {
+                        if watcher.rolling_update.would_miss_change(&watcher.cluster, &observation) {
+                            watcher.rolling_update.observe(now(), &watcher.cluster);
+                        }
+                        watcher.apply(observation)?
+                    }
+                    Some(detected) = actors.recv() => {
+                        watcher.cluster.actors = detected;
+                        true
+                    }
+                    Some(inspected) = inspections.join_next() => {
+        // After an error, the look-ahead works with what it knows until the next attempt.
+        if let Ok(Ok(inspection)) = inspected { watcher.cluster.inspection = crate::domain::Shared::from(inspection); }
+        true
+        }
+        _ = tick.tick() => true,
+                };
         if changed && let Some(exit) = watcher.refresh()? {
             watcher.save(true);
             return Ok(exit);
+        }
+        if let Some(pods) = watcher.rolling_update.take_due_inspection(now(), &watcher.cluster) {
+            let (cluster, all) = (backends.cluster.clone(), watcher.cluster.pods().clone());
+            inspections.spawn(async move { cluster.inspect_for_forecast(&pods, &all).await });
         }
         if is_stdout_closed() {
             watcher.save(true);

@@ -39,6 +39,8 @@ pub struct Simulation {
     pub save_dir: Option<PathBuf>,
     /// Notes about configured behavior that is not simulated.
     pub unsimulated: Vec<String>,
+    /// Why the forecast for the real cluster calls a drain blocked, if it does.
+    pub real_block: Option<String>,
 }
 
 /// The node names and the result of one trial.
@@ -127,8 +129,44 @@ fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
         let cluster = RehearsalCluster::new(scenario, &simulation.settings, dir)?;
         let request = simulation.flags.to_request(&cluster.backends, LockChoice::Take).await?;
         let nodes = request.nodes.iter().map(ToString::to_string).collect();
-        Ok((nodes, operator::simulate_run(&cluster, &request).await?))
+        let block = match &simulation.real_block {
+            Some(block) => Some(block.clone()),
+            None => Box::pin(forecast_block(&cluster.backends, &request)).await?,
+        };
+        let mut run = operator::simulate_run(&cluster, &request).await?;
+        if let Some(block) =
+            block.filter(|_| run.person.is_empty() && run.blocks.iter().all(|block| block.ended))
+        {
+            let why = format!("the simulated drain finished, but the forecast is that it {block}");
+            let avoid = vec!["trust the forecast, and review it with pitstop plan".to_owned()];
+            run.person.push(crate::domain::rehearsal::Intervention {
+                at: std::time::Duration::ZERO,
+                node: None,
+                step: crate::domain::StepKind::Predict,
+                why,
+                avoid,
+            });
+        }
+        Ok((nodes, run))
     })
+}
+
+/// Describes the forecast of the request's drains if one of them is blocked.
+pub(super) async fn forecast_block(
+    backends: &crate::engine::Backends,
+    request: &crate::domain::Request,
+) -> Result<Option<String>, Failure> {
+    let rules = request.kind.rules();
+    if !rules.drains || request.drain.skip {
+        return Ok(None);
+    }
+    let together = if rules.leaves_cordoned { request.nodes.len().max(1) } else { 1 };
+    let waves: Vec<_> = request.nodes.chunks(together).map(<[_]>::to_vec).collect();
+    let verdict =
+        crate::engine::check::forecast::forecast_in_waves(&backends.cluster, &waves, &request.drain)
+            .await?
+            .verdict();
+    Ok(verdict.is_blocked().then(|| verdict.describe()))
 }
 
 /// Summarizes the trials as the median one, plus the 90th percentile duration and the blocks seen only in other trials.

@@ -37,7 +37,8 @@ async fn evicts_last_replicas_one_at_a_time() {
     for kind in ["Deployment", "StatefulSet"] {
         let env = cluster_as(None, &checkout(kind, "ready = '40s'")).await;
         let forecast = plan(&env, &Caller::Plan).await.forecast.unwrap();
-        let mut warnings = forecast.nodes[0].pods.iter().flat_map(|pod| &pod.warnings);
+        let mut warnings =
+            forecast.nodes[0].pods.iter().flat_map(|pod| &pod.warnings).map(|warning| &warning.text);
         assert!(warnings.any(|text| text.contains(&format!("all 3 Ready replicas of {kind} checkout"))));
         assert_eq!(run_counting(&env, &drain()).await, (Ok(()), 2), "{kind}");
     }

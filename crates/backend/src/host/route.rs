@@ -124,7 +124,7 @@ pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Re
 
     let mut routes = Vec::new();
     for (route, config) in candidates {
-        let route = HostRoute { is_bypass: !config.has_same_settings(&entry), ..route };
+        let route = HostRoute { is_bypass: !config.has_same_path(&entry), ..route };
         let is_bare = route.host.target.host == route.host.destination && route.host.proxy_command.is_none();
         let has_entry = !config.has_same_settings(&defaults);
         if route.is_by_name && has_entry && is_bare {

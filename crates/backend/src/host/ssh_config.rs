@@ -46,6 +46,12 @@ pub(super) struct HostConfig {
 }
 
 impl HostConfig {
+    /// Returns whether both log in as the same user, on the same port and through the same proxies.
+    pub(super) fn has_same_path(&self, other: &Self) -> bool {
+        (&self.user, self.port, &self.jump, &self.proxy_template)
+            == (&other.user, other.port, &other.jump, &other.proxy_template)
+    }
+
     /// Returns whether both have the same settings, ignoring the host name and tokens.
     pub(super) fn has_same_settings(&self, other: &Self) -> bool {
         let normalize = |config: &Self| Self {

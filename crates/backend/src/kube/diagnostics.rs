@@ -35,6 +35,24 @@ impl Cluster {
         Ok(lines.max_by_key(priority).map(|line| redact_and_truncate(&line.text)))
     }
 
+    /// Fetches the newest Event about a pod that one of `apps`, or one of their ReplicaSets, could not create.
+    pub async fn fetch_creation_failure(&self, namespace: &str, apps: &[&str]) -> Result<Option<String>> {
+        let request = ApiRequest::get("list events in", namespace, core_path(namespace, &["events"]))
+            .query("fieldSelector", "reason=FailedCreate")
+            .with_fixed_timeout(REQUEST_TIMEOUT);
+        let is_relevant = |event: &EventWire| {
+            let owner = event.involved_object.name.as_str();
+            apps.contains(&owner) || owner.rsplit_once('-').is_some_and(|(app, _)| apps.contains(&app))
+        };
+        let rows = self
+            .fetch_items::<EventWire>(&request)
+            .await?
+            .into_iter()
+            .filter(is_relevant)
+            .filter_map(EventWire::into_row);
+        Ok(rows.max_by_key(|row| row.line.at).map(|row| redact_and_truncate(&row.line.text)))
+    }
+
     /// Fetches the last log line of a pod's current container, falling back to its previous one. Secrets are redacted.
     pub async fn fetch_last_log_line(&self, namespace: &str, name: &str) -> Result<Option<String>> {
         let request = ApiRequest::get("read logs of pod", name, core_path(namespace, &["pods", name, "log"]));

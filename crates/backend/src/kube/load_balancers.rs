@@ -18,6 +18,8 @@ struct ServiceSpec {
     #[serde(rename = "type")]
     kind: String,
     external_traffic_policy: String,
+    #[serde(deserialize_with = "pitstop_rows::nullable")]
+    selector: pitstop_domain::Labels,
 }
 
 impl Cluster {
@@ -44,8 +46,11 @@ impl Cluster {
             let ready = endpoints.get(&namespace).and_then(|by_service| by_service.get(&name));
             let local_nodes =
                 is_local.then(|| ready.into_iter().flatten().map(|endpoint| endpoint.node.clone()).collect());
-            services
-                .push(BalancedService { name: sanitize_owned(format!("{namespace}/{name}")), local_nodes });
+            services.push(BalancedService {
+                name: sanitize_owned(format!("{namespace}/{name}")),
+                selector: spec.selector,
+                local_nodes,
+            });
         }
         Ok(services)
     }

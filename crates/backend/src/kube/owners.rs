@@ -158,8 +158,7 @@ fn custom_workload(key: ObjectKey, owner: &Owner, uids: Vec<Text>) -> Workload {
         strategy: Strategy::None,
         rollout: Rollout::default(),
         has_probe: false,
-        mounts_claims: false,
-        has_anti_affinity: false,
+        restarted_at: None,
         autoscaler: Ok(None),
         uids,
     }
@@ -174,19 +173,18 @@ fn parse_workload(
 ) -> Workload {
     let (spec, pod) = (&object["spec"], &object["spec"]["template"]["spec"]);
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let has_claims = list(&pod["volumes"])
-        .iter()
-        .any(|volume| volume["persistentVolumeClaim"].is_object() || volume["ephemeral"].is_object());
+
     let containers = list(&pod["containers"]);
-    let required = &pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+
     Workload {
         replicas: as_i32(&spec["replicas"]),
         is_scalable: matches!(key.kind.as_str(), "Deployment" | "ReplicaSet"),
         strategy: parse_strategy(&key.kind, spec),
         rollout: parse_rollout(object),
         has_probe: !containers.is_empty() && containers.iter().all(|item| item["readinessProbe"].is_object()),
-        mounts_claims: has_claims || !list(&spec["volumeClaimTemplates"]).is_empty(),
-        has_anti_affinity: list(required).iter().any(|term| term["topologyKey"] == "kubernetes.io/hostname"),
+        restarted_at: spec["template"]["metadata"]["annotations"][pitstop_domain::change::RESTARTED_AT]
+            .as_str()
+            .map(str::to_owned),
         key,
         ownership: management,
         autoscaler,

@@ -86,7 +86,7 @@ fn parses_workload_strategy_and_rollout() {
     let web = parse("Deployment");
     let quarter = Amount::Percent(25);
     assert_eq!(web.strategy, Strategy::Rolling { surge: quarter, unavailable: quarter });
-    assert!(web.mounts_claims && !web.has_probe && web.is_scalable);
+    assert!(!web.has_probe && web.is_scalable);
     assert_eq!((web.rollout.available, web.rollout.failure.as_deref()), (1, Some("exceeded quota")));
     assert_eq!((parse("StatefulSet").strategy, parse("StatefulSet").is_scalable), (Strategy::InPlace, false));
 }

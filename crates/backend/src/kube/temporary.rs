@@ -117,22 +117,19 @@ impl Cluster {
         if is_set { Ok(updated) } else { Err(not_applied_error(&request, "object")) }
     }
 
-    /// Restarts a Deployment's rollout, as `kubectl rollout restart` does.
+    /// Restarts a Deployment's rollout, as `kubectl rollout restart` does. The previous `stamp` rolls it back.
     pub async fn restart_rollout(
         &self,
         key: &ObjectKey,
-        stamp: &str,
+        stamp: Option<&str>,
         change: &Change,
         permit: &Permit,
     ) -> Result<()> {
         permit.check(change)?;
         let op = "restart the rollout of";
         let url = builtin_path(op, key, &[])?;
-        let annotations = json!({"kubectl.kubernetes.io/restartedAt": stamp});
-        let body = json!({
-            "metadata": {"uid": key.uid},
-            "spec": {"template": {"metadata": {"annotations": annotations}}},
-        });
+        let body =
+            json!({"metadata": {"uid": key.uid}, "spec": pitstop_domain::change::restart_patch(stamp)});
         let request = ApiRequest::merge_patch(op, key, url, &body);
         self.inner.execute(&request).await.map(drop)
     }

@@ -103,6 +103,7 @@ pub(super) fn resolve_permit(
         budget,
         remedy,
         targets,
+        ready_while_cordoned: None,
         is_unsure: false,
         healthy: None,
         pending: pitstop_domain::remedy::PendingNodes::default(),

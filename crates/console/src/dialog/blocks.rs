@@ -108,6 +108,8 @@ pub fn safest_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
     let is_eligible = |remedy: Remedy| respects_pdb(remedy) && (remedy != Remedy::Relax || may_relax);
     let mut offers = analysis.offers.iter();
     offers
-        .find(|offer| is_eligible(offer.remedy) && offer.is_runnable() && !offer.downtime)
+        .find(|offer| {
+            is_eligible(offer.remedy) && offer.is_runnable() && !offer.downtime && !offer.leaves_shortfall()
+        })
         .map(|offer| offer.remedy)
 }

@@ -100,6 +100,10 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             model.known.theirs = Some(run);
             Vec::new()
         }),
+        Msg::InspectedAhead(generation, inspection) => when_current(model, generation, |model| {
+            model.known.cluster.inspection = inspection;
+            Vec::new()
+        }),
         Msg::Diagnosed(generation, budget, result) => {
             when_current(model, generation, |model| remedies::handle_diagnosis(model, budget, *result))
         }
@@ -196,6 +200,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects.extend(super::preflight::refresh(model));
     effects.extend(rolling_updates::refresh_if_due(model));
     effects.extend(rolling_updates::save_if_due(model));
+    effects.extend(rolling_updates::inspect_if_due(model));
     effects.extend(probes::probe_visible(model));
     effects.extend(pods::refresh(model));
     effects.extend(crate::startup::refresh(model));

@@ -98,6 +98,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Unlock(_)
         | Effect::CheckRebootNeeded(_)
         | Effect::Diagnose(_)
+        | Effect::InspectAhead(_)
         | Effect::Prepare(_)
         | Effect::CopyReport(_)
         | Effect::TakeOver { .. }

@@ -52,8 +52,13 @@ pub(super) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
 fn default_selection(model: &Model, budget: &BudgetKey) -> usize {
     let safest = safest_remedy(model, budget);
     let offers = model.analysis(budget).map_or(&[][..], |analysis| &analysis.offers);
-    let is_default = |offer: &Offer| safest.map_or(offer.is_runnable(), |safest| offer.remedy == safest);
-    offers.iter().position(is_default).unwrap_or(0)
+    let is_default = |offer: &Offer| {
+        safest.map_or(offer.is_runnable() && offer.remedy != Remedy::DisableEviction, |safest| {
+            offer.remedy == safest
+        })
+    };
+    let harmless = || offers.iter().position(|offer| !offer.is_runnable());
+    offers.iter().position(is_default).or_else(harmless).unwrap_or(0)
 }
 
 fn is_recently_diagnosed(model: &Model, budget: &BudgetKey) -> bool {
@@ -150,15 +155,23 @@ pub(super) fn handle_diagnosis(
         let is_draining = name.is_some_and(|name| drain_on(model, name).is_some());
         let node = name.and_then(|name| model.known.cluster.nodes.get(name));
         analysis.restrict_skips(node, &model.setup.holder, is_draining);
+        // The page folds the unavailable remedies into its last line.
+        analysis.offers.sort_by_key(|offer| offer.first_unmet().is_some());
     }
-    let offers = result.as_ref().map_or(0, |analysis| analysis.offers.len());
-    let is_first = model.analyses.insert(budget.clone(), result).is_none_or(|before| before.is_err());
+    let remedies = |model: &Model| -> Vec<Remedy> {
+        model.analysis(&budget).iter().flat_map(|it| &it.offers).map(|offer| offer.remedy).collect()
+    };
+    let before = remedies(model);
+    model.analyses.insert(budget.clone(), result);
+    let after = remedies(model);
     let default_index = default_selection(model, &budget);
     for dialog in &mut model.dialogs {
         if let Dialog::Remedies(page) = dialog
             && page.budget == budget
         {
-            page.at = if is_first { default_index } else { page.at.min(offers.saturating_sub(1)) };
+            // The selection stays on its remedy when the order changes.
+            page.at =
+                after.iter().position(|remedy| before.get(page.at) == Some(remedy)).unwrap_or(default_index);
         }
     }
     Vec::new()

@@ -191,3 +191,12 @@ pub(super) fn save_if_due(model: &mut Model) -> Vec<Effect> {
     model.watch.kept = (end, model.now);
     vec![Effect::KeepRollingUpdate]
 }
+
+/// Keeps the inspection of the next nodes' pods current while an update lasts.
+pub(super) fn inspect_if_due(model: &mut Model) -> Option<Effect> {
+    let update = &mut model.watch.rolling_update;
+    if !update.is_rolling() {
+        model.known.cluster.inspection = pitstop_domain::Shared::default();
+    }
+    update.take_due_inspection(model.now, &model.known.cluster).map(Effect::InspectAhead)
+}

@@ -97,7 +97,7 @@ fn api_problem(seen: &Observations<'_>) -> Option<Problem> {
         Problem::new(ProblemKind::ApiUnavailable, Urgency::Critical, format!("API server unreachable{span}"));
     if is_isolated(seen.cluster, seen.sources, seen.now) {
         problem.kind = ProblemKind::Isolated;
-        problem.text = format!("API server and etcd unreachable{span}; check this machine's network or VPN");
+        problem.text = format!("No response{span}; check this machine's network or VPN");
     } else if let Some(node) = serviced_control_plane(seen) {
         problem.urgency = Urgency::Warning;
         problem.text += &format!(" while {node} restarts");

@@ -24,6 +24,18 @@ pub struct ObjectKey {
     pub uid: String,
 }
 
+impl ObjectKey {
+    /// Returns the reference that a dependent object would have.
+    pub fn as_owner(&self) -> crate::pod::Owner {
+        crate::pod::Owner {
+            api_version: self.api_version.as_str().into(),
+            kind: self.kind.as_str().into(),
+            name: self.name.as_str().into(),
+            uid: self.uid.as_str().into(),
+        }
+    }
+}
+
 impl fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}/{}", self.kind, self.namespace, self.name)
@@ -111,6 +123,13 @@ pub enum TemporaryChange {
         /// The minimum that the run set.
         ours: i32,
     },
+    /// A restart, which stays in effect once its rollout is complete.
+    Restarting {
+        owner: ObjectKey,
+        /// The template's original `restartedAt` annotation.
+        before: Option<String>,
+        ours: String,
+    },
     /// The nodes of a rolling update are tainted so that the scheduler prefers other nodes.
     NodesMarked { nodes: Vec<NodeName> },
     /// A privileged pod gives the run access to the host of `node`.
@@ -119,6 +138,14 @@ pub enum TemporaryChange {
 
 /// The key of the `PreferNoSchedule` taint that steers pods toward other nodes without excluding any.
 pub const SCHEDULED_TAINT: &str = "pitstop.dev/scheduled";
+
+/// The annotation on a pod template whose change restarts a rollout.
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+
+/// Returns the merge patch of a Deployment's spec that sets or removes [`RESTARTED_AT`].
+pub fn restart_patch(value: Option<&str>) -> Value {
+    json!({"template": {"metadata": {"annotations": {RESTARTED_AT: value}}}})
+}
 
 /// Formats `nodes` as the subject of a sentence: `worker-1 is` or `3 nodes are`.
 fn subject_phrase(nodes: &[NodeName]) -> String {
@@ -136,6 +163,7 @@ impl TemporaryChange {
                 left == right
             }
             (Self::OwnerScaled { owner: left, .. }, Self::OwnerScaled { owner: right, .. })
+            | (Self::Restarting { owner: left, .. }, Self::Restarting { owner: right, .. })
             | (Self::HpaRaised { autoscaler: left, .. }, Self::HpaRaised { autoscaler: right, .. }) => {
                 left == right
             }
@@ -163,6 +191,7 @@ impl TemporaryChange {
                 let before = before.map_or_else(|| "its default".to_owned(), |count| count.to_string());
                 format!("{autoscaler} has minReplicas {ours} instead of {before}")
             }
+            Self::Restarting { owner, .. } => format!("{owner} has an incomplete rollout"),
             Self::NodesMarked { nodes } => {
                 format!("{} tainted with {SCHEDULED_TAINT}", subject_phrase(nodes))
             }
@@ -178,6 +207,7 @@ impl TemporaryChange {
             Self::BudgetChanged { budget, .. } => format!("PDB {budget} is relaxed"),
             Self::OwnerScaled { owner, .. } => format!("{owner} is scaled up"),
             Self::HpaRaised { autoscaler, .. } => format!("{autoscaler} minReplicas is raised"),
+            Self::Restarting { owner, .. } => format!("{owner} is restarting"),
             Self::NodesMarked { nodes } => format!("{} tainted", subject_phrase(nodes)),
             Self::HostPod { node, .. } => format!("{node} has a host pod"),
         }
@@ -191,6 +221,7 @@ impl TemporaryChange {
             Self::HpaRaised { autoscaler, ours, .. } => {
                 format!("raise minReplicas of {autoscaler} to {ours}")
             }
+            Self::Restarting { owner, .. } => format!("restart the rollout of {owner}"),
             Self::NodesMarked { nodes } => format!("mark {}", pluralize(nodes.len(), "node")),
             Self::HostPod { node, namespace, name } => {
                 format!("create host pod {namespace}/{name} on {node}")
@@ -207,6 +238,7 @@ impl TemporaryChange {
                 let before = before.map_or_else(|| "its default".to_owned(), |count| count.to_string());
                 format!("put minReplicas of {autoscaler} back to {before}")
             }
+            Self::Restarting { owner, .. } => format!("roll back the restart of {owner}"),
             Self::NodesMarked { nodes } => format!("unmark {}", pluralize(nodes.len(), "node")),
             Self::HostPod { namespace, name, .. } => format!("delete host pod {namespace}/{name}"),
         }
@@ -234,6 +266,12 @@ impl TemporaryChange {
                 autoscaler.namespace,
                 autoscaler.name,
                 json!({"spec": {"minReplicas": before}})
+            ),
+            Self::Restarting { owner, before, .. } => crate::cmd!(
+                "kubectl -n {} patch deployment {} --type merge -p {}",
+                owner.namespace,
+                owner.name,
+                json!({"spec": restart_patch(before.as_deref())})
             ),
             Self::NodesMarked { nodes } => {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();

@@ -42,6 +42,8 @@ pub struct ClusterState {
     pub control_plane_endpoint: Vec<String>,
     pub lock: Option<LeaseRow>,
     pub actors: Vec<Actor>,
+    /// What was last read about the replacements of some pods. It is not stored.
+    pub inspection: Shared<crate::forecast::Inspection>,
     /// Tables that have been listed at least once.
     listed: BTreeSet<TableKind>,
     /// Tables that currently cannot be read, with the cause.

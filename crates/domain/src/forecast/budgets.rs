@@ -59,6 +59,20 @@ impl<'a> BudgetModel<'a> {
         Self { states: states.collect(), cluster, assumptions, is_uncertain: false }
     }
 
+    /// Also models the PDBs that cover `pod`.
+    pub(super) fn include(&mut self, pod: &PodRow) {
+        for row in self.cluster.budgets_covering(pod) {
+            self.states
+                .entry(&row.key)
+                .or_insert_with(|| BudgetState { row, counts: BudgetCounts::from_status(row) });
+        }
+    }
+
+    /// Returns the disruptions that `budget` allows at this point.
+    pub(super) fn allowed(&self, budget: &BudgetRow) -> i32 {
+        self.states.get(&budget.key).map_or(budget.allowed, |state| state.counts.allowed)
+    }
+
     /// Iterates over the modeled PDBs as they were observed.
     pub(super) fn rows(&self) -> impl Iterator<Item = &'a BudgetRow> {
         self.states.values().map(|state| state.row)

@@ -55,6 +55,15 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     if !unstartable.is_empty() {
         found.push((GateId::CannotStart, describe_unstartable(&unstartable)));
     }
+    let victims = pods().flat_map(|pod| &pod.preempts);
+    let protected: std::collections::BTreeSet<_> =
+        victims.filter(|victim| victim.violates.is_some()).collect();
+    if !protected.is_empty() {
+        found.push((
+            GateId::Preemption,
+            format!("a replacement could preempt {}", abbreviate(protected, MAX_LISTED_PODS)),
+        ));
+    }
     for (id, problem, applies) in REPLACEMENT_FINDINGS {
         let affected: Vec<&PodKey> =
             pods().filter(|pod| applies(&pod.replacement)).map(|pod| &pod.pod).collect();

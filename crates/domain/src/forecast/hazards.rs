@@ -1,6 +1,8 @@
 //! What an eviction would destroy, and what would keep the pod's replacement from starting.
 
+use super::Quota;
 use super::health::{Health, predict_health};
+use crate::placement::{NamespaceLabels, ResourceAmounts};
 use crate::{PodClass, PodKey, PodPhase, PodRow, Stamp, Text, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +20,25 @@ pub enum Hazard {
     Inconclusive(String),
 }
 
+/// The pod that an owner would create now in place of a running one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewPod {
+    /// The running pod's row, with the new spec.
+    pub row: PodRow,
+    pub limits: ResourceAmounts,
+    /// Whether the template names the node, so that the scheduler is not involved.
+    pub names_node: bool,
+    /// Set if a StatefulSet would create the pod from another revision.
+    pub revision: Option<Revision>,
+}
+
+/// A revision of a StatefulSet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Revision {
+    pub name: String,
+    pub has_ready_pod: bool,
+}
+
 /// The result of checking pods' references and admission against the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inspection {
@@ -25,11 +46,22 @@ pub struct Inspection {
     pub hazards: BTreeMap<PodKey, Hazard>,
     /// The UIDs of the StatefulSets with `podManagementPolicy: Parallel`.
     pub parallel_sets: BTreeSet<Text>,
+    pub new_pods: BTreeMap<PodKey, NewPod>,
+    /// Whether each claim that was read, by namespace and name, can be used on only one node at a time.
+    pub single_node_claims: BTreeMap<(Text, Text), bool>,
+    /// The ResourceQuotas of the pods' namespaces, or `None` if they were not read.
+    pub quotas: Option<Vec<Quota>>,
+    pub namespace_labels: NamespaceLabels,
     /// One sentence for each reason why something was not checked.
     pub notes: Vec<String>,
 }
 
 impl Inspection {
+    /// Returns the pod that would replace `pod`, or `pod` itself if its owner was not read.
+    pub(super) fn successor<'a>(&'a self, pod: &'a PodRow) -> &'a PodRow {
+        self.new_pods.get(&pod.key).map_or(pod, |new| &new.row)
+    }
+
     /// Records `hazard` unless the pod has a more severe one.
     pub fn add(&mut self, pod: &PodKey, hazard: Hazard) {
         if self.hazards.get(pod).is_none_or(|known| hazard < *known) {
@@ -87,6 +119,8 @@ pub struct ClaimRow {
     pub deleting: Option<Stamp>,
     /// Whether the bound PersistentVolume no longer exists (phase `Lost`).
     pub is_lost: bool,
+    /// Whether no access mode allows several nodes.
+    pub is_single_node: bool,
 }
 
 impl_row!(ClaimRow, key, (Text, Text));

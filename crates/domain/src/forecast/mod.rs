@@ -5,29 +5,49 @@
 //! recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
 
 mod budgets;
+mod digest;
 mod findings;
 mod hazards;
 mod health;
+mod play;
+mod preemption;
+mod quota;
+mod recovery;
 mod replicas;
 mod scheduling;
 mod simulation;
+mod starting;
 mod verdict;
 mod warnings;
 
-use crate::placement::SchedulingModel;
+use crate::placement::{Preference, SchedulingModel};
 use crate::{
     BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodKey, PodRow, Stamp, TableKind,
     WebhookBackends,
 };
+pub use digest::digest;
 pub use findings::{blocking_findings, describe_unstartable, findings};
-pub use hazards::{ClaimRow, Hazard, Inspection, needs_inspection, needs_replacement, persistent_claims};
+pub use hazards::{
+    ClaimRow, Hazard, Inspection, NewPod, Revision, needs_inspection, needs_replacement, persistent_claims,
+};
 pub(crate) use health::CONTAINER_ERRORS;
 pub use health::{Health, predict_health};
+pub use play::{RemedyForecast, RemedyStep, play};
+pub use preemption::Victim;
+pub use quota::Quota;
 pub use replicas::{is_protected, replicated_app};
 use serde::{Deserialize, Serialize};
 use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
 use std::collections::BTreeSet;
-pub use verdict::{DrainBlock, DrainVerdict};
+pub(crate) use verdict::uncounted_ready_pods;
+pub use verdict::{DrainBlock, DrainVerdict, permanent_block};
+pub(crate) use warnings::data_warnings;
+pub use warnings::{PodWarning, WarningKind};
+
+/// The typical scheduler comes first, and then its opposite.
+const PREFERENCES: [Preference; 3] = [Preference::Spread, Preference::LeastFreeCpu, Preference::MostFreeCpu];
+/// A forecast for more nodes omits the last preference. Each of them is forecast again before its drain.
+const MAX_THOROUGH_NODES: usize = 20;
 
 /// The cluster state that a forecast is based on.
 #[derive(Debug, Clone)]
@@ -41,7 +61,25 @@ pub struct ForecastInput<'a> {
     pub now: Stamp,
 }
 
-impl ForecastInput<'_> {
+impl<'a> ForecastInput<'a> {
+    /// Uses only what `cluster` holds, which excludes deleted DaemonSets and the backends of webhooks.
+    pub fn from_state(cluster: &'a ClusterState, now: Stamp) -> Self {
+        Self {
+            cluster,
+            missing_daemonsets: BTreeSet::new(),
+            admission: WebhookBackends::default(),
+            inspection: Inspection::clone(&cluster.inspection),
+            now,
+        }
+    }
+
+    fn scheduling_model(&'a self, leaving: impl Iterator<Item = &'a PodRow>) -> SchedulingModel<'a> {
+        let mut model =
+            SchedulingModel::for_pods(self.cluster, leaving.map(|pod| self.inspection.successor(pod)));
+        model.namespace_labels = Some(&self.inspection.namespace_labels);
+        model
+    }
+
     /// Describes missing information about where `pod` can run or whether it will be recreated, if any.
     fn missing_information(&self, pod: &PodRow, needs_slots: bool) -> Option<&'static str> {
         let has = |table| self.cluster.was_listed(table);
@@ -102,6 +140,8 @@ pub enum Replacement {
     CannotStart { why: String },
     /// The replacement may or may not be schedulable.
     Unclear { why: String },
+    /// The replacement is scheduled, but has a revision that is not known to work.
+    Untested { why: String },
     /// No controller recreates the pod.
     Lost,
     /// Stopping the pod makes its Job fail permanently.
@@ -120,7 +160,15 @@ pub struct Forecast {
     pub expectation: Expectation,
     pub replacement: Replacement,
     /// Side effects and risks, such as lost local data, a missing controller or a single replica.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<PodWarning>,
+    /// The pods that its replacement could preempt.
+    pub preempts: BTreeSet<Victim>,
+}
+
+impl Forecast {
+    pub fn warning(&self, kind: WarningKind) -> Option<&PodWarning> {
+        self.warnings.iter().find(|warning| warning.kind == kind)
+    }
 }
 
 /// The forecast for draining one node.
@@ -133,6 +181,31 @@ pub struct NodeForecast {
 }
 
 impl Replacement {
+    /// Returns the reason why the replacement may not run on another node.
+    pub fn why(&self) -> Option<&str> {
+        match self {
+            Self::Nowhere { why, .. }
+            | Self::CannotStart { why }
+            | Self::Unclear { why }
+            | Self::Untested { why }
+            | Self::FailsJob { why }
+            | Self::Behind { why }
+            | Self::Returns { why } => Some(why),
+            Self::None | Self::Elsewhere | Self::Lost => None,
+        }
+    }
+
+    /// Returns whether a pod that should be replaced would stay down even after its node is back.
+    pub fn is_lasting_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Nowhere { returns: false, .. }
+                | Self::CannotStart { .. }
+                | Self::FailsJob { .. }
+                | Self::Behind { .. }
+        )
+    }
+
     /// Returns a warning if the replacement may not run normally on another node.
     pub fn warning(&self) -> Option<String> {
         Some(match self {
@@ -144,7 +217,7 @@ impl Replacement {
             Self::CannotStart { why } => format!("its replacement would not start: {why}"),
             Self::Unclear { why } => format!("may be down until its node is back: {why}"),
             Self::FailsJob { why } => why.clone(),
-            Self::Behind { why } => format!("may not restart: {why}"),
+            Self::Behind { why } | Self::Untested { why } => format!("may not restart: {why}"),
             Self::Returns { why } => format!("may be rescheduled to this node and stay there: {why}"),
             Self::None | Self::Elsewhere | Self::Lost => return None,
         })
@@ -167,11 +240,13 @@ pub fn forecast_in_waves(
 ) -> Vec<NodeForecast> {
     let nodes = waves.concat();
     let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
-    let space = SchedulingModel::for_pods(input.cluster, leaving_pods(input.cluster, waves));
+    let space = input.scheduling_model(leaving_pods(input.cluster, waves));
+    let preferences = if nodes.len() > MAX_THOROUGH_NODES { &PREFERENCES[..2] } else { &PREFERENCES };
     // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
     // uncertain.
-    for spreads in [true, false] {
-        let run = |recovers| simulate(input, space.clone(), waves, options, Assumption { recovers, spreads });
+    for &preference in preferences {
+        let run =
+            |recovers| simulate(input, space.clone(), waves, options, Assumption { recovers, preference });
         let (drains, is_uncertain) = run(false);
         simulations.push(drains);
         simulations.extend(is_uncertain.then(|| run(true).0));
@@ -184,6 +259,7 @@ pub fn forecast_in_waves(
         class: merged.class,
         expectation: merged.expectation,
         replacement: merged.replacement,
+        preempts: merged.victims,
     };
     let forecast_node = |(index, node): (usize, &NodeName)| {
         let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();

@@ -23,7 +23,11 @@ fn stateful_set_pod_may_not_restart_behind_crashing_pod() {
     let crashes = predict(PodRow { ready: false, waiting, ..stateful_pod("pg-0", "worker-2") });
     assert_eq!(findings(&crashes)[0].0, "behind-another");
     let expected = "may not restart: earlier pod pg-0 is not Ready (CrashLoopBackOff)";
-    assert!(crashes[0].pods[0].warnings.contains(&expected.to_owned()), "{:?}", crashes[0].pods[0].warnings);
+    assert!(
+        crashes[0].pods[0].warnings.iter().any(|warning| warning.text == expected),
+        "{:?}",
+        crashes[0].pods[0].warnings
+    );
 }
 
 #[test]
@@ -68,7 +72,7 @@ fn eviction_fails_job_at_backoff_limit() {
     assert!(
         warnings
             .iter()
-            .any(|warning| warning.starts_with("Job migrate will fail permanently: a terminated pod")),
+            .any(|warning| warning.text.starts_with("Job migrate will fail permanently: a terminated pod")),
         "{warnings:?}"
     );
     assert!(matches!(replacements(None)[0], Replacement::Unclear { .. }));

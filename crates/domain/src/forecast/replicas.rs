@@ -1,6 +1,7 @@
 //! Finds the applications that have all their Ready replicas on the nodes being drained.
 
 use super::{NodeForecast, Replacement};
+use super::{PodWarning, WarningKind};
 use crate::apps::{Application, group_by_app};
 use crate::text::abbreviate;
 use crate::{ClusterState, DrainOptions, NodeName, PodClass, PodKey, PodRow, Text};
@@ -36,7 +37,7 @@ pub(super) fn warn_about_last_replicas(
     }
     let namespaces: BTreeSet<&Text> = evicted.keys().map(|key| &key.namespace).collect();
     let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
-    let mut warnings: BTreeMap<PodKey, String> = BTreeMap::new();
+    let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
     for (app, pods) in group_by_app(rows.map(|row| &**row)) {
         let fates: Option<Vec<(usize, bool)>> =
             pods.ready.iter().map(|pod| evicted.get(&pod.key).copied()).collect();
@@ -53,11 +54,12 @@ pub(super) fn warn_about_last_replicas(
         let nodes: BTreeSet<&NodeName> = pods.ready.iter().filter_map(|pod| pod.node.as_ref()).collect();
         let all = format!("all {ready} Ready replicas of {app} are on {}", abbreviate(nodes, 3));
         let warning = if ready == 1 {
-            format!("last Ready replica of {app} (1/{total}): unavailable until another is Ready")
+            WarningKind::Outage
+                .with(format!("last Ready replica of {app} (1/{total}): unavailable until another is Ready"))
         } else if fates.iter().any(|(_, can_move)| *can_move) && !options.disable_eviction {
-            format!("{all}: evictions wait for Ready replacements")
+            WarningKind::Slow.with(format!("{all}: evictions wait for Ready replacements"))
         } else {
-            format!("{all}: unavailable until one is Ready again")
+            WarningKind::Outage.with(format!("{all}: unavailable until one is Ready again"))
         };
         warnings.insert(first.key.clone(), warning);
     }

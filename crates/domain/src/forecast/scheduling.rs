@@ -17,6 +17,18 @@ pub(super) struct PendingPod<'a> {
     pub was_ready: bool,
     /// The reason why it is pending, or `None` if the scheduler's filters rejected every node.
     pub reason: Option<String>,
+    /// Whether the quotas count it.
+    pub is_admitted: bool,
+    /// The ID of the evicted pod that is to blame for its preemptions.
+    pub cause: usize,
+    /// Whether a remedy adds it beside the pod that it copies.
+    pub is_extra: bool,
+}
+
+impl<'a> PendingPod<'a> {
+    pub(super) fn new(origin: usize, row: &'a PodRow, was_ready: bool) -> Self {
+        Self { origin, row, was_ready, reason: None, is_admitted: false, cause: origin, is_extra: false }
+    }
 }
 
 /// The reason why a replacement could not be scheduled.
@@ -89,15 +101,18 @@ pub(super) struct UnschedulableCache<'a> {
     full_at: HashMap<&'a str, u64>,
 }
 
-impl<'a> DrainSimulation<'a, '_> {
+impl<'a> DrainSimulation<'a> {
     /// Schedules a replacement, or returns the reason why it cannot be scheduled.
-    pub(super) fn schedule(&mut self, pending: &PendingPod<'a>) -> Result<(), Unscheduled> {
+    pub(super) fn schedule(&mut self, pending: &mut PendingPod<'a>) -> Result<(), Unscheduled> {
         let row = pending.row;
-        // Pods of one owner have the same requirements, but those with inter-pod rules may fit once other pods have
-        // moved.
+        if !pending.is_admitted {
+            self.quotas.admit(row).map_err(|why| Unscheduled::Retry(Some(why)))?;
+            pending.is_admitted = true;
+        }
+
         let owner = row.owner.as_ref().map(|owner| owner.uid.as_str());
-        let is_plain = row.rules.is_none() && row.claims.is_empty() && !row.tolerates_cordon;
-        if let Some(owner) = owner.filter(|_| is_plain)
+
+        if let Some(owner) = plain_owner(row)
             && self.unschedulable.full_at.get(owner) == Some(&self.space.capacity_generation())
         {
             return Err(Unscheduled::NoCapacity);
@@ -115,69 +130,68 @@ impl<'a> DrainSimulation<'a, '_> {
             return Ok(());
         }
         if is_ordered && self.has_unready_predecessor(row) {
+            // The policy of a StatefulSet that was not read is unknown.
             self.is_uncertain = true;
-            if !self.assumptions.recovers {
+            if !self.assumptions.recovers || self.input.inspection.new_pods.contains_key(&row.key) {
                 let why = "a StatefulSet pod with a lower ordinal is not Ready".to_owned();
                 return Err(Unscheduled::Retry(Some(why)));
             }
         }
+        self.place(pending)
+    }
+
+    /// Finds a node for a pod that its owner has created.
+    fn place(&mut self, pending: &PendingPod<'a>) -> Result<(), Unscheduled> {
+        let row = pending.row;
         // Fargate starts a new node for each pod.
         let origin = row.node.as_ref().and_then(|node| self.input.cluster.nodes.get(node));
         if origin.and_then(NodeRow::platform) == Some(Platform::Fargate) {
             self.replacement_outcomes.insert(pending.origin, Replacement::Elsewhere);
             if pending.was_ready {
                 self.budgets.record_ready(row);
+                self.on_new_nodes.push(row);
             }
+            return Ok(());
+        }
+        if self.input.inspection.new_pods.get(&row.key).is_some_and(|new| new.names_node) {
+            self.return_to_node(pending, "its template sets nodeName, which a cordon does not affect");
             return Ok(());
         }
         let returns = row.tolerates_cordon && self.space.fits_any(row, &self.targets);
-        let target = self.space.select_node(row, self.assumptions.spreads, &self.targets);
+        let target = self.space.select_node(row, self.assumptions.preference, &self.targets);
         self.is_uncertain |= returns && target.is_some();
         if returns && (target.is_none() || !self.assumptions.recovers) {
-            let why = "it tolerates the cordon and may be rescheduled to this node".to_owned();
-            self.replacement_outcomes.insert(pending.origin, Replacement::Returns { why });
+            self.return_to_node(pending, "it tolerates the cordon and may be rescheduled to this node");
             return Ok(());
         }
-        let Some(target) = target else {
-            let Some(owner) = owner.filter(|_| is_plain) else { return Err(Unscheduled::Retry(None)) };
+        let Some(target) = target.or_else(|| self.preempt(row, pending.cause)) else {
+            let Some(owner) = plain_owner(row) else { return Err(Unscheduled::Retry(None)) };
             self.unschedulable.full_at.insert(owner, self.space.capacity_generation());
             return Err(Unscheduled::NoCapacity);
         };
-        let id = self.add_replacement(row, target);
-        self.replacement_outcomes.insert(pending.origin, Replacement::Elsewhere);
-        let kind = row.owner_kind();
-        let is_builtin = matches!(kind, "ReplicaSet" | "StatefulSet" | "ReplicationController" | "Job");
-        let health = match predict_health(row, None, self.input.now) {
-            _ if pending.was_ready && !is_builtin => {
-                Health::Uncertain(format!("its controller ({kind}) may not recreate it"))
-            }
-            _ if pending.was_ready => Health::Ready,
-            Health::Stuck(why) if self.has_ready_sibling(row) => Health::Uncertain(why),
-            other => other,
-        };
-        self.apply_health(id, row, health);
+        self.bind(pending, target, Replacement::Elsewhere);
         Ok(())
     }
 
-    /// Returns `true` if another pod of the same owner is Ready, which suggests that a replacement may not share this
-    /// pod's problem.
-    fn has_ready_sibling(&self, row: &PodRow) -> bool {
-        let Some(owner) = &row.owner else { return false };
-        let is_sibling = |other: &PodRow| {
-            other.key != row.key
-                && other.owner.as_ref().is_some_and(|other_owner| other_owner.uid == owner.uid)
-        };
-        let mut residents = self.space.pods_in(&row.key.namespace);
-        residents.any(|(id, other)| self.is_ready(id) && is_sibling(other.row))
+    fn return_to_node(&mut self, pending: &PendingPod<'a>, why: &str) {
+        let own = pending.row.node.as_ref().and_then(|node| self.space.node_index(node));
+        if let Some(index) = own {
+            self.bind(pending, index, Replacement::Returns { why: why.to_owned() });
+        }
     }
 
     /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order and would
     /// wait for it.
     fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
         let is_earlier = predecessor_test(row)?;
+        let mut unbound = self.input.cluster.pods().unbound().iter();
+        if let Some(other) = unbound.find(|other| is_earlier(other) && other.unschedulable_reason().is_some())
+        {
+            return Some(format!("earlier pod {} is unschedulable", other.key.name));
+        }
         let mut residents = self.space.pods_in(&row.key.namespace);
         residents.find_map(|(id, other)| {
-            if !is_earlier(other.row) || self.is_ready(id) || self.replacements.contains(&id) {
+            if !is_earlier(other.row) || self.is_ready(id) || self.replacements.contains_key(&id) {
                 return None;
             }
             match predict_health(other.row, self.space.node(other.node_index), self.input.now) {
@@ -218,6 +232,12 @@ impl<'a> DrainSimulation<'a, '_> {
         }
         reason
     }
+}
+
+/// Returns the owner's UID if all of its pods fit or fail alike. A pod with inter-pod rules may fit once others have moved.
+fn plain_owner(row: &PodRow) -> Option<&str> {
+    let is_plain = row.rules.is_none() && row.claims.is_empty() && !row.tolerates_cordon;
+    row.owner.as_ref().filter(|_| is_plain).map(|owner| owner.uid.as_str())
 }
 
 /// Returns a test for the pods that precede `pod` in its StatefulSet, or `None` if it has no StatefulSet.

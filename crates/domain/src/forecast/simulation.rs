@@ -1,16 +1,21 @@
 //! Simulates a drain in rounds until nothing changes.
 
+use super::Victim;
 use super::budgets::{BlockReason, BudgetModel};
 use super::health::{Health, predict_health};
+use super::quota::QuotaModel;
+use super::recovery::count_missing_pods;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
+use super::starting::StartingPod;
 use super::{ForecastInput, Replacement, has_daemonset};
 use crate::job::JobDisruption;
+use crate::placement::Preference;
 use crate::placement::{PlacedPod, SchedulingModel};
 use crate::pod_wait::classify_before_wait;
 use crate::wave::Wave;
-use crate::{
-    Amount, BudgetConstraint, BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text,
-};
+use crate::{BudgetKey, ClusterState, DrainOptions, NodeName, PodClass, PodRow, Text};
+use std::cell::OnceCell;
+use std::collections::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The assumed outcomes of things that cannot be predicted.
@@ -18,8 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Assumption {
     /// Whether uncertain conditions resolve favorably.
     pub recovers: bool,
-    /// Whether the scheduler spreads replacements across nodes instead of filling one node at a time.
-    pub spreads: bool,
+    pub preference: Preference,
 }
 
 /// The simulated result of evicting one pod.
@@ -42,34 +46,43 @@ pub(super) struct SimulatedPod<'a> {
     pub replacement: Replacement,
     /// Whether the pod is itself a replacement that was scheduled during the simulation.
     pub is_replacement: bool,
+    pub victims: BTreeSet<Victim>,
 }
 
 /// The simulation result for one node.
 pub(super) type SimulatedDrain<'a> = Vec<SimulatedPod<'a>>;
 
 /// The state of a drain simulation. Pods and nodes are identified by their index in `space`.
-pub(super) struct DrainSimulation<'a, 's> {
-    pub(super) input: &'s ForecastInput<'a>,
-    options: &'s DrainOptions,
+pub(super) struct DrainSimulation<'a> {
+    pub(super) input: &'a ForecastInput<'a>,
+    options: &'a DrainOptions,
     pub(super) assumptions: Assumption,
     pub(super) space: SchedulingModel<'a>,
     pub(super) budgets: BudgetModel<'a>,
-    ready: Vec<bool>,
+    pub(super) quotas: QuotaModel<'a>,
+    /// The readiness of the pods that the simulation has created or changed.
+    pub(super) ready: HashMap<usize, bool>,
     /// The reason why each stuck pod will not become Ready, by pod ID.
-    stuck: BTreeMap<usize, String>,
+    pub(super) stuck: BTreeMap<usize, String>,
     pub(super) pending: Vec<PendingPod<'a>>,
+    pub(super) starting: Vec<StartingPod<'a>>,
+    /// The Ready replacements that got a new node of their own.
+    pub(super) on_new_nodes: Vec<&'a PodRow>,
+    /// The pods that could be preempted, by the ID of the pod whose eviction leads to that.
+    pub(super) victims: BTreeMap<usize, BTreeSet<Victim>>,
+    pub(super) lowest_priority: OnceCell<i32>,
     pub(super) parked: ParkedPods<'a>,
     pub(super) replacement_outcomes: BTreeMap<usize, Replacement>,
     /// The nodes of the current wave.
     pub(super) targets: BTreeSet<usize>,
     /// Evicted pods that will not run again.
     pub(super) lost: Vec<&'a PodRow>,
-    /// The IDs of the pods created by the simulation.
-    pub(super) replacements: BTreeSet<usize>,
+    /// The IDs of the pods created by the simulation, each with that of the pod that it replaces.
+    pub(super) replacements: BTreeMap<usize, usize>,
     /// The number of pods stopped so far, by Job UID and by the UID of the original pod.
     stopped: BTreeMap<&'a Text, u32>,
     /// The number of pods that each PDB expects but that do not exist.
-    missing: BTreeMap<&'a BudgetKey, i32>,
+    pub(super) missing: BTreeMap<&'a BudgetKey, i32>,
     has_settled: bool,
     /// Whether any result depended on the recovery assumption.
     pub(super) is_uncertain: bool,
@@ -81,47 +94,20 @@ pub(super) struct DrainSimulation<'a, 's> {
 /// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave, which starts
 /// from the resulting placement. Also returns whether the result depended on the recovery assumption.
 pub(super) fn simulate<'a>(
-    input: &ForecastInput<'a>,
+    input: &'a ForecastInput<'a>,
     space: SchedulingModel<'a>,
     waves: &[Vec<NodeName>],
-    options: &DrainOptions,
+    options: &'a DrainOptions,
     assumptions: Assumption,
 ) -> (Vec<SimulatedDrain<'a>>, bool) {
-    let cluster = input.cluster;
-    let budgets = BudgetModel::new(cluster, leaving_pods(cluster, waves), assumptions);
-    let mut simulation = DrainSimulation {
-        ready: Vec::new(),
-        missing: count_missing_pods(cluster, &budgets),
-        budgets,
-        input,
-        options,
-        assumptions,
-        space,
-        stuck: BTreeMap::new(),
-        pending: Vec::new(),
-        parked: ParkedPods::default(),
-        replacement_outcomes: BTreeMap::new(),
-        targets: BTreeSet::new(),
-        lost: Vec::new(),
-        replacements: BTreeSet::new(),
-        stopped: BTreeMap::new(),
-        has_settled: false,
-        is_uncertain: false,
-        unschedulable: UnschedulableCache::default(),
-    };
-    for (id, pod) in simulation.space.pods().collect::<Vec<_>>() {
-        simulation.set_ready(id, pod.row.ready && pod.row.deleting.is_none());
-    }
+    let mut simulation =
+        DrainSimulation::new(input, space, leaving_pods(input.cluster, waves), options, assumptions);
     let mut drains = Vec::new();
     for (index, wave) in waves.iter().enumerate() {
         if index > 0 {
             simulation.uncordon_wave();
         }
-        for node_index in wave.iter().filter_map(|node| simulation.space.node_index(node)).collect::<Vec<_>>()
-        {
-            simulation.space.cordon(node_index);
-            simulation.targets.insert(node_index);
-        }
+        wave.iter().for_each(|node| simulation.cordon(node));
         drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
     }
     let is_uncertain = simulation.is_uncertain || simulation.budgets.is_uncertain;
@@ -145,17 +131,54 @@ struct DrainedPod<'a> {
     is_done: bool,
 }
 
-impl<'a> DrainSimulation<'a, '_> {
-    fn set_ready(&mut self, id: usize, is_ready: bool) {
-        if self.ready.len() <= id {
-            self.ready.resize(id + 1, false);
+impl<'a> DrainSimulation<'a> {
+    /// Starts from the observed state. `leaving` are the pods that may be removed.
+    pub(super) fn new(
+        input: &'a ForecastInput<'a>,
+        space: SchedulingModel<'a>,
+        leaving: impl IntoIterator<Item = &'a PodRow>,
+        options: &'a DrainOptions,
+        assumptions: Assumption,
+    ) -> Self {
+        let budgets = BudgetModel::new(input.cluster, leaving, assumptions);
+        Self {
+            ready: HashMap::new(),
+            missing: count_missing_pods(input.cluster, &budgets),
+            budgets,
+            quotas: QuotaModel::new(&input.inspection),
+            input,
+            options,
+            assumptions,
+            space,
+            stuck: BTreeMap::new(),
+            pending: Vec::new(),
+            starting: Vec::new(),
+            on_new_nodes: Vec::new(),
+            victims: BTreeMap::new(),
+            lowest_priority: OnceCell::new(),
+            parked: ParkedPods::default(),
+            replacement_outcomes: BTreeMap::new(),
+            targets: BTreeSet::new(),
+            lost: Vec::new(),
+            replacements: BTreeMap::new(),
+            stopped: BTreeMap::new(),
+            has_settled: false,
+            is_uncertain: false,
+            unschedulable: UnschedulableCache::default(),
         }
-        self.ready[id] = is_ready;
+    }
+
+    pub(super) fn cordon(&mut self, node: &NodeName) {
+        if let Some(index) = self.space.node_index(node) {
+            self.space.cordon(index);
+            self.targets.insert(index);
+        }
     }
 
     /// Returns `true` if the pod is Ready in the simulation.
     pub(super) fn is_ready(&self, id: usize) -> bool {
-        self.ready.get(id).copied().unwrap_or(false)
+        let Some(pod) = self.space.pod(id) else { return false };
+        self.ready.get(&id).copied().unwrap_or(pod.row.ready && pod.row.deleting.is_none())
     }
 
     fn drain(&mut self, node: &NodeName) -> SimulatedDrain<'a> {
@@ -177,8 +200,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 break;
             }
         }
-        let unscheduled: BTreeSet<usize> = self.pending.iter().map(|pending| pending.origin).collect();
-        targets.into_iter().map(|target| self.finish_pod(target, &unscheduled)).collect()
+        targets.into_iter().map(|target| self.finish_pod(target)).collect()
     }
 
     /// Uncordons the nodes of the finished wave and retries unscheduled replacements.
@@ -214,12 +236,17 @@ impl<'a> DrainSimulation<'a, '_> {
         Ok(())
     }
 
-    /// Removes a pod and queues its replacement if a controller would create one.
-    fn remove_pod(&mut self, id: usize, row: &'a PodRow) {
-        let was_ready = self.is_ready(id);
-        self.set_ready(id, false);
+    /// Removes a pod that is not replaced.
+    pub(super) fn delete(&mut self, id: usize, row: &'a PodRow) {
         self.stuck.remove(&id);
         self.space.remove(id);
+        self.quotas.release(row);
+    }
+
+    /// Removes a pod and queues its replacement if a controller would create one.
+    pub(super) fn remove_pod(&mut self, id: usize, row: &'a PodRow) {
+        let was_ready = self.is_ready(id);
+        self.delete(id, row);
         let kind = row.owner.as_ref().map(|owner| owner.kind.as_str());
         let is_replaced = row.deleting.is_some() && kind != Some("StatefulSet");
         let replacement = match kind {
@@ -227,6 +254,13 @@ impl<'a> DrainSimulation<'a, '_> {
             // Its controller already replaced it when it was deleted.
             _ if is_replaced => Replacement::None,
             _ if self.options.expects_completion(row) => Replacement::None,
+            _ if row.is_guard() || row.operator().is_some_and(|operator| operator.is_node_bound) => {
+                Replacement::Nowhere {
+                    why: "its operator recreates it only on this node".to_owned(),
+                    tied_to: row.node.clone(),
+                    returns: true,
+                }
+            }
             None => Replacement::Lost,
             Some(_) if row.runs_once() => Replacement::Lost,
             Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
@@ -240,7 +274,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 else {
                     // A terminating pod is no longer Ready, even if it was before.
                     let was_ready = was_ready || (row.deleting.is_some() && row.waiting.is_none());
-                    self.pending.push(PendingPod { origin: id, row, was_ready, reason: None });
+                    self.pending.push(PendingPod::new(id, self.input.inspection.successor(row), was_ready));
                     return;
                 };
                 failure
@@ -271,15 +305,20 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 
     /// Simulates one round of controller and scheduler activity. Returns whether anything changed.
-    fn settle(&mut self) -> bool {
+    pub(super) fn settle(&mut self) -> bool {
         let mut has_changed = false;
         if !self.has_settled {
             self.has_settled = true;
             has_changed |= self.recover();
         }
-        let released = self.parked.release(self.space.capacity_generation());
-        for pending in released.into_iter().chain(std::mem::take(&mut self.pending)) {
-            match self.schedule(&pending) {
+        let mut queue = self.parked.release(self.space.capacity_generation());
+        queue.append(&mut self.pending);
+        // A StatefulSet waits until the old pod is gone, so other replacements get ahead of its pods.
+        queue.sort_by_key(|pending| {
+            (pending.row.owner_kind() == "StatefulSet", std::cmp::Reverse(pending.row.priority))
+        });
+        for mut pending in queue {
+            match self.schedule(&mut pending) {
                 Ok(()) => has_changed = true,
                 Err(Unscheduled::Retry(why)) => self.pending.push(PendingPod { reason: why, ..pending }),
                 Err(Unscheduled::NoCapacity) => {
@@ -288,58 +327,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 Err(Unscheduled::Unknown(why)) => self.parked.park_unknown(&pending, why),
             }
         }
-        has_changed
-    }
-
-    /// Lets starting pods become Ready and recreates terminating StatefulSet pods. Returns whether anything changed.
-    fn recover(&mut self) -> bool {
-        let mut has_changed = self.create_missing_pods();
-        has_changed |= self.budgets.refresh();
-        let is_unsettled = |id: usize, row: &PodRow| row.deleting.is_some() || !self.is_ready(id);
-        let unsettled: Vec<_> = self.space.pods().filter(|(id, pod)| is_unsettled(*id, pod.row)).collect();
-        for (id, resident) in unsettled {
-            let (row, node) = (resident.row, self.space.node(resident.node_index));
-            let is_gone_soon = row.deleting.is_some() && !self.targets.contains(&resident.node_index);
-            if is_gone_soon && node.is_some_and(|node| node.is_ready()) {
-                if row.owner_kind() == "StatefulSet" && row.finalizers.is_empty() {
-                    self.remove_pod(id, row);
-                    has_changed = true;
-                }
-            } else if row.deleting.is_none() && self.budgets.covers(row) {
-                has_changed |= self.apply_health(id, row, predict_health(row, node, self.input.now));
-            }
-        }
-        let cluster = self.input.cluster;
-        // Pods whose eviction was accepted but that are not deleted yet will soon be gone or counted again.
-        for budget in self.budgets.rows().filter(|budget| !budget.disrupted.is_empty()).collect::<Vec<_>>() {
-            let is_accepted = |pod: &&PodRow| {
-                pod.deleting.is_none() && budget.disrupted.iter().any(|name| pod.key.name == *name)
-            };
-            let pods = cluster.pods().in_namespace(&budget.key.namespace);
-            for row in pods.map(|pod| &**pod).filter(is_accepted) {
-                self.budgets.record_ready(row);
-                has_changed = true;
-            }
-        }
-        for row in cluster.pods().unbound().iter().filter(|pod| pod.deleting.is_none()) {
-            if self.budgets.covers(row) && predict_health(row, None, self.input.now) == Health::Ready {
-                self.budgets.record_ready(row);
-                has_changed = true;
-            }
-        }
-        has_changed
-    }
-
-    /// Counts pods that do not exist yet as healthy if recovery is assumed. Returns whether there were any.
-    fn create_missing_pods(&mut self) -> bool {
-        self.is_uncertain |= !self.missing.is_empty();
-        if !self.assumptions.recovers {
-            return false;
-        }
-        for (key, count) in &self.missing {
-            self.budgets.add_healthy(key, *count);
-        }
-        !self.missing.is_empty()
+        self.start_pods() || has_changed
     }
 
     /// Marks a pod as Ready or stuck according to `health`. Returns whether it became Ready.
@@ -353,19 +341,12 @@ impl<'a> DrainSimulation<'a, '_> {
                 return false;
             }
         }
-        self.set_ready(id, true);
+        self.ready.insert(id, true);
         self.budgets.record_ready(row);
         true
     }
 
-    /// Places a replacement on a node and returns its ID.
-    pub(super) fn add_replacement(&mut self, row: &'a PodRow, node_index: usize) -> usize {
-        let id = self.space.add(row, node_index);
-        self.replacements.insert(id);
-        id
-    }
-
-    fn finish_pod(&mut self, target: DrainedPod<'a>, unscheduled: &BTreeSet<usize>) -> SimulatedPod<'a> {
+    fn finish_pod(&mut self, target: DrainedPod<'a>) -> SimulatedPod<'a> {
         let outcome = match (&target.class, target.is_done, target.blocked_by) {
             (PodClass::Skip(_) | PodClass::Refuse(_), ..) => PodOutcome::Stays,
             (_, false, Some(block)) => {
@@ -374,16 +355,28 @@ impl<'a> DrainSimulation<'a, '_> {
             }
             (_, _, block) => PodOutcome::Evicted(block),
         };
-        let replacement = if unscheduled.contains(&target.id) || self.parked.contains(target.id) {
-            let why = self.unschedulable_reason(target.id);
-            let (tied_to, returns) =
-                (self.space.pinned_node(target.row).cloned(), self.space.can_return_to_node(target.row));
-            Replacement::Nowhere { why, tied_to, returns }
-        } else {
-            self.replacement_outcomes.get(&target.id).cloned().unwrap_or(Replacement::None)
-        };
-        let is_replacement = self.replacements.contains(&target.id);
-        SimulatedPod { row: target.row, class: target.class, outcome, replacement, is_replacement }
+        let replacement = self.replacement_of(target.id, target.row);
+        let is_replacement = self.replacements.contains_key(&target.id);
+        let victims = self.victims.remove(&target.id).unwrap_or_default();
+        SimulatedPod { row: target.row, class: target.class, outcome, replacement, is_replacement, victims }
+    }
+
+    /// Returns what has become of the replacement of a removed pod.
+    pub(super) fn replacement_of(&mut self, id: usize, row: &'a PodRow) -> Replacement {
+        let pending = self.pending.iter().find(|pending| pending.origin == id);
+        if pending.is_none() && !self.parked.contains(id) {
+            return self.replacement_outcomes.get(&id).cloned().unwrap_or(Replacement::None);
+        }
+        let is_denied = pending.is_some_and(|pending| !pending.is_admitted);
+        let (why, row) = (self.unschedulable_reason(id), self.input.inspection.successor(row));
+        if is_denied {
+            return Replacement::CannotStart { why };
+        }
+        Replacement::Nowhere {
+            why,
+            tied_to: self.space.pinned_node(row).cloned(),
+            returns: self.space.can_return_to_node(row),
+        }
     }
 
     /// Describes each pod that must become Ready before the blocking PDB allows another disruption.
@@ -419,26 +412,4 @@ impl<'a> DrainSimulation<'a, '_> {
         }
         awaited
     }
-}
-
-/// Counts how many more pods each PDB expects than exist.
-///
-/// An integer `minAvailable` expects the existing pods, regardless of phase. Any other constraint expects the replica
-/// count of their owners.
-fn count_missing_pods<'a>(
-    cluster: &'a ClusterState,
-    budgets: &BudgetModel<'a>,
-) -> BTreeMap<&'a BudgetKey, i32> {
-    let mut missing = BTreeMap::new();
-    for budget in budgets.rows() {
-        let counts_all = matches!(budget.demand, BudgetConstraint::MinAvailable(Amount::Pods(_)));
-        let is_alive =
-            |pod: &PodRow| pod.is_active() || (!pod.is_finished() && pod.owner_kind() == "StatefulSet");
-        let covered = cluster.pods().covered_by(&budget.key).iter().filter(|pod| counts_all || is_alive(pod));
-        let alive = i32::try_from(covered.count()).unwrap_or(i32::MAX);
-        if budget.expected > alive {
-            missing.insert(&budget.key, budget.expected - alive);
-        }
-    }
-    missing
 }

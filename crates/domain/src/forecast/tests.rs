@@ -140,11 +140,14 @@ fn warns_about_lost_data_and_bare_pods() {
     let bare = PodRow { owner: None, ..pod("b", "web") };
     let result = forecast_for(&[pinned, bare], &[], &options);
     assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
-    assert_eq!(result[1].warnings, ["will not be recreated"]);
+    assert_eq!(result[1].warnings, [WarningKind::NotRecreated.with("will not be recreated")]);
     let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
     let warning =
         "all 2 Ready replicas of ReplicaSet web are on worker-1: evictions wait for Ready replacements";
-    assert_eq!(twins.into_iter().flat_map(|entry| entry.warnings).collect::<Vec<_>>(), [warning]);
+    assert_eq!(
+        twins.into_iter().flat_map(|entry| entry.warnings).map(|warning| warning.text).collect::<Vec<_>>(),
+        [warning]
+    );
 }
 
 #[test]
@@ -152,8 +155,8 @@ fn disable_eviction_warns_about_bypassed_budgets() {
     let row = budget("web", 0, 1, 1, 1);
     let options = DrainOptions { disable_eviction: true, ..DrainOptions::default() };
     let result = forecast_for(&[pod("a", "web"), pod("b", "db")], &[row], &options);
-    assert!(result[0].warnings.iter().any(|warning| warning.starts_with("bypasses PDB")), "{result:?}");
-    assert!(!result[1].warnings.iter().any(|warning| warning.contains("PDB")), "{result:?}");
+    assert!(result[0].warnings.iter().any(|warning| warning.text.starts_with("bypasses PDB")), "{result:?}");
+    assert!(!result[1].warnings.iter().any(|warning| warning.text.contains("PDB")), "{result:?}");
 }
 
 /// An independent model of the API server's PDB accounting, used as the oracle for the property test.
@@ -353,7 +356,7 @@ fn returning_pods_warn_and_lingering_pods_block() {
             result.pods[0]
                 .warnings
                 .iter()
-                .any(|warning| warning.starts_with("may be rescheduled to this node")),
+                .any(|warning| warning.text.starts_with("may be rescheduled to this node")),
             "{result:?}"
         );
     };
@@ -370,10 +373,10 @@ fn returning_pods_warn_and_lingering_pods_block() {
     finalized[0].deleting = None;
     let result = forecast_worker_1(&nodes, &finalized, &[]);
     assert_eq!(result.verdict, DrainVerdict::Finishes);
-    assert!(!result.pods[0].warnings.iter().any(|warning| warning.contains("finalizer")), "{result:?}");
+    assert!(!result.pods[0].warnings.iter().any(|warning| warning.text.contains("finalizer")), "{result:?}");
     finalized[0].grace_secs = 6 * 3600;
     let result = forecast_worker_1(&nodes, &finalized, &[]);
-    assert!(result.pods[0].warnings[0].starts_with("may take up to 6h to terminate"), "{result:?}");
+    assert!(result.pods[0].warnings[0].text.starts_with("may take up to 6h to terminate"), "{result:?}");
     let dead = [NodeRow { readiness: Readiness::Unknown, ..node("worker-1") }, node("worker-2")];
     let result = forecast_worker_1(&dead, &replicas_on("web", "worker-1", &["a"]), &[]);
     assert!(
@@ -413,7 +416,7 @@ fn volume_affinity_pins_pod_to_node() {
         "{result:?}"
     );
     assert!(
-        result.pods[0].warnings.iter().any(|warning| warning.starts_with("pinned to worker-1")),
+        result.pods[0].warnings.iter().any(|warning| warning.text.starts_with("pinned to worker-1")),
         "{result:?}"
     );
     assert!(matches!(forecast_with(None).pods[0].replacement, Replacement::Unclear { .. }));
@@ -508,4 +511,50 @@ fn later_wave_starts_from_earlier_results() {
     let gone = predict(&bare, &DrainOptions { force: true, ..DrainOptions::default() });
     assert_eq!(gone[0].verdict, DrainVerdict::Finishes, "{gone:?}");
     assert!(gone[1].verdict.is_blocked(), "{gone:?}");
+}
+
+#[test]
+fn digest_of_sixty_pods_is_short_and_leads_with_the_exposed_one() {
+    let mut pods: Vec<PodRow> = (0..60).map(|n| pod(&format!("app{n}-0"), &format!("app{n}"))).collect();
+    for pod in pods.iter_mut().step_by(3) {
+        pod.empty_dirs.push("cache".into());
+    }
+    pods[7].node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
+    let cluster = cluster(
+        &["worker-1", "worker-2"].map(|name| NodeRow { pod_capacity: None, ..node(name) }),
+        &pods,
+        &[],
+    );
+    let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
+    let ingress = crate::node::load_balancer::BalancedService {
+        name: "shop/edge".into(),
+        selector: [("app", "app41")].into(),
+        local_nodes: None,
+    };
+    let rows =
+        digest(&forecast(&forecast_input(&cluster), &["worker-1".into()], &options), &cluster, &[ingress]);
+    let rows: Vec<String> = rows.iter().map(|(label, text)| format!("{label}: {text}")).collect();
+    assert_eq!(
+        rows,
+        [
+            "Downtime: shop/app41, behind a LoadBalancer Service",
+            "Downtime: shop/app7, until worker-1 is back (pinned)",
+            "Downtime: 58 other applications without a replica elsewhere",
+            "Data lost: emptyDir of 20 pods"
+        ]
+    );
+}
+
+#[test]
+fn pods_that_an_operator_recreates_neither_complete_nor_are_lost() {
+    let mut manager = PodRow { may_exit: true, ..pod("manager", "manager") };
+    manager.labels.insert("longhorn.io/component".into(), "instance-manager".into());
+    manager.owner.as_mut().unwrap().api_version = "longhorn.io/v1beta2".into();
+    let guard = PodRow { owner: None, ..crate::pod::sample_of("openshift-etcd", "guard", "etcd-guard") };
+    for result in
+        forecast_for(&[manager, guard], &[], &DrainOptions { force: true, ..DrainOptions::default() })
+    {
+        assert!(matches!(result.replacement, Replacement::Nowhere { returns: true, .. }), "{result:?}");
+        assert_eq!(result.warning(WarningKind::Work).or(result.warning(WarningKind::NotRecreated)), None);
+    }
 }

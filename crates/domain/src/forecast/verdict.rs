@@ -135,6 +135,7 @@ pub(super) struct MergedPod<'a> {
     pub class: PodClass,
     pub expectation: Expectation,
     pub replacement: Replacement,
+    pub victims: BTreeSet<super::Victim>,
 }
 
 /// Finds replacements that landed on another drained node and were unschedulable after the second eviction, keyed by
@@ -193,7 +194,8 @@ pub(super) fn merge<'a>(
                 }
                 (other, _) => other,
             };
-            MergedPod { row: pod.row, class: pod.class.clone(), expectation, replacement }
+            let victims = all.into_iter().flat_map(|scenario| scenario.victims).collect();
+            MergedPod { row: pod.row, class: pod.class.clone(), expectation, replacement, victims }
         })
         .collect()
 }
@@ -203,10 +205,14 @@ pub(super) fn merge<'a>(
 fn describe_lag(input: &ForecastInput<'_>, block: &BlockReason) -> Option<String> {
     let BlockReason::Exhausted(key, ..) = block else { return None };
     let budget = input.cluster.budgets().get(key)?;
-    let ready =
-        input.cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()).count();
-    let is_behind = i32::try_from(ready).is_ok_and(|ready| ready > budget.healthy.max(budget.desired));
-    is_behind.then(|| format!("its status catches up with its {ready} Ready pods"))
+    uncounted_ready_pods(input.cluster, budget)
+        .map(|ready| format!("its status catches up with its {ready} Ready pods"))
+}
+
+/// Returns the number of Ready pods if it allows a disruption that the PDB's status does not show yet.
+pub(crate) fn uncounted_ready_pods(cluster: &ClusterState, budget: &crate::BudgetRow) -> Option<i32> {
+    let ready = cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()).count();
+    i32::try_from(ready).ok().filter(|ready| *ready > budget.healthy.max(budget.desired))
 }
 
 fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>]) -> Expectation {
@@ -222,17 +228,8 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
     }
     if let Some((block, awaited)) = refusals.first() {
         let budget = block.budget().cloned();
-        let row = scenarios[0].row;
-        let neighbors = input.cluster.pods().in_namespace(&row.key.namespace).map(|pod| &**pod);
-        if let BlockReason::Never(key, _) = block
-            && let Some(BudgetManager { allows, description: why, .. }) = find_budget_manager(row, neighbors)
-        {
-            match allows {
-                AllowsEviction::Automatically => return Expectation::Waits { budget: key.clone(), why },
-                AllowsEviction::Conditionally => return Expectation::Unclear { budget, why },
-                AllowsEviction::Never => return Expectation::Blocked { budget, why, helps: None },
-                AllowsEviction::PerBudget => {}
-            }
+        if let Some(expectation) = operator_expectation(input.cluster, scenarios[0].row, block) {
+            return expectation;
         }
         let why = describe_block(block, awaited);
         return if refusals.len() == scenarios.len() {
@@ -279,6 +276,35 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
     Some(Expectation::Unclear { budget: Some(budget), why: operator.describe() })
 }
 
+/// Returns the PDB that blocks `pod` wherever any replacement is scheduled, and why. This needs no simulation, so it is
+/// cheap enough for every pod of a cluster.
+pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKey, String)> {
+    let assumption = super::Assumption { recovers: true, preference: super::PREFERENCES[0] };
+    let block =
+        super::budgets::BudgetModel::new(cluster, [pod], assumption).try_evict(pod, pod.ready).err()?;
+    let is_permanent = match block {
+        BlockReason::MultipleBudgets(_) => true,
+        BlockReason::Never(..) => {
+            matches!(operator_expectation(cluster, pod, &block), None | Some(Expectation::Blocked { .. }))
+        }
+        BlockReason::Stale(_) | BlockReason::Exhausted(..) | BlockReason::Operator(..) => false,
+    };
+    Some((block.budget().filter(|_| is_permanent)?.clone(), describe_block(&block, &[])))
+}
+
+/// Returns what the pod's operator makes of a PDB that never allows an eviction, if it intervenes.
+fn operator_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason) -> Option<Expectation> {
+    let BlockReason::Never(key, _) = block else { return None };
+    let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
+    let BudgetManager { allows, description: why, .. } = find_budget_manager(pod, neighbors)?;
+    match allows {
+        AllowsEviction::Automatically => Some(Expectation::Waits { budget: key.clone(), why }),
+        AllowsEviction::Conditionally => Some(Expectation::Unclear { budget: Some(key.clone()), why }),
+        AllowsEviction::Never => Some(Expectation::Blocked { budget: Some(key.clone()), why, helps: None }),
+        AllowsEviction::PerBudget => None,
+    }
+}
+
 fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
     match block {
         BlockReason::MultipleBudgets(keys) => {
@@ -301,18 +327,16 @@ fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
 
 fn merge_replacements(scenarios: &[SimulatedPod<'_>]) -> Replacement {
     let evicted = scenarios.iter().filter(|scenario| matches!(scenario.outcome, PodOutcome::Evicted(_)));
-    let evicted: Vec<&Replacement> = evicted.map(|scenario| &scenario.replacement).collect();
+    common_replacement(&evicted.map(|scenario| &scenario.replacement).collect::<Vec<_>>())
+}
+
+/// Returns the outcome on which all scenarios agree, or an unclear one.
+pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
     let Some(first) = evicted.first() else { return Replacement::None };
     if evicted.iter().all(|other| std::mem::discriminant(*other) == std::mem::discriminant(*first)) {
         return (*first).clone();
     }
-    let reason = evicted.iter().find_map(|other| match other {
-        Replacement::Nowhere { why, .. } | Replacement::Returns { why } | Replacement::Unclear { why } => {
-            Some(why.clone())
-        }
-        _ => None,
-    });
-    Replacement::Unclear { why: reason.unwrap_or_default() }
+    Replacement::Unclear { why: evicted.iter().find_map(|other| other.why()).unwrap_or_default().to_owned() }
 }
 
 /// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going away.

@@ -142,6 +142,8 @@ gate_ids! {
     LastReplica = "last-replica", Finding, StopsYes, Always, Transient: "a replacement is Ready before the last replicas of an application are evicted";
     JobFails = "job-fails", Finding, StopsYes, Always, Transient: "no Job fails because its pod is evicted";
     BehindAnother = "behind-another", Finding, StopsYes, Always, Transient: "the earlier pods of each StatefulSet are Ready";
+    Preemption = "preemption", Finding, StopsYes, Always, Transient:
+        "no replacement preempts a pod past its PodDisruptionBudget";
     Applications = "applications", Finding, StopsYes, Always, Transient: "the applications have as many Ready pods as before";
     BackupCopy = "backup-copy", Finding, StopsYes, Always, Transient: "the backup and its copies are stored off the node";
     PodsLeft = "pods-left", Finding, StopsYes, Always, Transient: "only DaemonSet and static pods remain on the node";

@@ -74,6 +74,7 @@ mod tests {
             budget: BudgetKey { namespace: "shop".into(), name: budget.into() },
             remedy,
             targets: vec![target],
+            ready_while_cordoned: None,
             is_unsure: false,
             healthy: Some(1),
             pending: crate::remedy::PendingNodes::default(),

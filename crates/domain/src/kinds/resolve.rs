@@ -30,7 +30,7 @@ impl Resolution {
             Change::Borrow(TemporaryChange::OwnerScaled { .. } | TemporaryChange::HpaRaised { .. }) => {
                 self.remedy == Remedy::Surge
             }
-            Change::Restart(_) => self.remedy == Remedy::Restart,
+            Change::Borrow(TemporaryChange::Restarting { .. }) => self.remedy == Remedy::Restart,
             Change::OutOfService(_) => self.remedy == Remedy::OutOfService,
             Change::Return(_) => true,
             _ => false,

@@ -13,8 +13,17 @@ pub const EXCLUDED_BY_PITSTOP: &str = "pitstop";
 pub struct BalancedService {
     /// `namespace/name`.
     pub name: String,
+    pub selector: crate::Labels,
     /// With `externalTrafficPolicy: Local`, the nodes that have a ready endpoint. Otherwise any node forwards traffic.
     pub local_nodes: Option<Vec<NodeName>>,
+}
+
+impl BalancedService {
+    pub fn selects(&self, pod: &crate::PodRow) -> bool {
+        let is_in_namespace =
+            self.name.split_once('/').is_some_and(|(namespace, _)| pod.key.namespace == namespace);
+        is_in_namespace && !self.selector.is_empty() && pod.labels.contains_all(&self.selector)
+    }
 }
 
 /// What a run does about the load balancers of one node.
@@ -61,7 +70,7 @@ mod tests {
         let labeled = NodeRow { labels: [(EXCLUDE_LABEL, "")].into(), ..other.clone() };
         let service = |local: Option<&[&str]>| {
             let local_nodes = local.map(|names| names.iter().map(|name| NodeName::from(*name)).collect());
-            [BalancedService { name: "edge/gateway".into(), local_nodes }]
+            [BalancedService { name: "edge/gateway".into(), selector: crate::Labels::default(), local_nodes }]
         };
         let (none, last) = (BTreeSet::new(), Exclusion::LastNodeOf("edge/gateway"));
         assert_eq!(exclusion(&node, &service(None), &[&node, &other], &none), Exclusion::Needed);

@@ -69,6 +69,7 @@ impl<'a> AntiAffinityIndex<'a> {
     pub(super) fn excluded_domains(
         &self,
         pod: &PodRow,
+        namespaces: Option<&super::NamespaceLabels>,
         label: impl Fn(usize, &str) -> Option<&'a str>,
     ) -> BTreeSet<(&'a str, &'a str)> {
         let mut excluded = BTreeSet::new();
@@ -76,10 +77,7 @@ impl<'a> AntiAffinityIndex<'a> {
         let groups = named.chain(&self.cluster_wide).map(|group_index| &self.groups[*group_index]);
         for group in groups.filter(|group| !group.pods_by_node.is_empty()) {
             for term in group.terms {
-                let in_scope = term.everywhere
-                    || (term.namespaces.is_empty() && pod.key.namespace == *group.namespace)
-                    || term.namespaces.contains(&pod.key.namespace);
-                if in_scope && term.selector.matches(&pod.labels) {
+                if term.selects(group.namespace, pod, namespaces) {
                     let values =
                         group.pods_by_node.keys().filter_map(|node_index| label(*node_index, &term.topology));
                     excluded.extend(values.map(|value| (term.topology.as_str(), value)));

@@ -29,6 +29,19 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
+    /// Returns whether removing other pods from the node can clear the obstacle.
+    pub(super) fn is_caused_by_pods(&self) -> bool {
+        !matches!(
+            self,
+            Self::Cordoned
+                | Self::NotReady
+                | Self::Taint(_)
+                | Self::Selector
+                | Self::Volume
+                | Self::PodAffinity
+        )
+    }
+
     /// Returns a phrase that can follow a node count, such as `with insufficient CPU`.
     pub fn describe(&self) -> String {
         match self {
@@ -202,7 +215,7 @@ fn volumes_of_driver<'v>(volumes: &[&'v VolumeRow], driver: &String) -> BTreeSet
     own.map(|volume| volume.name.as_str()).collect()
 }
 
-fn check_resources(pod: &PodRow, capacity: &NodeCapacity<'_>) -> Option<Obstacle> {
+pub(super) fn check_resources(pod: &PodRow, capacity: &NodeCapacity<'_>) -> Option<Obstacle> {
     let node = capacity.row;
     if ports(pod).any(|port| capacity.load.ports.iter().any(|taken| ports_conflict(port, taken))) {
         return Some(Obstacle::Port);

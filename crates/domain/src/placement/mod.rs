@@ -12,7 +12,7 @@ use super::selector::{Requirement, Selector};
 use crate::{Labels, NodeName, NodeRow, PodRow, Text};
 pub use daemon::DaemonPlacement;
 pub use filters::{Load, Obstacle};
-pub use model::{PlacedPod, SchedulingModel};
+pub use model::{PlacedPod, Preference, SchedulingModel};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -155,20 +155,34 @@ pub struct PodTerm {
     pub selector: Selector,
     /// The namespaces that the term applies to. Empty means the pod's own.
     pub namespaces: Vec<Text>,
-    /// Whether the term applies to all namespaces. Any namespace selector is treated this way.
+    /// Whether the term has a namespace selector, and so can apply to any namespace.
     pub everywhere: bool,
+    /// That selector, unless it is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace_selector: Option<Selector>,
     pub topology: String,
 }
 
+/// The labels of each namespace, as far as they are known.
+pub type NamespaceLabels = BTreeMap<Text, Labels>;
+
 impl PodTerm {
-    /// Returns `true` if this term, declared by the pod `source`, selects `other`.
-    pub fn matches(&self, source: &PodRow, other: &PodRow) -> bool {
-        let in_scope = if self.namespaces.is_empty() {
-            source.key.namespace == other.key.namespace
+    /// Returns `true` if this term, declared by a pod in the namespace `own`, selects `other`. A namespace whose labels are
+    /// unknown matches any selector.
+    fn selects(&self, own: &Text, other: &PodRow, namespaces: Option<&NamespaceLabels>) -> bool {
+        let namespace = &other.key.namespace;
+        let is_in_scope = if self.namespaces.contains(namespace) {
+            true
+        } else if self.everywhere {
+            let labels = namespaces.and_then(|all| all.get(namespace));
+            self.namespace_selector
+                .as_ref()
+                .zip(labels)
+                .is_none_or(|(selector, labels)| selector.matches(labels))
         } else {
-            self.namespaces.contains(&other.key.namespace)
+            self.namespaces.is_empty() && namespace == own
         };
-        (self.everywhere || in_scope) && self.selector.matches(&other.labels)
+        is_in_scope && self.selector.matches(&other.labels)
     }
 }
 

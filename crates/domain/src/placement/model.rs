@@ -1,6 +1,6 @@
 //! A scheduling model for forecasts, which tracks where pods run and which nodes can fit another.
 //!
-//! It ignores preemption, scheduling preferences and the movement of unrelated pods. To scale to thousands of nodes, it
+//! It only approximates scheduling preferences, and ignores unrelated pods that move. To scale to thousands of nodes, it
 //! tracks individual pods only in the relevant namespaces and searches nodes from the emptiest or fullest one instead
 //! of testing all.
 
@@ -17,6 +17,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub struct PlacedPod<'a> {
     pub row: &'a PodRow,
     pub node_index: usize,
+}
+
+/// How the scheduler is assumed to choose among the nodes that fit a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Preference {
+    /// The node with the fewest pods of the same owner, then with the fewest pods.
+    Spread,
+    MostFreeCpu,
+    LeastFreeCpu,
 }
 
 /// All nodes, and the pods that affect the scheduling of a given set of pods.
@@ -37,6 +46,9 @@ pub struct SchedulingModel<'a> {
     by_cpu: BTreeSet<(u64, usize)>,
     volumes: HashMap<(&'a str, &'a str), Vec<&'a VolumeRow>>,
     capacity_generation: u64,
+    /// The namespaces all of whose pods are tracked.
+    tracked: BTreeSet<&'a Text>,
+    pub(crate) namespace_labels: Option<&'a super::NamespaceLabels>,
 }
 
 impl<'a> SchedulingModel<'a> {
@@ -67,16 +79,29 @@ impl<'a> SchedulingModel<'a> {
                 is_everywhere |= term.everywhere;
             }
         }
+        cluster
+            .pods()
+            .with_cross_namespace_anti_affinity()
+            .filter(|row| !row.is_finished())
+            .for_each(|row| model.track_existing(row));
         if is_everywhere {
-            cluster.pods().rows().values().for_each(|row| model.track_existing(row));
-        } else {
-            let nearby = namespaces.iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
-            nearby.for_each(|row| model.track_existing(row));
-            let far = cluster.pods().with_cross_namespace_anti_affinity();
-            far.filter(|row| !namespaces.contains(&row.key.namespace))
-                .for_each(|row| model.track_existing(row));
+            namespaces.extend(cluster.pods().all().map(|row| &row.key.namespace));
+        }
+        for namespace in namespaces {
+            model.track_namespace(cluster, namespace);
         }
         model
+    }
+
+    /// Tracks the pods of `namespace`, unless they are tracked already.
+    pub(crate) fn track_namespace(&mut self, cluster: &'a ClusterState, namespace: &'a Text) {
+        if !self.tracked.insert(namespace) {
+            return;
+        }
+        let known: BTreeSet<_> = self.pods_in(namespace).map(|(_, placed)| &placed.row.key).collect();
+        for row in cluster.pods().in_namespace(namespace).filter(|row| !known.contains(&row.key)) {
+            self.track_existing(row);
+        }
     }
 
     /// Returns `true` if the pod has volumes that count toward a per-node limit.
@@ -149,20 +174,28 @@ impl<'a> SchedulingModel<'a> {
 
     /// Places a pod on a node and returns its ID.
     pub fn add(&mut self, row: &'a PodRow, node: usize) -> usize {
+        self.occupy(row, node);
+        self.register(row, node)
+    }
+
+    fn occupy(&mut self, row: &'a PodRow, node: usize) {
         let volumes = self.volumes_of(row);
         self.update_node(node, |node| {
             node.load.add(row);
             node.attached.extend(volumes);
         });
-        self.register(row, node)
     }
 
     /// Removes a pod and frees its resources.
     pub fn remove(&mut self, id: usize) {
-        let Some(placed) = self.pods.get_mut(id).and_then(Option::take) else { return };
-        if placed.row.is_finished() {
-            return;
+        if let Some(placed) = self.lift(id) {
+            self.capacity_generation += u64::from(self.nodes[placed.node_index].is_schedulable());
         }
+    }
+
+    /// Removes a pod on trial. Returns it if it used any resources.
+    pub(crate) fn lift(&mut self, id: usize) -> Option<PlacedPod<'a>> {
+        let placed = self.pods.get_mut(id)?.take().filter(|placed| !placed.row.is_finished())?;
         let volumes = self.volumes_of(placed.row);
         self.update_node(placed.node_index, |node| {
             node.load.subtract(placed.row);
@@ -173,7 +206,29 @@ impl<'a> SchedulingModel<'a> {
             }
         });
         self.anti_affinity.remove(placed.row, placed.node_index);
-        self.capacity_generation += u64::from(self.nodes[placed.node_index].is_schedulable());
+        Some(placed)
+    }
+
+    /// Undoes [`Self::lift`].
+    pub(crate) fn put_back(&mut self, id: usize, placed: PlacedPod<'a>) {
+        self.occupy(placed.row, placed.node_index);
+        self.anti_affinity.add(placed.row, placed.node_index);
+        self.pods[id] = Some(placed);
+    }
+
+    /// Returns a tracked pod, unless it was removed.
+    pub(crate) fn pod(&self, id: usize) -> Option<PlacedPod<'a>> {
+        *self.pods.get(id)?
+    }
+
+    /// Returns the nodes that reject `pod` because of the pods that run on them.
+    pub(crate) fn crowded_nodes(&self, pod: &PodRow) -> Vec<usize> {
+        let state = self.filter_state(pod);
+        let is_crowded = |index: &usize| {
+            find_obstacle(pod, &self.nodes[*index], &state)
+                .is_some_and(|obstacle| obstacle.is_caused_by_pods())
+        };
+        (0..self.nodes.len()).filter(is_crowded).collect()
     }
 
     /// Returns a counter that increases whenever capacity is freed. Until it changes, a pod that did not fit still does
@@ -228,10 +283,12 @@ impl<'a> SchedulingModel<'a> {
     }
 
     /// Selects a node for `pod`, ignoring those in `excluded`.
-    ///
-    /// With `spreads`, prefers the node with the fewest pods of the same owner, then the fewest pods overall. Otherwise
-    /// picks the fullest node that fits.
-    pub fn select_node(&self, pod: &PodRow, spreads: bool, excluded: &BTreeSet<usize>) -> Option<usize> {
+    pub fn select_node(
+        &self,
+        pod: &PodRow,
+        preference: Preference,
+        excluded: &BTreeSet<usize>,
+    ) -> Option<usize> {
         let state = self.filter_state(pod);
         let fits = |index: &usize| {
             !excluded.contains(index) && find_obstacle(pod, &self.nodes[*index], &state).is_none()
@@ -242,9 +299,11 @@ impl<'a> SchedulingModel<'a> {
                 (0..self.nodes.len()).filter(|index| pod.tolerates_cordon && self.nodes[*index].is_cordoned);
             all.filter(fits)
         };
-        if !spreads {
+        if preference != Preference::Spread {
             let mut open = self.by_cpu.range((pod.requests.cpu_milli, 0)..).map(|(_, index)| *index);
-            return open.find(fits).or_else(|| cordoned().next());
+            let found =
+                if preference == Preference::MostFreeCpu { open.rfind(fits) } else { open.find(fits) };
+            return found.or_else(|| cordoned().next());
         }
         let mut siblings: HashMap<usize, usize> = HashMap::new();
         if let Some(owner) = &pod.owner {
@@ -273,11 +332,11 @@ impl<'a> SchedulingModel<'a> {
         nodes.iter().any(|index| find_obstacle(pod, &self.nodes[*index], &state).is_none())
     }
 
-    /// Returns `true` if the pod's current node still satisfies its affinity, tolerations and volumes.
+    /// Returns `true` if the pod's current node is large enough and satisfies its affinity, tolerations and volumes.
     pub fn can_return_to_node(&self, pod: &PodRow) -> bool {
         let own = pod.node.as_ref().and_then(|node| self.node(self.node_index(node)?));
         own.is_some_and(|node| {
-            matches_node_affinity(pod, node)
+            matches_node_affinity(pod, node) && super::filters::check_resources(pod, &NodeCapacity::new(node, super::Load::default())).is_none()
                 // Taints that Kubernetes sets automatically disappear with their cause.
                 && untolerated_taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"))
                 && self.bound_volumes(pod).iter().all(|volume| volume.is_accessible_from(node))
@@ -318,9 +377,9 @@ impl<'a> SchedulingModel<'a> {
         let all =
             self.by_namespace.keys().copied().filter(move |_| first.is_some_and(|term| term.everywhere));
         let namespaces = own.map(|_| &pod.key.namespace).into_iter().chain(named).chain(all);
-        namespaces
-            .flat_map(|namespace| self.pods_in(namespace))
-            .filter(|(_, other)| terms.iter().all(|term| term.matches(pod, other.row)))
+        namespaces.flat_map(|namespace| self.pods_in(namespace)).filter(|(_, other)| {
+            terms.iter().all(|term| term.selects(&pod.key.namespace, other.row, self.namespace_labels))
+        })
     }
 
     fn label(&self, index: usize, key: &str) -> Option<&'a str> {
@@ -329,7 +388,9 @@ impl<'a> SchedulingModel<'a> {
 
     fn filter_state<'p>(&self, pod: &'p PodRow) -> FilterState<'a, 'p> {
         let mut state = FilterState {
-            repelled: self.anti_affinity.excluded_domains(pod, |index, key| self.label(index, key)),
+            repelled: self
+                .anti_affinity
+                .excluded_domains(pod, self.namespace_labels, |index, key| self.label(index, key)),
             volumes: self.volumes_of(pod),
             bound_volumes: self.bound_volumes(pod),
             ..FilterState::default()
@@ -345,7 +406,7 @@ impl<'a> SchedulingModel<'a> {
         let nearby = rules.near.iter().map(|term| (&*term.topology, values(&rules.near, &term.topology)));
         let nearby: Vec<_> = nearby.collect();
         let is_first = nearby.iter().all(|(_, found)| found.is_empty())
-            && rules.near.iter().all(|term| term.matches(pod, pod));
+            && rules.near.iter().all(|term| term.selects(&pod.key.namespace, pod, self.namespace_labels));
         state.affinity = nearby.into_iter().map(|(key, found)| (key, (!is_first).then_some(found))).collect();
         state.spread = rules.spread.iter().map(|spread| (spread, self.spread_counts(pod, spread))).collect();
         state

@@ -3,6 +3,7 @@
 use super::class::{BlockClass, BlockFinding, Waiting};
 use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
 use super::managers::primary_role;
+use crate::forecast::{Health, predict_health};
 use crate::operators::{AllowsEviction, Release, find_budget_manager};
 use crate::text::{abbreviate, join, pluralize};
 use crate::time::format_duration;
@@ -126,7 +127,14 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     } else {
         "rolling out".into()
     };
-    finding(BlockClass::Recovering, Waiting::Helps, &brief, evidence)
+    let is_certain =
+        |pod: &CoveredPod| predict_health(&pod.row, facts.node_of(&pod.row), facts.now) == Health::Ready;
+    let waiting = if facts.pods.iter().filter(|pod| pod.is_starting()).all(is_certain) {
+        Waiting::Helps
+    } else {
+        Waiting::MayHelp
+    };
+    finding(BlockClass::Recovering, waiting, &brief, evidence)
 }
 
 fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {

@@ -6,8 +6,8 @@ use super::impact::NodeImpact;
 use super::managers::Ownership;
 use crate::change::ObjectKey;
 use crate::{
-    Amount, BudgetRow, BudgetSpec, ClusterState, NodeName, NodeRow, Operator, PodKey, PodRow, Readiness,
-    Shared, Stamp, Table, TableKind, Text,
+    Amount, BudgetRow, BudgetSpec, ClusterState, NodeRow, Operator, PodKey, PodRow, Readiness, Shared, Stamp,
+    Table, TableKind, Text,
 };
 use std::time::Duration;
 
@@ -123,16 +123,23 @@ pub struct Workload {
     pub rollout: Rollout,
     /// Whether every container has a readiness probe, so that Ready means more than started.
     pub has_probe: bool,
-    /// Whether the pods mount persistent volume claims. A `ReadWriteOnce` volume attaches to one node at a time.
-    pub mounts_claims: bool,
-    /// Whether required anti-affinity by hostname keeps the pods on separate nodes.
-    pub has_anti_affinity: bool,
+    /// The annotation that the last `kubectl rollout restart` set on the template.
+    pub restarted_at: Option<String>,
     pub autoscaler: Fetched<Option<Autoscaler>>,
     /// The UIDs of the workload and of the ReplicaSets between it and its pods.
     pub uids: Vec<Text>,
 }
 
 impl Workload {
+    /// Returns whether the status reflects the current spec, and all replicas are updated and available.
+    pub fn is_rolled_out(&self) -> bool {
+        let (rollout, desired) = (&self.rollout, self.replicas.unwrap_or(0));
+        rollout.observed >= rollout.generation
+            && rollout.replicas == desired
+            && rollout.available >= desired
+            && (self.key.kind != "Deployment" || rollout.updated == desired)
+    }
+
     /// Returns the name in kubectl's `kind/name` form, such as `deployment/web`.
     pub fn kubectl_name(&self) -> String {
         format!("{}/{}", self.key.kind.to_lowercase(), self.key.name)
@@ -163,8 +170,8 @@ pub struct BudgetFacts {
     pub is_namespace_terminating: Fetched<bool>,
     /// The minor version of the API server.
     pub server_minor: Fetched<u32>,
-    /// Other nodes on which a replacement pod fits.
-    pub candidate_nodes: Fetched<Vec<NodeName>>,
+    /// The whole cluster, in which remedies are played.
+    pub cluster: Fetched<Shared<ClusterState>>,
     /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under another PDB.
     pub peers: Vec<Shared<PodRow>>,
     /// The effect of deleting every pod on the node of the first target.
@@ -204,7 +211,7 @@ impl BudgetFacts {
             controller_lease_age: Err(unread()),
             is_namespace_terminating: Err(unread()),
             server_minor: Err(unread()),
-            candidate_nodes: Err(unread()),
+            cluster: Err(unread()),
             peers: peers.cloned().collect(),
             node_impact: Err(unread()),
         }

@@ -17,6 +17,7 @@ pub fn node(name: &str, cordoned: bool) -> NodeRow {
         name: name.into(),
         uid: format!("uid-{name}"),
         roles: vec!["worker".into()],
+        labels: [("kubernetes.io/hostname", name)].into(),
         cordoned,
         pod_capacity: None,
         ..crate::node::sample()
@@ -52,8 +53,7 @@ pub fn deployment(replicas: i32) -> Workload {
             ..Rollout::default()
         },
         has_probe: true,
-        mounts_claims: false,
-        has_anti_affinity: false,
+        restarted_at: None,
         autoscaler: Ok(None),
         uids: vec!["rs".into()],
     }
@@ -90,7 +90,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         controller_lease_age: Ok(Duration::from_secs(2)),
         is_namespace_terminating: Ok(false),
         server_minor: Ok(34),
-        candidate_nodes: Ok(vec!["worker-2".into(), "worker-3".into()]),
+        cluster: Err("not built".into()),
         peers: Vec::new(),
         node_impact: Ok(super::impact::NodeImpact::default()),
         budget,
@@ -122,4 +122,17 @@ pub fn make_unschedulable(facts: &mut BudgetFacts, index: usize) {
 /// Recomputes the allowed disruptions from the healthy and desired counts.
 pub fn recompute_allowed(facts: &mut BudgetFacts) {
     facts.budget.allowed = (facts.budget.healthy - facts.budget.desired).max(0);
+}
+
+/// Analyzes `facts` in a cluster that consists of their nodes, pods and PDB.
+pub fn analyze(facts: &BudgetFacts) -> super::Analysis {
+    let nodes = facts.nodes.iter().flat_map(crate::Table::values).cloned();
+    let mut cluster = crate::ClusterState::from_rows(
+        nodes,
+        facts.pods.iter().map(|pod| pod.row.clone()),
+        [facts.budget.clone()],
+    );
+    cluster.mark_listed(crate::TableKind::Volumes);
+    cluster.inspection.quotas = Some(Vec::new());
+    super::analyze(&BudgetFacts { cluster: Ok(cluster.into()), ..facts.clone() })
 }

@@ -67,6 +67,9 @@ pub fn data_risk(facts: &BudgetFacts, remedy: Remedy) -> Option<String> {
     if !remedy.weakens_protection() && remedy != Remedy::DeleteUnready {
         return None;
     }
+    if remedy == Remedy::Relax && is_sole_replica(facts) {
+        return None;
+    }
     if let Some(why) = facts.pods.iter().find_map(|pod| holds_data(&pod.row)) {
         return Some(format!("may cause data loss: {why}"));
     }
@@ -80,4 +83,21 @@ pub fn data_risk(facts: &BudgetFacts, remedy: Remedy) -> Option<String> {
         }
         Err(why) => Some(format!("could not check the node's other pods for data: {why}")),
     }
+}
+
+/// Whether the PDB covers the only replica of a workload that no operator manages. Such a pod is no member of a quorum,
+/// and finds its data again after a graceful eviction.
+fn is_sole_replica(facts: &BudgetFacts) -> bool {
+    let ([pod], Some(workload)) = (&facts.pods[..], facts.single_workload()) else { return false };
+    let is_managed = Operator::from_labels(&pod.row.labels).is_some()
+        || workload.ownership.operator().is_some()
+        || facts.ownership.operator().is_some();
+    let is_pinned = || {
+        facts.cluster.as_ref().is_ok_and(|cluster| {
+            crate::placement::SchedulingModel::for_pods(cluster, []).pinned_node(&pod.row).is_some()
+        })
+    };
+    let leaves_data_behind =
+        pod.row.rules.as_ref().is_some_and(|rules| !rules.host_paths.is_empty()) && !is_pinned();
+    workload.replicas == Some(1) && !is_managed && !leaves_data_behind
 }

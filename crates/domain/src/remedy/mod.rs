@@ -131,6 +131,9 @@ pub struct Resolution {
     pub is_unsure: bool,
     /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record it.
     pub healthy: Option<i32>,
+    /// The lower number of Ready pods that the forecast expects until the node is uncordoned, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready_while_cordoned: Option<i32>,
     /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that ends at once.
     #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
     pub pending: PendingNodes,
@@ -172,7 +175,8 @@ impl Analysis {
     /// pods.
     pub fn choose_all(&self, remedy: Remedy) -> Resolution {
         let chosen = self.choose(remedy);
-        let is_per_pod = matches!(remedy, Remedy::Relax | Remedy::SkipPod);
+        let is_per_pod = matches!(remedy, Remedy::Relax | Remedy::SkipPod)
+            && !self.offer(remedy).is_some_and(|offer| offer.is_single_use);
         let Some(first) = chosen.targets.first().filter(|_| is_per_pod) else { return chosen };
         let others = self.targets.iter().filter(|other| other.node == first.node && other.pod != first.pod);
         let targets = std::iter::once(first).chain(others).cloned().collect();
@@ -200,7 +204,20 @@ impl Analysis {
         let is_unsure = self.offer(remedy).is_some_and(Offer::is_uncertain);
         let healthy = Some(self.healthy);
         let pending = if remedy == Remedy::Surge { self.pending.clone() } else { PendingNodes::default() };
-        Resolution { budget: self.budget.clone(), remedy, targets, is_unsure, healthy, pending }
+        let shortfall = self
+            .offer(remedy)
+            .filter(|offer| offer.leaves_shortfall())
+            .and_then(|offer| offer.forecast.as_ref());
+        let ready_while_cordoned = shortfall.map(|forecast| forecast.ready_after);
+        Resolution {
+            budget: self.budget.clone(),
+            remedy,
+            targets,
+            is_unsure,
+            healthy,
+            ready_while_cordoned,
+            pending,
+        }
     }
 }
 

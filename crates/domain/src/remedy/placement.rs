@@ -1,14 +1,6 @@
-//! Finds the nodes that can host a PDB's pods, using the same scheduling model as the drain forecast.
+//! Finds the volumes that pin a pod to its node.
 
-use crate::placement::SchedulingModel;
-use crate::{ClusterState, NodeName, PodRow};
-
-/// Returns the nodes, other than its current one, on which `pod` fits.
-pub fn candidate_nodes(pod: &PodRow, cluster: &ClusterState) -> Vec<NodeName> {
-    let space = SchedulingModel::for_pods(cluster, [pod]);
-    let candidates = space.feasible_nodes(pod).0.into_iter().filter_map(|index| space.node(index));
-    candidates.map(|node| node.name.clone()).filter(|node| pod.node.as_ref() != Some(node)).collect()
-}
+use crate::{ClusterState, PodRow};
 
 /// Describes each volume of `pod` that no other node can access.
 pub fn pinning_volumes(pod: &PodRow, cluster: &ClusterState) -> Vec<String> {

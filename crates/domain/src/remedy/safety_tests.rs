@@ -1,5 +1,6 @@
 //! Remedies must not risk data, hide downtime, or touch another user's drain.
 
+use super::fixtures::analyze;
 use super::fixtures::{crash_pod, facts, node};
 use super::impact::NodeImpact;
 use super::*;

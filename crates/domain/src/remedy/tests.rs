@@ -1,6 +1,7 @@
 //! Tests for the remedies offered in each situation.
 
 use super::facts::Strategy;
+use super::fixtures::analyze;
 use super::fixtures::{autoscaler, crash_pod, facts, key, recompute_allowed};
 use super::*;
 use crate::budget::Amount::{self, Percent, Pods};
@@ -79,7 +80,7 @@ fn surge_checks_preconditions() {
         unmet_condition(&facts, Remedy::Surge)
     };
     assert_eq!(unmet_after(&|_| {}), "");
-    assert!(unmet_after(&|workload| workload.mounts_claims = true).contains("mount PVCs"));
+
     assert!(unmet_after(&|workload| workload.strategy = Strategy::Recreate).contains("not Recreate"));
     assert!(unmet_after(&|workload| workload.rollout.updated = 0).contains("rollout is complete"));
     assert!(
@@ -91,10 +92,8 @@ fn surge_checks_preconditions() {
     });
     assert!(stateful.contains("new member"), "{stateful}");
     let mut full = facts(MinAvailable(Pods(1)), 1);
-    full.candidate_nodes = Ok(Vec::new());
-    assert!(
-        unmet_condition(&full, Remedy::Surge).contains("no schedulable node has capacity for another pod")
-    );
+    full.pods[0].row.node_selector.insert("disk".into(), "ssd".into());
+    assert!(unmet_condition(&full, Remedy::Surge).contains("not matching node selector"));
     let mut no_targets = facts(MinAvailable(Pods(1)), 1);
     no_targets.pods[0].is_target = false;
     assert!(unmet_condition(&no_targets, Remedy::Surge).contains("cordon the node or specify a pod"));
@@ -204,11 +203,14 @@ fn overlap_rules_out_relax_and_surge() {
 }
 
 #[test]
-fn pinned_pod_is_not_deleted_or_restarted() {
+fn pinned_pod_gets_the_narrow_remedies_with_their_downtime() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     facts.pods[0].row.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
-    assert!(unmet_condition(&facts, Remedy::DeleteHealthy).contains("pinned to this node"));
-    assert!(!remedy_names(&facts).contains(&"restart"));
+    for narrow in [Remedy::Relax, Remedy::DeleteHealthy].map(|remedy| offer(&facts, remedy)) {
+        assert!(narrow.is_runnable() && narrow.leaves_shortfall(), "{narrow:?}");
+        assert_eq!(narrow.effect, "DOWNTIME until worker-1 is uncordoned");
+    }
+    assert!(!offer(&facts, Remedy::Restart).is_runnable() && !offer(&facts, Remedy::Surge).is_runnable());
 }
 
 #[test]

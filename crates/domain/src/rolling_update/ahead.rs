@@ -1,17 +1,14 @@
 //! Predicts which PDBs will block the nodes that a rolling update has not reached yet.
-//!
-//! A PDB that allows no disruption right now is normal while another node is being drained. Only one that will not recover by
-//! itself counts: it can never allow a disruption, or one of its pods is failing.
 
-use super::drain::permanent_reason;
+use super::node_forecasts::NodeForecasts;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::{NodeTracker, RollingUpdate};
 use crate::remedy::PendingNodes;
 use crate::text::{abbreviate, prefixed};
 use crate::time::format_rounded;
-use crate::{BudgetKey, BudgetRow, ClusterState, NodeName, PodKey, PodRow, Stamp, eviction};
+use crate::{BudgetKey, ClusterState, NodeName, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -19,6 +16,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BATCHED_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a new block must last while a node is being updated. A PDB's counts are briefly off when a pod is recreated.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_INSPECTED_NODES: usize = 8;
 const MAX_LISTED_NODES: usize = 3;
 
 /// A PDB that will block the drain of pending nodes unless someone intervenes.
@@ -57,11 +56,22 @@ impl ExpectedBlock {
 }
 
 /// The blocks that are expected, and those that have not lasted long enough yet.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
 pub(super) struct Outlook {
     blocks: Vec<ExpectedBlock>,
     suspects: Vec<(BudgetKey, Stamp)>,
     computed: Option<Stamp>,
+    #[serde(skip)]
+    inspected: Option<Stamp>,
+    #[serde(skip)]
+    forecasts: NodeForecasts,
+}
+
+/// Compares what is stored.
+impl PartialEq for Outlook {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.blocks, &self.suspects, self.computed) == (&other.blocks, &other.suspects, other.computed)
+    }
 }
 
 impl Outlook {
@@ -109,8 +119,13 @@ impl RollingUpdate {
         let before = std::mem::take(&mut self.outlook);
         let is_settled = before.computed.is_none() || self.active_nodes().is_empty();
         let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
-        let mut outlook = Outlook { computed: Some(now), ..Outlook::default() };
-        for block in self.find_blocks(now, cluster) {
+        let mut outlook = Outlook {
+            computed: Some(now),
+            inspected: before.inspected,
+            forecasts: before.forecasts,
+            ..Outlook::default()
+        };
+        for block in self.find_blocks(now, cluster, &mut outlook.forecasts) {
             let suspect = before.suspects.iter().find(|(budget, _)| *budget == block.budget);
             let since = suspect.map_or(now, |(_, since)| *since);
             if was_expected(&block.budget) {
@@ -135,68 +150,47 @@ impl RollingUpdate {
         self.outlook = outlook;
     }
 
-    fn find_blocks(&self, now: Stamp, cluster: &ClusterState) -> Vec<ExpectedBlock> {
-        let is_pending =
-            |node: &NodeName| self.track(node).is_some_and(|it| it.is_pending() && self.counts_node(it));
-        let mut covered = BTreeSet::new();
-        let mut found = Vec::new();
-        for budget in cluster.budgets().values() {
-            found.extend(held_nodes(budget, cluster, &is_pending, &mut covered).map(|held| (budget, held)));
-        }
-        if found.is_empty() {
-            return Vec::new();
-        }
+    fn find_blocks(
+        &self,
+        now: Stamp,
+        cluster: &ClusterState,
+        forecasts: &mut NodeForecasts,
+    ) -> Vec<ExpectedBlock> {
         let queue = self.queue(now);
-        let places: BTreeMap<&NodeName, usize> =
-            queue.iter().zip(0..).map(|(turn, at)| (&turn.track.name, at)).collect();
-        let mut blocks = Vec::new();
-        for (budget, HeldNodes { nodes, why }) in found {
-            let order: BTreeSet<usize> = nodes.iter().filter_map(|node| places.get(node).copied()).collect();
-            let Some(first) = order.first().copied() else { continue };
-            let nodes = order.iter().map(|place| queue[*place].track.name.clone()).collect();
-            let at = queue[first].expected.map(|(start, _)| start);
-            blocks.push((first, ExpectedBlock { budget: budget.key.clone(), nodes, why, at }));
+        let pending: Vec<&NodeName> = queue.iter().map(|turn| &turn.track.name).collect();
+        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), now);
+        let mut blocks: Vec<ExpectedBlock> = Vec::new();
+        let mut positions = BTreeMap::new();
+        for turn in &queue {
+            for (budget, why) in held.remove(&turn.track.name).unwrap_or_default() {
+                let position = *positions.entry(budget.clone()).or_insert(blocks.len());
+                if position == blocks.len() {
+                    blocks.push(ExpectedBlock {
+                        budget,
+                        nodes: Vec::new(),
+                        why,
+                        at: turn.expected.map(|(start, _)| start),
+                    });
+                }
+                blocks[position].nodes.push(turn.track.name.clone());
+            }
         }
-        blocks.sort_by_key(|(first, _)| *first);
-        blocks.into_iter().map(|(_, block)| block).collect()
+        blocks
     }
-}
 
-/// The pending nodes whose drain one PDB will block.
-struct HeldNodes<'a> {
-    nodes: BTreeSet<&'a NodeName>,
-    why: String,
-}
-
-/// Finds the pending nodes that `budget` will block. `covered` collects the pods of the PDBs that were already examined.
-fn held_nodes<'a>(
-    budget: &BudgetRow,
-    cluster: &'a ClusterState,
-    is_pending: &impl Fn(&NodeName) -> bool,
-    covered: &mut BTreeSet<&'a PodKey>,
-) -> Option<HeldNodes<'a>> {
-    let may_overlap = cluster.budgets_in(&budget.key.namespace).nth(1).is_some();
-    if budget.allows_disruption() && !may_overlap {
-        return None;
-    }
-    let pods = || cluster.pods().covered_by(&budget.key).iter().map(|pod| &**pod);
-    let to_evict = pods().filter(|pod| pod.needs_eviction() && eviction::is_subject_to_budgets(pod));
-    let (mut refused, mut overlapping): (Vec<&PodRow>, Vec<&PodRow>) = (Vec::new(), Vec::new());
-    for pod in to_evict.filter(|pod| pod.node.as_ref().is_some_and(is_pending)) {
-        if may_overlap && !covered.insert(&pod.key) {
-            overlapping.push(pod);
-        } else if eviction::check(pod, &[budget]).is_err() {
-            refused.push(pod);
+    /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in
+    /// [`ClusterState::inspection`].
+    pub fn take_due_inspection(&mut self, now: Stamp, cluster: &ClusterState) -> Option<Vec<PodRow>> {
+        let is_recent = self.outlook.inspected.is_some_and(|at| now.since(at) < INSPECTION_INTERVAL);
+        if self.outlook.computed.is_none() || is_recent {
+            return None;
         }
+        self.outlook.inspected = Some(now);
+        let queue = self.queue(now);
+        let pods =
+            queue.iter().take(MAX_INSPECTED_NODES).flat_map(|turn| cluster.pods().on_node(&turn.track.name));
+        let protected =
+            pods.filter(|pod| pod.needs_eviction() && cluster.budgets_covering(pod).next().is_some());
+        Some(protected.map(|pod| PodRow::clone(pod)).collect())
     }
-    let failing_pod = || {
-        let (pod, error) =
-            pods().filter(|pod| pod.is_active()).find_map(|pod| Some((pod, pod.container_error()?)))?;
-        Some(format!("allows no disruption while {} is in {error}", pod.key.name))
-    };
-    let (held, why) = match overlapping.first() {
-        Some(pod) => (&overlapping, permanent_reason(pod, budget, true, cluster)?),
-        None => (&refused, permanent_reason(refused.first()?, budget, false, cluster).or_else(failing_pod)?),
-    };
-    Some(HeldNodes { nodes: held.iter().filter_map(|pod| pod.node.as_ref()).collect(), why })
 }

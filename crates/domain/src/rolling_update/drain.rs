@@ -4,7 +4,6 @@
 //! and the API server would refuse its eviction.
 
 use crate::eviction;
-use crate::operators::{AllowsEviction, find_budget_manager};
 use crate::{BudgetKey, BudgetRow, ClusterState, NodeName, PodKey, PodRow, Stamp};
 use serde::{Deserialize, Serialize};
 
@@ -134,12 +133,12 @@ fn main_block(
 ) -> Option<BlockingBudget> {
     let blocked_count = |key: &BudgetKey| blocked.iter().filter(|(_, budget, _)| budget.key == *key).count();
     // One pod per PDB is enough to find the operator that manages it.
-    let reason = |budget: &BudgetRow, second: Option<&BudgetRow>| {
+    let reason = |budget: &BudgetRow| {
         let (pod, ..) = blocked.iter().find(|(_, other, _)| other.key == budget.key)?;
-        permanent_reason(pod, budget, second.is_some(), cluster)
+        crate::forecast::permanent_block(cluster, pod).map(|(_, why)| why)
     };
-    let (_, budget, second) = blocked.iter().max_by_key(|(_, budget, second)| {
-        let is_permanent = reason(budget, *second).is_some();
+    let (_, budget, second) = blocked.iter().max_by_key(|(_, budget, _)| {
+        let is_permanent = reason(budget).is_some();
         (is_permanent, blocked_count(&budget.key), std::cmp::Reverse(&budget.key))
     })?;
     let blocked_pods: Vec<&PodRow> =
@@ -154,24 +153,6 @@ fn main_block(
         held: blocked_pods.len() as u64,
         pods: blocked_pods.iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect(),
         since,
-        never: reason(budget, *second),
+        never: reason(budget),
     })
-}
-
-/// Returns why `budget` will never allow the eviction of `pod`, or `None` if it may. Some operators release their own PDBs.
-pub(super) fn permanent_reason(
-    pod: &PodRow,
-    budget: &BudgetRow,
-    has_second_budget: bool,
-    cluster: &ClusterState,
-) -> Option<String> {
-    if has_second_budget {
-        return Some("two PDBs cover the same pod, so eviction always fails".to_owned());
-    }
-    let reason = budget.permanent_block_reason()?;
-    let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
-    let may_be_released = find_budget_manager(pod, neighbors).is_some_and(|manager| {
-        matches!(manager.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally)
-    });
-    (!may_be_released).then_some(reason)
 }

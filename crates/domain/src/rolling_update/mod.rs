@@ -22,6 +22,7 @@ mod evidence;
 mod gaps;
 mod identity;
 mod markers;
+mod node_forecasts;
 mod observe;
 mod pace;
 mod phase;

@@ -82,7 +82,7 @@ impl RollingUpdate {
             self.refresh_baseline();
         } else {
             entries.drain(..).for_each(|entry| self.timeline.push(entry));
-            self.report_stalls(now);
+            self.report_stalls(now, cluster);
             self.end_if_finished(now);
             self.forget_if_idle(now, cluster);
         }
@@ -277,7 +277,11 @@ impl RollingUpdate {
         let is_rolling = self.is_rolling();
         // A surge node shows the new version, but what happens to it is not part of the update.
         let members = self.tracks.values().filter(|track| !track.is_extra || track.updates == 0);
-        let target = UpdateTarget::infer(&self.args, members, is_rolling);
+        let target = if self.is_rolled_back() {
+            self.aim.clone()
+        } else {
+            UpdateTarget::infer(&self.args, members, is_rolling)
+        };
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
             let text = format!("roll target: {}", target.describe());
             entries.push(TimelineEntry::new(now, TimelineEvent::Target, text));
@@ -345,6 +349,7 @@ impl RollingUpdate {
         let idle = self.idle_time(began, now);
         let has_updates = members().any(|track| track.updates > 0 || track.was_updated) || failed > 0;
         let outcome = match (waiting, failed) {
+            _ if self.is_rolled_back() => RollEnd::Stopped,
             (0, 0) if self.is_in_final_wait(now) => return,
             (0, 0) if has_updates => RollEnd::Complete,
             (0, _) if has_updates => RollEnd::Failed,

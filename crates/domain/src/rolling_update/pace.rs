@@ -131,7 +131,18 @@ impl RollingUpdate {
         let name = &track.name;
         let stall = |since, why| Stall { since, node: Some(name.clone()), budget: None, why, never: None };
         if track.phase == NodePhase::Failed {
-            return Some(stall(track.since, format!("{name} failed: {}", self.status_detail(track, now))));
+            // A tool marks a node as failed when its drain times out.
+            let block = track.load.blocking().filter(|_| track.marks.failed.is_some());
+            let why = format!(
+                "{name} failed: {}{}",
+                self.status_detail(track, now),
+                prefixed(", ", block.map(super::drain::BlockingBudget::describe))
+            );
+            return Some(Stall {
+                budget: block.map(|block| block.budget.clone()),
+                never: block.and_then(|block| block.never.clone()),
+                ..stall(track.since, why)
+            });
         }
         let may_drain = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
         if let Some(block) = track.load.blocking().filter(|_| may_drain)
@@ -211,7 +222,7 @@ impl RollingUpdate {
     }
 
     /// Adds timeline entries for new blocks and for stalls that started or cleared.
-    pub(super) fn report_stalls(&mut self, now: Stamp) {
+    pub(super) fn report_stalls(&mut self, now: Stamp, cluster: &crate::ClusterState) {
         if !self.is_live {
             return;
         }
@@ -222,7 +233,10 @@ impl RollingUpdate {
                 self.blocks.record(PdbBlock { budget, node, since: block.since, until: now });
             }
             let should_report = block.never.is_some() || now.since(block.since) >= BLOCK_REPORT_AFTER;
-            if !track.phase.is_active() || track.is_block_reported || !should_report {
+            if !(track.phase.is_active() || track.marks.failed.is_some())
+                || track.is_block_reported
+                || !should_report
+            {
                 continue;
             }
             let permanent_reason = prefixed(": ", block.never.as_ref());
@@ -235,6 +249,10 @@ impl RollingUpdate {
         let stalls = self.stalls(now);
         for name in stalls.iter().filter_map(|stall| stall.node.as_ref()) {
             if let Some(track) = self.tracks.get_mut(name) {
+                let is_marked = track.marks.at_work.is_some()
+                    || track.marks.failed.is_some()
+                    || cluster.actors.iter().any(|actor| actor.node.as_ref() == Some(name));
+                track.was_stuck |= is_marked && !track.is_single && track.load.blocking().is_some();
                 track.was_stuck |= track.is_disrupted && track.phase == NodePhase::Draining;
             }
         }

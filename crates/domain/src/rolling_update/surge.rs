@@ -92,10 +92,10 @@ impl RollingUpdate {
         let outdated = self.outdated_versions();
         for track in self.tracks.values_mut().filter(|track| track.is_extra) {
             let joined = track.arrival.map_or(track.since, |arrival| arrival.at);
-            // A surge node is drained before its removal, which happens after the other nodes are done.
+            // A surge node is drained before its removal, which happens after the other nodes are done or in a rollback.
             let (may_be_temporary, idle_since) = match self.stage {
                 RollStage::Idle => (false, joined),
-                RollStage::Rolling { .. } => (has_updates, joined),
+                RollStage::Rolling { .. } => (has_updates || self.has_surge_evidence, joined),
                 RollStage::Ended { at, .. } => (joined <= at, joined.max(at)),
             };
             let is_ordinary = if track.phase.is_unfinished() {
@@ -108,6 +108,17 @@ impl RollingUpdate {
                 (track.is_extra, track.arrival) = (false, None);
             }
         }
+    }
+
+    /// Returns whether the surge nodes with the new version were removed again before any node was changed or replaced.
+    pub(super) fn is_rolled_back(&self) -> bool {
+        let is_as_before = |track: &NodeTracker| {
+            !track.is_extra
+                && !track.is_gone
+                && track.replaces.is_none()
+                && !track.start.differs_from(&track.now)
+        };
+        self.has_surge_evidence && self.tracks.values().all(is_as_before)
     }
 
     /// Returns the kubelet versions that the update is known to replace.

@@ -112,7 +112,7 @@ pub struct NodeTracker {
     /// Whether Karpenter started the node's current or last update.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_disrupted: bool,
-    /// Whether Karpenter's drain got stuck, which is worth following even for a single node.
+    /// Whether a tool's drain got stuck, which is worth following even for a single node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_stuck: bool,
     /// Whether an autoscaler removed the node during the update without replacing it.

@@ -52,7 +52,10 @@ pub fn evaluate_rules(versions: &Versions, nodes: &[NodeName], to: Version, at: 
 /// Checks that the current component versions comply with the version skew policy.
 pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     const NAME: GateId = GateId::VersionSkew;
-    let versions = &Versions { components: components.to_vec(), ..Versions::default() };
+    // An image that is pinned by its digest alone has no version to compare.
+    let (untagged, components): (Vec<Component>, _) =
+        components.iter().cloned().partition(|it| it.version.is_empty() && it.name == "kube-proxy");
+    let versions = &Versions { components, ..Versions::default() };
     let servers = versions.version_range("kube-apiserver");
     let Some((oldest, newest)) = servers else {
         return NAME.gate(Verdict::Unknown, "API server version is unknown", at);
@@ -67,7 +70,9 @@ pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     ];
     let offenders: Vec<Offender> = gates.into_iter().flat_map(|gate| gate.offenders).collect();
     let range = if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") };
-    NAME.result(offenders, format!("API servers {range}"), at)
+    let note =
+        if untagged.is_empty() { "" } else { "; kube-proxy was not checked, because its image has no tag" };
+    NAME.result(offenders, format!("API servers {range}{note}"), at)
 }
 
 impl UpgradeChecker<'_> {

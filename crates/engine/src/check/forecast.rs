@@ -39,6 +39,8 @@ pub struct DrainForecast {
     pub stuck_attachments: BTreeSet<String>,
     pub cluster: Box<ClusterState>,
     pub inspection: Inspection,
+    /// The Services of type `LoadBalancer`, if they were needed to rank outages.
+    pub balanced: Vec<pitstop_domain::node::load_balancer::BalancedService>,
 }
 
 impl DrainForecast {
@@ -127,12 +129,13 @@ pub(crate) async fn forecast_inspecting(
         admission => admission?,
     };
     let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
-    let inspection = match early {
+    let mut inspection = match early {
         Some((rows, inspection)) if is_same_set(&rows, &pods_to_inspect(&pods, inspected, options)) => {
             inspection
         }
         _ => inspect(cluster, &pods, inspected, options).await?,
     };
+    cluster.inspect_namespaces(&mut inspection, &pods).boxed().await?;
     notes.extend_from_slice(&inspection.notes);
     let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
@@ -160,7 +163,14 @@ pub(crate) async fn forecast_inspecting(
     let simulate = |batch| pitstop_domain::forecast::forecast_in_waves(&input, batch, options);
     let nodes = waves.chunks(batch_size.max(1)).flat_map(simulate).collect();
     let inspection = input.inspection;
-    Ok(DrainForecast { nodes, notes, stuck_attachments, cluster: Box::new(state), inspection })
+    Ok(DrainForecast {
+        nodes,
+        notes,
+        stuck_attachments,
+        cluster: Box::new(state),
+        inspection,
+        balanced: Vec::new(),
+    })
 }
 
 /// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.

@@ -5,6 +5,7 @@
 use super::settings::Backends;
 use pitstop_backend::clock::now;
 use pitstop_backend::state_file::write_atomic;
+use pitstop_domain::TableKind;
 use pitstop_domain::{ClusterState, Failure, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -178,6 +179,9 @@ pub async fn observe_once(backends: &Backends) -> Result<RollingUpdate, Failure>
     state.set_budgets(budgets);
     state.set_pods(pods);
     state.actors = cluster.detect_rolling_updates().await.0;
+    state.store_result(TableKind::Volumes, cluster.list_volumes().await, |state, rows| {
+        state.volumes = rows.into_iter().collect()
+    });
     let saved = load(&settings.state_dir, &settings.context, now());
     let mut update =
         saved.filter(|saved| saved.is_rolling() && saved.is_same_cluster(&state.nodes)).unwrap_or_default();

@@ -20,7 +20,7 @@ pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     let what = format!("forecast whether each pod on {node} is evicted, stays or is blocked");
     let command = cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain);
     Step {
-        unchecked: vec!["capacity that preemption or an autoscaler would add".to_owned()],
+        unchecked: vec!["capacity that an autoscaler would add".to_owned()],
         ..Step::for_node(StepKind::Predict, node, what, command)
     }
 }

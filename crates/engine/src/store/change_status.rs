@@ -38,6 +38,10 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
             let scale = cluster.fetch_scale(owner).await;
             scale.map(|scale| if_same(scale.uid == owner.uid, ObjectReading::Count(scale.replicas)))
         }
+        TemporaryChange::Restarting { owner, .. } => {
+            let workload = cluster.fetch_workload(&owner.namespace, &owner.as_owner()).await;
+            workload.map(|workload| ObjectReading::Rollout { is_complete: workload.is_rolled_out() })
+        }
         TemporaryChange::HpaRaised { autoscaler, .. } => {
             let hpa = cluster.fetch_min_replicas(autoscaler).await;
             hpa.map(|hpa| if_same(hpa.uid == autoscaler.uid, ObjectReading::Count(hpa.min.unwrap_or(1))))

@@ -1,5 +1,6 @@
 //! The `ServiceAccount`, `RuntimeClass`, `PodSecurity` and `ResourceQuota` admission plugins, which apply to every new pod.
 
+use crate::world::quotas;
 use serde_json::Value;
 
 use crate::store::meta;
@@ -31,15 +32,23 @@ pub fn admit(store: &Store, pod: &Value) -> Result<(), Status> {
         store.get(&NAMESPACES, "", namespace).and_then(|namespace| check_security(&namespace, spec))
     };
     let denial = denial.or_else(|| {
-        store.list(&RESOURCE_QUOTAS, Some(namespace)).iter().find_map(|quota| check_quota(quota, spec))
+        // A capture lacks the LimitRanges that may supply missing requests.
+        let is_captured = || {
+            store
+                .get(&NAMESPACES, "", namespace)
+                .is_some_and(|it| it["metadata"]["annotations"][EXEMPT] == "true")
+        };
+        let check = |quota: &Value| {
+            check_quota(quota, spec).filter(|_| !is_captured()).or_else(|| quotas::excess(store, quota, pod))
+        };
+        store.list(&RESOURCE_QUOTAS, Some(namespace)).iter().find_map(|quota| check(quota))
     });
     denial.map_or(Ok(()), |message| Err(Status::forbidden(&PODS, name, &message)))
 }
 
-/// Requires every container to specify the CPU and memory that an unscoped quota limits. Usage is not tracked.
+/// Requires every container to specify the CPU and memory that an unscoped quota limits.
 fn check_quota(quota: &Value, spec: &Value) -> Option<String> {
-    let is_scoped = !quota["spec"]["scopes"].items().is_empty() || quota["spec"]["scopeSelector"].is_object();
-    let hard = quota["spec"]["hard"].as_object().filter(|_| !is_scoped)?;
+    let hard = quota["spec"]["hard"].as_object().filter(|_| !quotas::is_scoped(quota))?;
     let names = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
     let describe = |name: &str| {
         let (field, resource) = name.split_once('.').unwrap_or(("requests", name));

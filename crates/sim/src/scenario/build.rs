@@ -95,8 +95,12 @@ fn terminate_namespace(store: &Store, namespace: &NamespaceSpec) {
 pub fn create_workload(context: &Context, workload: &Workload) {
     ensure_namespace(context, &workload.namespace);
     if workload.claim && workload.kind != Kind::StatefulSet {
-        let claim =
-            attachments::bound_claim(&workload.namespace, &format!("{}-data", workload.name), &claim_spec());
+        let mut spec = claim_spec();
+        // The replicas share the claim, and are spread over the nodes.
+        if workload.replicas > 1 || workload.kind == Kind::DaemonSet {
+            spec["accessModes"] = serde_json::json!(["ReadWriteMany"]);
+        }
+        let claim = attachments::bound_claim(&workload.namespace, &format!("{}-data", workload.name), &spec);
         context.create(&PERSISTENT_VOLUME_CLAIMS, claim);
     }
     if let Some(class) = workload.priority_class.as_ref().filter(|class| !class.starts_with("system-")) {

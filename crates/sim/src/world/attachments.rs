@@ -56,7 +56,27 @@ fn has_claims(pod: &Value) -> bool {
 /// Returns the volumes that a node's non-terminal pods use.
 fn volumes_in_use(context: &Context, node: &str) -> BTreeSet<String> {
     let running = context.index.pods_on(node).filter(|pod| !is_terminal(pod));
-    running.flat_map(|pod| claimed_volumes(pod, context)).collect()
+    running
+        .filter(|pod| blocked_claim(context, pod).is_none())
+        .flat_map(|pod| claimed_volumes(pod, context))
+        .collect()
+}
+
+/// Returns a `ReadWriteOnce` volume of a pending pod that a pod on another node is using, and the name of that pod.
+pub fn blocked_claim(context: &Context, pod: &Value) -> Option<(String, String)> {
+    fn claims(pod: &Value) -> impl Iterator<Item = &str> {
+        items(pod, "/spec/volumes")
+            .iter()
+            .filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+    }
+    let namespace = text(pod, "/metadata/namespace");
+    claims(pod).filter(|_| pod["status"]["phase"] != "Running").find_map(|name| {
+let claim = context.get(&PERSISTENT_VOLUME_CLAIMS, &Key::new(namespace, name))?;
+if !matches!(items(&claim, "/spec/accessModes"), [mode] if mode == "ReadWriteOnce" || mode == "ReadWriteOncePod") { return None; }
+let mut others = context.index.pods_in(namespace).filter(|other| other["status"]["phase"] == "Running" && node_of(other) != node_of(pod));
+let holder = others.find(|other| claims(other).any(|own| own == name))?;
+Some((text(&claim, "/spec/volumeName").to_owned(), text(holder, "/metadata/name").to_owned()))
+})
 }
 
 fn attachment_name(node: &str, volume: &str) -> String {

@@ -46,6 +46,7 @@ pub struct Context {
     /// Whether an injected fault has taken all API servers down.
     pub is_api_down: bool,
     pub has_quorum: bool,
+    pub etcd: Option<crate::etcd::Ensemble>,
     /// The pods whose creation is deferred while settling.
     pub(super) pending_pods: VecDeque<PodBatch>,
     pub(super) work: WorkQueue,
@@ -75,6 +76,7 @@ impl Context {
             cluster: scenario.cluster.clone(),
             timings: scenario.timings.clone(),
             has_quorum: true,
+            etcd: None,
             pace,
             jitter_seed: scenario.jitter_seed,
             ..Self::default()
@@ -218,11 +220,15 @@ impl Context {
             self.pending_pods.push_back(PodBatch::new(pod, count));
             return Vec::new();
         }
-        if let Err(denial) = crate::api::pod_admission::admit(&self.store, &pod) {
-            self.report_denied_pod(&pod, &denial.message);
-            return Vec::new();
+        let mut created = Vec::new();
+        for pod in std::iter::repeat_n(pod, count) {
+            if let Err(denial) = crate::api::pod_admission::admit(&self.store, &pod) {
+                self.report_denied_pod(&pod, &denial.message);
+                break;
+            }
+            created.extend(self.create(&resources::PODS, pod));
         }
-        std::iter::repeat_n(pod, count).filter_map(|pod| self.create(&resources::PODS, pod)).collect()
+        created
     }
 
     /// Records a `FailedCreate` event for the owner of a pod that was not admitted, and queues the owner for a retry.

@@ -1,4 +1,4 @@
-//! Scheduler filters for resource requests, volumes, pod anti-affinity and topology spread.
+//! Scheduler filters for resource requests, host ports, volumes, pod affinity and topology spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,14 @@ use super::select::{labels, matches, matches_node};
 use crate::Object;
 use crate::store::resources::{CSI_NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 
+pub const AFFINITY_TERMS: &str = "/spec/affinity/podAffinity/requiredDuringSchedulingIgnoredDuringExecution";
+/// Stands for the namespaces that a `namespaceSelector` matches.
+pub const SELECTED_NAMESPACES: &str = "*";
 const ANTI_AFFINITY_TERMS: &str =
     "/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution";
 
 /// Parses a Kubernetes quantity into millionths of a unit. Returns 0 if the quantity is invalid.
-fn parse_micros(quantity: &Value) -> i128 {
+pub fn parse_micros(quantity: &Value) -> i128 {
     const SUFFIXES: [(&str, i128); 15] = [
         ("Ki", 1 << 10),
         ("Mi", 1 << 20),
@@ -43,10 +46,37 @@ fn parse_micros(quantity: &Value) -> i128 {
     if *factor > 0 { value * factor } else { value / -factor }
 }
 
-/// Sums the requests for `resource` over the pod's containers.
+/// Returns the most of `resource` that the pod's containers have as `requests` or `limits` at any time.
+pub fn total_amount(pod: &Value, field: &str, resource: &str) -> i128 {
+    let amount = |container: &Value| parse_micros(&container["resources"][field][resource]);
+    let (mut sidecars, mut peak) = (0, 0);
+    for container in items(pod, "/spec/initContainers") {
+        peak = peak.max(sidecars + amount(container));
+        if container["restartPolicy"] == "Always" {
+            sidecars += amount(container);
+        }
+    }
+    peak.max(sidecars + items(pod, "/spec/containers").iter().map(amount).sum::<i128>())
+}
+
 fn total_request(pod: &Value, resource: &str) -> i128 {
-    let containers = items(pod, "/spec/containers").iter();
-    containers.map(|container| parse_micros(&container["resources"]["requests"][resource])).sum()
+    total_amount(pod, "requests", resource)
+}
+
+/// Returns the entries of the containers' `ports` that bind a port of the host.
+pub fn host_ports(pod: &Value) -> impl Iterator<Item = &Value> {
+    items(pod, "/spec/containers")
+        .iter()
+        .flat_map(|container| items(container, "/ports"))
+        .filter(|port| port["hostPort"].as_u64().is_some_and(|number| number > 0))
+}
+
+pub fn ports_collide(first: &Value, second: &Value) -> bool {
+    let [protocols, addresses] = [("protocol", "TCP"), ("hostIP", "0.0.0.0")]
+        .map(|(field, default)| [first, second].map(|port| port[field].as_str().unwrap_or(default)));
+    first["hostPort"] == second["hostPort"]
+        && protocols[0] == protocols[1]
+        && (addresses[0] == addresses[1] || addresses.contains(&"0.0.0.0"))
 }
 
 /// Returns kube-scheduler's message for the first resource that `node` lacks for `pod`, or `None` if the pod fits.
@@ -55,7 +85,7 @@ pub fn insufficient_resource(
     node: &Value,
     pods_on_node: impl Fn() -> Vec<Object>,
 ) -> Option<String> {
-    let containers = items(pod, "/spec/containers").iter();
+    let containers = items(pod, "/spec/containers").iter().chain(items(pod, "/spec/initContainers"));
     let requested = containers.filter_map(|container| container["resources"]["requests"].as_object());
     let resources: BTreeSet<&str> =
         requested.flat_map(|requests| requests.keys().map(String::as_str)).collect();
@@ -142,8 +172,48 @@ pub fn anti_affinity_namespaces(pod: &Value) -> BTreeSet<String> {
 
 fn term_namespaces(term: &Value, pod: &Value) -> Vec<String> {
     let listed = items(term, "/namespaces").iter().filter_map(Value::as_str).map(str::to_owned);
-    let listed: Vec<String> = listed.collect();
+    let selected = term["namespaceSelector"].is_object().then(|| SELECTED_NAMESPACES.to_owned());
+    let listed: Vec<String> = listed.chain(selected).collect();
     if listed.is_empty() { vec![namespace(pod).to_owned()] } else { listed }
+}
+
+/// Like `term_namespaces`, with the term's selector resolved.
+fn resolve_namespaces(term: &Value, pod: &Value, context: &Context) -> Vec<String> {
+    let mut names = term_namespaces(term, pod);
+    if term["namespaceSelector"].is_object() {
+        let all = context.store.list(&crate::store::resources::NAMESPACES, None);
+        names.extend(
+            all.iter()
+                .filter(|it| matches(&term["namespaceSelector"], labels(it)))
+                .map(|it| name(it).to_owned()),
+        );
+    }
+    names
+}
+
+/// Returns the topology key of each of the pod's affinity terms, and the values that satisfy it.
+pub fn required_domains(
+    pod: &Value,
+    context: &Context,
+    nodes: &BTreeMap<String, Object>,
+) -> Vec<(String, BTreeSet<String>)> {
+    let mut required = Vec::new();
+    for term in items(pod, AFFINITY_TERMS) {
+        let (key, namespaces) = (text(term, "/topologyKey"), resolve_namespaces(term, pod, context));
+        let selects = |other: &Value| !is_terminal(other) && matches(&term["labelSelector"], labels(other));
+        let partners =
+            namespaces.iter().flat_map(|name| context.index.pods_in(name)).filter(|other| selects(other));
+        let domains: BTreeSet<String> = partners
+            .filter_map(|other| Some(labels(nodes.get(node_of(other))?)[key].as_str()?.to_owned()))
+            .collect();
+        // The first of the pods that attract each other can start anywhere.
+        let is_first =
+            domains.is_empty() && selects(pod) && namespaces.iter().any(|name| name == namespace(pod));
+        if !is_first {
+            required.push((key.to_owned(), domains));
+        }
+    }
+    required
 }
 
 /// Returns the topology domains that anti-affinity rules out for `pod`, as node label keys and values.
@@ -154,7 +224,7 @@ pub fn forbidden_domains(
     pod: &Value,
     context: &Context,
     nodes: &BTreeMap<String, Object>,
-    anti_affinity_pods: Option<&BTreeSet<Key>>,
+    anti_affinity_pods: [Option<&BTreeSet<Key>>; 2],
 ) -> BTreeSet<(String, String)> {
     let mut domains = BTreeSet::new();
     let mut add = |term: &Value, other: &Value| {
@@ -163,7 +233,7 @@ pub fn forbidden_domains(
         domains.extend(value.map(|value| (key.to_owned(), value.to_owned())));
     };
     for term in items(pod, ANTI_AFFINITY_TERMS) {
-        for term_namespace in term_namespaces(term, pod) {
+        for term_namespace in resolve_namespaces(term, pod, context) {
             for other in context.index.pods_in(&term_namespace) {
                 if !is_terminal(other) && matches(&term["labelSelector"], labels(other)) {
                     add(term, other);
@@ -172,11 +242,12 @@ pub fn forbidden_domains(
         }
     }
     let anti_affinity_pods =
-        anti_affinity_pods.into_iter().flatten().filter_map(|key| context.index.pod(key));
+        anti_affinity_pods.into_iter().flatten().flatten().filter_map(|key| context.index.pod(key));
     for other in anti_affinity_pods.filter(|other| !is_terminal(other)) {
         for term in items(other, ANTI_AFFINITY_TERMS) {
-            let is_in_scope =
-                term_namespaces(term, other).iter().any(|term_namespace| term_namespace == namespace(pod));
+            let is_in_scope = resolve_namespaces(term, other, context)
+                .iter()
+                .any(|term_namespace| term_namespace == namespace(pod));
             if is_in_scope && matches(&term["labelSelector"], labels(pod)) {
                 add(term, other);
             }
@@ -204,12 +275,18 @@ impl SpreadConstraint {
 
     fn new(rule: &Value, pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Self {
         let key = text(rule, "/topologyKey");
-        let eligible = nodes.values().filter(|node| matches_node(&pod["spec"], node));
+        let is_eligible = |node: &&Object| {
+            let is_tainted = || super::select::find_untolerated_taint(&pod["spec"], node).is_some();
+            (rule["nodeAffinityPolicy"] == "Ignore" || matches_node(&pod["spec"], node))
+                && !(rule["nodeTaintsPolicy"] == "Honor" && is_tainted())
+        };
+        let eligible = nodes.values().filter(is_eligible);
         let domains: BTreeSet<&str> = eligible.filter_map(|node| labels(node)[key].as_str()).collect();
         let mut counts: BTreeMap<String, i64> =
             domains.into_iter().map(|domain| (domain.to_owned(), 0)).collect();
         for other in context.index.pods_in(namespace(pod)) {
-            let domain = nodes.get(node_of(other)).and_then(|node| labels(node)[key].as_str());
+            let domain =
+                nodes.get(node_of(other)).filter(is_eligible).and_then(|node| labels(node)[key].as_str());
             if is_active(other)
                 && matches(&rule["labelSelector"], labels(other))
                 && let Some(count) = domain.and_then(|domain| counts.get_mut(domain))

@@ -19,6 +19,7 @@ const COMPONENT: &str = "kubelet";
 const CRASH_AFTER: Duration = Duration::from_secs(2);
 /// The maximum back-off between restarts of a crash-looping container.
 const MAX_BACK_OFF: Duration = Duration::from_mins(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The kubelets of all machines. A work queue key identifies a pod if it has a namespace, and a node otherwise.
 #[derive(Default)]
@@ -39,6 +40,7 @@ struct PodState {
     stop_at: Option<Instant>,
     /// Whether a reboot killed the containers and they have yet to be restarted.
     is_interrupted: bool,
+    awaits_volume: bool,
 }
 
 impl Controller for Kubelets {
@@ -110,6 +112,7 @@ impl Kubelets {
         }
         if context.kubelets.contains(name) {
             node_status::send_heartbeat(context, name);
+            probe_etcd(context, name);
             context.enqueue_periodic(Key::cluster(name), context.timings.lease_renew);
         }
     }
@@ -171,6 +174,14 @@ fn stage_duration(context: &Context, pod: &Value, stage: &str, default: Duration
 }
 
 fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
+    if let Some((volume, holder)) = super::attachments::blocked_claim(context, pod) {
+        let message =
+            format!("Multi-Attach error for volume {volume:?} Volume is already used by pod(s) {holder}");
+        if !std::mem::replace(&mut state.awaits_volume, true) {
+            context.record_warning(pod, "FailedAttachVolume", &message, "attachdetach-controller");
+        }
+        return context.enqueue_periodic(key.clone(), PROBE_INTERVAL);
+    }
     let after = stage_duration(context, pod, "start", context.timings.pod_start.0);
     if !is_due(context, key, &mut state.start_at, after) {
         return;
@@ -236,7 +247,30 @@ fn allocate_pod_ip(context: &Context, node: &str, pod: &Value) -> String {
     context.index.free_ip_octet(node).map(|octet| format!("{prefix}.{octet}")).unwrap_or_default()
 }
 
+/// Returns whether `pod` is the static pod of an etcd member that is stopped or hung.
+fn has_failed_member(context: &Context, pod: &Value) -> bool {
+    let Some(etcd) =
+        context.etcd.as_ref().filter(|_| is_mirror(pod) && pod["metadata"]["labels"]["component"] == "etcd")
+    else {
+        return false;
+    };
+    let node = node_of(pod);
+    etcd.nodes().iter().any(|member| member == node) && (!etcd.is_up(node) || etcd.is_hung(node))
+}
+
+/// Runs the readiness probe of the node's etcd pod.
+fn probe_etcd(context: &mut Context, node: &str) {
+    let key = Key::new("kube-system", &format!("etcd-{node}"));
+    if context.index.pod(&key).is_some_and(|pod| is_ready(pod) && has_failed_member(context, pod)) {
+        let now = context.stamp("");
+        context.modify(&PODS, &key, |pod| pods::set_ready(pod, false, &now));
+    }
+}
+
 fn make_ready(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
+    if has_failed_member(context, pod) {
+        return context.enqueue_periodic(key.clone(), PROBE_INTERVAL);
+    }
     let after = stage_duration(context, pod, "ready", context.timings.pod_ready.0);
     if is_due(context, key, &mut state.ready_at, after) {
         let now = transition_time(context, pod);

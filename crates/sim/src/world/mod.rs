@@ -27,6 +27,7 @@ mod node_status;
 pub mod nodes;
 pub mod operated;
 pub mod pods;
+pub mod quotas;
 pub mod read;
 pub mod releases;
 mod replicaset;
@@ -163,6 +164,7 @@ impl Engine {
             Box::new(leadership::Leadership::default()),
             Box::new(moves::Moves::default()),
             Box::new(releases::Releases::default()),
+            Box::new(quotas::Quotas::default()),
             Box::new(operated::Operated::default()),
         ];
         let mut engine = Self { context, controllers, script, changes: None, was_up: true };

@@ -1,6 +1,7 @@
 //! Node selection for the simulated scheduler. Applies kube-scheduler's filters to cached nodes and prefers the least
 //! loaded.
 
+use super::fit::{SELECTED_NAMESPACES, host_ports, ports_collide, required_domains};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;
 
@@ -40,6 +41,8 @@ struct Constraints<'a> {
     pod: &'a Value,
     tolerates_cordon: bool,
     forbidden_domains: BTreeSet<(String, String)>,
+    required_domains: Vec<(String, BTreeSet<String>)>,
+    ports: Vec<&'a Value>,
     volumes: Volumes,
     spreads: Vec<SpreadConstraint>,
 }
@@ -152,11 +155,14 @@ impl<'a> Constraints<'a> {
     fn for_pod(pod: &'a Value, context: &Context, cache: &NodeCache) -> Self {
         static CORDON: LazyLock<Value> =
             LazyLock::new(|| json!({ "key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule" }));
-        let anti_affinity_pods = cache.anti_affinity_pods.get(text(pod, "/metadata/namespace"));
+        let anti_affinity_pods = [text(pod, "/metadata/namespace"), SELECTED_NAMESPACES]
+            .map(|name| cache.anti_affinity_pods.get(name));
         Self {
             pod,
             tolerates_cordon: tolerates(items(pod, "/spec/tolerations"), &CORDON),
             forbidden_domains: forbidden_domains(pod, context, &cache.nodes, anti_affinity_pods),
+            required_domains: required_domains(pod, context, &cache.nodes),
+            ports: host_ports(pod).collect(),
             volumes: Volumes::for_pod(pod, context),
             spreads: SpreadConstraint::for_pod(pod, context, &cache.nodes),
         }
@@ -175,6 +181,21 @@ impl<'a> Constraints<'a> {
         }
         if !matches_node(spec, node) {
             return Some("node(s) didn't match Pod's node affinity/selector".to_owned());
+        }
+        let taken = || {
+            context
+                .index
+                .pods_on(name(node))
+                .filter(|pod| !super::read::is_terminal(pod))
+                .flat_map(|pod| host_ports(pod))
+        };
+        if self.ports.iter().any(|port| taken().any(|other| ports_collide(port, other))) {
+            return Some("node(s) didn't have free ports for the requested pod ports".to_owned());
+        }
+        if self.required_domains.iter().any(|(key, values)| {
+            labels(node)[key.as_str()].as_str().is_none_or(|value| !values.contains(value))
+        }) {
+            return Some("node(s) didn't match pod affinity rules".to_owned());
         }
         if count >= pod_capacity(node) {
             return Some("Too many pods".to_owned());

@@ -44,6 +44,7 @@ impl Controller for Scheduler {
             Ok(node) => {
                 self.unschedulable.remove(key);
                 bind(context, key, &pod, &node);
+                self.requeue_dependents(context);
                 attachments::provision_local_volumes(context, &pod, &node);
             }
             Err(reasons) => {
@@ -65,6 +66,17 @@ impl Scheduler {
             }
         } else if is_unbound(pod) && change.kind == ChangeKind::Added {
             context.enqueue(Key::of(pod));
+        }
+    }
+
+    /// Retries the pods that may have been waiting for another one to be placed.
+    fn requeue_dependents(&self, context: &mut Context) {
+        let rules = [super::fit::AFFINITY_TERMS, "/spec/topologySpreadConstraints"];
+        for key in &self.unschedulable {
+            if context.index.pod(key).is_some_and(|pod| rules.iter().any(|rule| pod.pointer(rule).is_some()))
+            {
+                context.enqueue(key.clone());
+            }
         }
     }
 

@@ -25,6 +25,7 @@ struct ClaimWire(KubeObject<ClaimSpec, ClaimStatus>);
 #[serde(rename_all = "camelCase", default)]
 struct ClaimSpec {
     volume_name: Text,
+    access_modes: Vec<Text>,
 }
 
 #[derive(Default, Deserialize)]
@@ -53,6 +54,7 @@ impl Wire for ClaimWire {
             volume: sanitize_owned(spec.volume_name),
             deleting: metadata.deletion_timestamp,
             is_lost: status.phase == "Lost",
+            is_single_node: !spec.access_modes.iter().any(|mode| mode.ends_with("Many")),
         })
     }
 }
@@ -111,6 +113,7 @@ impl Inspector<'_> {
         let Some(claim) = claim else {
             return Ok(Some(Hazard::CannotStart(format!("PersistentVolumeClaim {name} does not exist"))));
         };
+        self.single_node_claims.lock().insert(key.clone(), claim.is_single_node);
         let mut volume: Option<KubeObject<VolumeSpec>> = None;
         if !claim.volume.is_empty() && (listed.is_none() || claim.deleting.is_some()) {
             let url = path(&["api", "v1", "persistentvolumes", &claim.volume]);

@@ -10,6 +10,7 @@ use pitstop_domain::forecast::Hazard;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
 use pitstop_rows::parse_exact_milli;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -38,20 +39,32 @@ const REQUESTER_PHRASES: [&str; 14] = [
     "dryrun",
 ];
 
+/// The API server's response to a replacement pod.
+#[derive(Default)]
+pub(super) struct Admission {
+    pub hazard: Option<Hazard>,
+    /// The pod with its defaults and whatever webhooks injected.
+    pub pod: Option<Value>,
+}
+
 impl Inspector<'_> {
-    /// Returns the hazard if the API server would not admit the pod.
-    pub(super) async fn dry_run(&self, template: &Template, permitted: &BTreeSet<Scope>) -> Option<Hazard> {
-        let (namespace, pod) = (&template.namespace, template.pod.as_ref()?);
-        if !permitted.contains(&(ObjectKind::Pod, namespace.clone()))
-            || self.is_admission_slow.load(Ordering::Relaxed)
-        {
-            return None;
-        }
+    /// Asks the API server whether it would admit the pod.
+    pub(super) async fn dry_run(&self, template: &Template, permitted: &BTreeSet<Scope>) -> Admission {
+        let namespace = &template.namespace;
+        let may_send = permitted.contains(&(ObjectKind::Pod, namespace.clone()))
+            && !self.is_admission_slow.load(Ordering::Relaxed);
+        let Some(pod) = template.pod.as_ref().filter(|_| may_send) else { return Admission::default() };
         let request =
             ApiRequest::post("simulate a new pod in", namespace, core_path(namespace, &["pods"]), pod)
                 .query("dryRun", "All")
                 .with_fixed_timeout(DRY_RUN_TIMEOUT);
-        let error = self.cluster.inner.execute(&request).await.err()?;
+        match self.cluster.inner.execute(&request).await {
+            Ok(response) => Admission { hazard: None, pod: serde_json::from_slice(&response.body).ok() },
+            Err(error) => Admission { hazard: self.interpret(&error, template).await, pod: None },
+        }
+    }
+
+    async fn interpret(&self, error: &crate::Error, template: &Template) -> Option<Hazard> {
         // The body of a validation error can quote the pod, so only its field and admission messages are shown.
         let reason = match (Denial::parse(&redact(&error.message)), error.kind) {
             (Some(Denial::Webhook { name, message }), _) if message.contains("does not support dry run") => {

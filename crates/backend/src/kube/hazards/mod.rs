@@ -5,12 +5,15 @@
 
 mod claims;
 mod dry_run;
+mod new_pod;
+mod quotas;
 mod references;
 mod template;
 
 use super::Cluster;
 use crate::clock::now;
 use crate::{Error, Result};
+use dry_run::Admission;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
@@ -37,6 +40,7 @@ struct Inspector<'a> {
     unchecked: Mutex<BTreeMap<String, BTreeSet<&'static str>>>,
     /// Whether a dry run timed out, after which no more are sent.
     is_admission_slow: AtomicBool,
+    single_node_claims: Mutex<BTreeMap<(Text, Text), bool>>,
 }
 
 impl Cluster {
@@ -46,6 +50,7 @@ impl Cluster {
         let (claims, replacements) =
             futures::join!(inspector.check_claims(pods).boxed(), inspector.check_replacements(pods).boxed());
         let mut inspection = replacements?;
+        inspection.single_node_claims = inspector.single_node_claims.into_inner();
         for (pod, hazard) in claims? {
             inspection.add(&pod, hazard);
         }
@@ -70,7 +75,12 @@ impl Cluster {
 
 impl<'a> Inspector<'a> {
     fn new(cluster: &'a Cluster) -> Self {
-        Self { cluster, unchecked: Mutex::default(), is_admission_slow: AtomicBool::new(false) }
+        Self {
+            cluster,
+            unchecked: Mutex::default(),
+            single_node_claims: Mutex::default(),
+            is_admission_slow: AtomicBool::new(false),
+        }
     }
 
     async fn check_replacements(&self, pods: &[PodRow]) -> Result<Inspection> {
@@ -94,18 +104,24 @@ impl<'a> Inspector<'a> {
                 templates.push((working, template));
             }
         }
-        let hazards = self.check_templates(&templates).await?;
-        for ((group, _), hazard) in templates.iter().zip(hazards) {
-            let Some(hazard) = hazard else { continue };
+        let admissions = self.check_templates(&templates).await?;
+        for ((group, template), admission) in templates.iter().zip(admissions) {
+            let (revision, failure) = self.check_revision(group, template).await?;
             for pod in group {
-                inspection.add(&pod.key, hazard.clone());
+                let revision = revision.clone().filter(|_| template.is_newer_than(pod));
+                for hazard in admission.hazard.iter().chain(failure.iter().filter(|_| revision.is_some())) {
+                    inspection.add(&pod.key, hazard.clone());
+                }
+                inspection
+                    .new_pods
+                    .insert(pod.key.clone(), new_pod::build(pod, template, admission.pod.as_ref(), revision));
             }
         }
         Ok(inspection)
     }
 
-    /// Returns the hazard of each template, if it has one.
-    async fn check_templates(&self, templates: &[(Vec<&PodRow>, Template)]) -> Result<Vec<Option<Hazard>>> {
+    /// Checks the references and the admission of each template.
+    async fn check_templates(&self, templates: &[(Vec<&PodRow>, Template)]) -> Result<Vec<Admission>> {
         let references: BTreeSet<Reference> = templates
             .iter()
             .flat_map(|(_, template)| template.references.union(&template.pull_secrets).cloned())
@@ -125,12 +141,17 @@ impl<'a> Inspector<'a> {
             if let Some(why) =
                 template.owner_problem.as_ref().or(namespace.and_then(|object| problems.get(object)))
             {
-                return Some(Hazard::Transient(why.clone()));
+                return Admission { hazard: Some(Hazard::Transient(why.clone())), pod: None };
             }
             let missing = join(template.references.iter().filter_map(|object| problems.get(object)), "; ");
             let pull_problem = template.pull_secrets.iter().find_map(|secret| problems.get(secret));
             let warning = pull_problem.map(|problem| Hazard::Inconclusive(format!("image pull {problem}")));
-            if missing.is_empty() { admission.or(warning) } else { Some(Hazard::CannotStart(missing)) }
+            let hazard = if missing.is_empty() {
+                admission.hazard.or(warning)
+            } else {
+                Some(Hazard::CannotStart(missing))
+            };
+            Admission { hazard, pod: admission.pod }
         });
         Ok(hazards.collect())
     }
@@ -188,6 +209,10 @@ fn group_by_owner(pods: &[PodRow]) -> Vec<Vec<&PodRow>> {
             Some(group) => group.push(pod),
             None => groups.push(vec![pod]),
         }
+    }
+    // The pod with the highest ordinal is the first to get a new revision.
+    for group in groups.iter_mut().filter(|group| group[0].owner_kind() == "StatefulSet") {
+        group.sort_by_key(|pod| std::cmp::Reverse(template::ordinal(pod)));
     }
     groups.sort_by_key(|group| group[0].owner_kind() != "StatefulSet");
     groups

@@ -26,6 +26,8 @@ pub(super) struct Template {
     pub is_copy: bool,
     /// Whether the owner is a StatefulSet with `podManagementPolicy: Parallel`.
     pub is_parallel: bool,
+    /// The newest revision of a StatefulSet, and the lowest ordinal that is created from it.
+    pub update: Option<(String, u64)>,
     /// The objects that the pod needs, other than the claims of the running pod.
     pub references: BTreeSet<Reference>,
     pub pull_secrets: BTreeSet<Reference>,
@@ -53,7 +55,10 @@ impl Inspector<'_> {
         }
         let is_parallel = object["spec"]["podManagementPolicy"] == "Parallel";
         if let Some(template) = current_template(row, &object) {
-            return Ok(Some(Template { is_parallel, ..Template::new(row, owner, template) }));
+            let update = object["status"]["updateRevision"]
+                .as_str()
+                .map(|name| (pitstop_domain::text::sanitize(name), partition(&object)));
+            return Ok(Some(Template { is_parallel, update, ..Template::new(row, owner, template) }));
         }
         let url = core_path(namespace, &["pods", &row.key.name]);
         let mut pod = match self.cluster.get_opt::<Value>("read pod", &row.key, url).await {
@@ -88,8 +93,8 @@ fn current_template(row: &PodRow, owner: &Value) -> Option<Value> {
         return Some(template);
     }
     // Pods below the partition are recreated from the previous revision.
-    let ordinal: u64 = row.key.name.rsplit_once('-')?.1.parse().ok()?;
-    if ordinal < spec["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0) {
+    let is_updated = row.template_hash() == owner["status"]["updateRevision"].as_str();
+    if ordinal(row)? < partition(owner) && !is_updated {
         return None;
     }
     let claims =
@@ -104,7 +109,27 @@ fn current_template(row: &PodRow, owner: &Value) -> Option<Value> {
     Some(template)
 }
 
+pub(super) fn ordinal(row: &PodRow) -> Option<u64> {
+    row.key.name.rsplit_once('-')?.1.parse().ok()
+}
+
+/// Returns the lowest ordinal that a StatefulSet creates from its newest revision.
+fn partition(set: &Value) -> u64 {
+    let strategy = &set["spec"]["updateStrategy"];
+    // Without these settings, the controller goes by the number of old pods, which excludes the evicted one.
+    if strategy["type"] == "RollingUpdate" && strategy["rollingUpdate"].is_null() {
+        return set["status"]["currentReplicas"].as_u64().unwrap_or(0).saturating_sub(1);
+    }
+    strategy["rollingUpdate"]["partition"].as_u64().unwrap_or(0)
+}
+
 impl Template {
+    /// Returns whether a StatefulSet would recreate `row` from another revision.
+    pub(super) fn is_newer_than(&self, row: &PodRow) -> bool {
+        let (Some((revision, first)), Some(own)) = (&self.update, row.template_hash()) else { return false };
+        own != revision && ordinal(row) >= Some(*first)
+    }
+
     fn new(row: &PodRow, owner: &Owner, mut source: Value) -> Self {
         let namespace = row.key.namespace.clone();
         let spec = source.get_mut("spec").map(Value::take).unwrap_or_default();
@@ -138,6 +163,7 @@ impl Template {
             pod: Some(pod),
             is_copy: false,
             is_parallel: false,
+            update: None,
             references,
             pull_secrets,
             owner_problem: None,
@@ -150,6 +176,7 @@ impl Template {
             pod: None,
             is_copy: false,
             is_parallel: false,
+            update: None,
             references: BTreeSet::new(),
             pull_secrets: BTreeSet::new(),
             owner_problem: Some(problem),

@@ -35,10 +35,9 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         Some(Ok(analysis)) => {
             body.extend(diagnosis_lines(style, analysis, max_width));
             selected_line = body.len() + page.at;
-            count = analysis.offers.len();
-            for (index, offer) in analysis.offers.iter().enumerate() {
-                body.push(remedy_line(style, offer, index == page.at, max_width));
-            }
+            let lines = remedy_lines(style, &analysis.offers, page.at, max_width);
+            count = lines.len();
+            body.extend(lines);
             body.extend(remedy_details(style, analysis.offers.get(page.at), max_width));
             for note in &analysis.notes {
                 body.extend(wrapped_lines(style, Tone::Muted, &format!("note: {note}"), max_width));
@@ -126,6 +125,27 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         };
         let text = format!("to evict: {} on {}{more}", first.pod, first.node);
         lines.push(style.line(Tone::Muted, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
+    }
+    lines
+}
+
+/// Renders the remedies. The unavailable ones at the end share a line until the selection reaches them.
+fn remedy_lines<'a>(
+    style: &FrameStyle,
+    offers: &[Offer],
+    selected: usize,
+    max_width: usize,
+) -> Vec<Line<'a>> {
+    let available = offers.iter().rposition(|offer| offer.first_unmet().is_none()).map_or(0, |last| last + 1);
+    let (listed, folded) = offers.split_at(if selected < available { available } else { offers.len() });
+    let mut lines: Vec<_> = listed
+        .iter()
+        .enumerate()
+        .map(|(index, offer)| remedy_line(style, offer, index == selected, max_width))
+        .collect();
+    if !folded.is_empty() {
+        let names = pitstop_domain::text::join(folded.iter().map(|offer| offer.remedy), ", ");
+        lines.push(menu_line(style, (' ', "unavailable"), None, &names, false, max_width));
     }
     lines
 }

@@ -2,6 +2,7 @@
 //! family of remedies.
 
 mod manual;
+mod outcome;
 mod pods;
 mod relax;
 mod skip;
@@ -102,6 +103,12 @@ pub struct Offer {
     /// The requirement that the PDB has while it is relaxed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relaxed: Option<BudgetConstraint>,
+    /// The result of playing the remedy's steps, if it moves pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<crate::forecast::RemedyForecast>,
+    /// Whether the remedy must not be repeated for the node's other pods, because one of them would not be replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_single_use: bool,
     /// Whether the remedy would be available to a user with more RBAC permissions. A precondition names the missing one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forbidden: bool,
@@ -191,6 +198,11 @@ impl Offer {
     /// Describes what is reverted afterwards, or returns `None` if nothing is.
     pub fn undo(&self) -> Option<&str> {
         (self.restores != NO_UNDO).then_some(&self.restores)
+    }
+
+    /// Returns whether the PDB may have fewer Ready pods until the node is uncordoned.
+    pub fn leaves_shortfall(&self) -> bool {
+        self.forecast.as_ref().is_some_and(|forecast| forecast.ready_after < forecast.ready_before)
     }
 
     /// Returns the first unmet precondition.
@@ -293,14 +305,6 @@ impl<'a> Diagnosis<'a> {
             names => abbreviate(names, 1),
         };
         Offer::new(remedy, effect).require("a pod needs to be evicted", !names.is_empty(), reason)
-    }
-
-    fn capacity_condition(&self) -> Condition {
-        let description = "another node has capacity for the new pod";
-        Condition::from_fetched(description, &self.facts.candidate_nodes, |nodes| match nodes.as_slice() {
-            [] => (false, "no schedulable node has capacity for another pod".to_owned()),
-            nodes => (true, abbreviate(nodes, 1)),
-        })
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk};
 use crate::change::OUT_OF_SERVICE;
 use crate::remedy::class::BlockClass;
-use crate::remedy::detect::{STARTUP_GRACE, known_operator};
+use crate::remedy::detect::STARTUP_GRACE;
 use crate::remedy::facts::CoveredPod;
 use crate::remedy::{Remedy, kubectl};
 use crate::text::pluralize;
@@ -38,16 +38,6 @@ fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition 
     }
 }
 
-fn check_reschedulable(diagnosis: &Diagnosis<'_>) -> Condition {
-    let bound = known_operator(diagnosis.facts).filter(|(operator, _)| operator.is_node_bound);
-    let reason = match bound {
-        Some((operator, _)) => format!("{} recreates it only on this node", operator.name),
-        None if diagnosis.has(BlockClass::PinnedPod) => "it is pinned to this node".to_owned(),
-        None => String::new(),
-    };
-    Condition::check("the pod can run on another node", reason.is_empty(), reason)
-}
-
 /// Offers to delete an unready pod. This bypasses the PDB but affects no pod that is serving.
 pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let pod = diagnosis.first_target(false).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
@@ -56,22 +46,23 @@ pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .require("the pod is not Ready", true, pod.row.key.name.as_str())
         .with_condition(check_wont_recover(diagnosis, pod))
         .with_condition(check_has_controller(pod))
-        .with_condition(check_reschedulable(diagnosis))
         .with_command(kubectl::delete(&pod.row.key, Some(&pod.resource_version)))
         .with_warning("bypasses the PDB; applies only if the pod is unchanged (UID and resourceVersion)");
-    Some(offer.warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING))
+    Some(
+        offer
+            .removing(diagnosis, &[&pod.row])
+            .warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING),
+    )
 }
 
 /// Offers to delete a healthy pod, which reduces availability until its replacement is Ready.
 pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let pod = diagnosis.first_target(true).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
-    let is_down = diagnosis.is_down_without(|other| other.key == pod.row.key);
+
     let offer = diagnosis
         .eviction_offer(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
-        .downtime_if(is_down, "until the replacement is Ready")
         .with_condition(check_has_controller(pod))
-        .with_condition(check_reschedulable(diagnosis))
-        .with_condition(diagnosis.capacity_condition())
+        .removing_one(diagnosis, &pod.row)
         .with_command(kubectl::delete(&pod.row.key, None))
         .with_warning("bypasses the PDB; other replicas may be down at the same time");
     Some(add_operator_risk(diagnosis, offer))
@@ -101,10 +92,13 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
     let others = diagnosis.facts.node_impact.iter().flat_map(|impact| &impact.down);
     let down: BTreeSet<String> = own.into_iter().chain(others).map(ToString::to_string).collect();
     let down = Vec::from_iter(down).join(", ");
+    let residents = diagnosis.facts.cluster.iter().flat_map(|cluster| cluster.pods().on_node(node));
+    let removed: Vec<_> = residents.map(|pod| &**pod).filter(|pod| pod.needs_eviction()).collect();
     let offer = diagnosis
         .eviction_offer(Remedy::DisableEviction, "Deletes the node's pods, bypassing all PDBs")
         .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
-        .with_warning("bypasses all PDBs for pods on the node, not only this one");
+        .with_warning("bypasses all PDBs for pods on the node, not only this one")
+        .removing(diagnosis, &removed);
     Some(add_operator_risk(diagnosis, offer))
 }

@@ -1,6 +1,7 @@
 //! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
 use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk, expected_pods};
+use crate::forecast::RemedyStep;
 use crate::remedy::class::BlockClass;
 use crate::remedy::{Remedy, kubectl, size};
 use crate::text::join;
@@ -40,14 +41,20 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
         .with_command(revert)
         .warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING)
         .with_warning("pods that are still starting can also be evicted while the policy applies")
-        .with_undo("the policy is restored immediately after the evictions");
+        .with_undo("the policy is restored immediately after the evictions")
+        .removing(diagnosis, &unready.iter().map(|pod| &*pod.row).collect::<Vec<_>>());
     offer.conditions.extend(operator_condition(diagnosis));
     Some(offer)
 }
 
 /// Offers to relax the PDB just enough for one eviction.
 pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    let classes = [BlockClass::StructuralZero, BlockClass::AppUnhealthy, BlockClass::Uncomputed];
+    let classes = [
+        BlockClass::StructuralZero,
+        BlockClass::AppUnhealthy,
+        BlockClass::Uncomputed,
+        BlockClass::NoCapacity,
+    ];
     if !diagnosis.has_any(&classes) || diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
         return None;
     }
@@ -64,27 +71,37 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         Condition::from_fetched("the disruption controller is running", &facts.controller_lease_age, |age| {
             (age.as_secs() <= 30, format!("its lease was renewed {} ago", crate::time::format_duration(*age)))
         });
-    let is_down = target
-        .map_or(facts.healthy() == 1, |pod| diagnosis.is_down_without(|other| other.key == pod.row.key));
+
     let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));
     let mut offer = diagnosis
         .eviction_offer(
             Remedy::Relax,
             &format!("Briefly one fewer pod: {left} of {} healthy", facts.healthy()),
         )
-        .downtime_if(is_down, "until the replacement is Ready")
         .with_condition(controller)
         .with_condition(check_no_concurrent_eviction(diagnosis))
-        .with_condition(diagnosis.capacity_condition())
         .with_manager_check(&facts.ownership, field, &facts.budget.key.namespace)
         .with_commands([apply, kubectl::watch(facts)])
         .with_commands(target.map(|pod| kubectl::evict(&pod.row.key)))
         .with_command(revert)
-        .warn_if(is_down, "no pod serves traffic until the replacement is Ready")
         .with_warning("a concurrent drain could use the extra disruption")
         .with_undo("the PDB is restored immediately after the eviction");
     offer.conditions.extend(operator_condition(diagnosis));
     offer.relaxed = Some(relaxed);
+    offer = match target {
+        Some(pod) if pod.row.ready => offer.removing_one(diagnosis, &pod.row),
+        Some(pod) => offer.removing(diagnosis, &[&pod.row]),
+        None => offer,
+    };
+    if diagnosis.targets().count() > 1 {
+        let rounds: Vec<_> = diagnosis
+            .targets()
+            .flat_map(|pod| [RemedyStep::Remove(vec![&pod.row]), RemedyStep::AwaitReady(0)])
+            .collect();
+        offer.is_single_use = diagnosis
+            .play(&rounds)
+            .is_ok_and(|forecast| forecast.stall.is_some() || !forecast.preempts.is_empty());
+    }
     Some(add_operator_risk(diagnosis, offer))
 }
 

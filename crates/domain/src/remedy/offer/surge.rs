@@ -2,6 +2,8 @@
 
 use super::{Condition, Diagnosis, Met, Offer, surge_size};
 use crate::Amount;
+use crate::PodRow;
+use crate::forecast::RemedyStep;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Strategy, Workload};
 use crate::remedy::{Remedy, kubectl};
@@ -23,10 +25,9 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
     let Some(replicas) = workload.replicas.filter(|_| can_scale) else { return Some(offer) };
     let (row, surged) = (&diagnosis.facts.budget, replicas + delta);
-    let claims = if workload.mounts_claims { "its pods mount PVCs" } else { "its pods mount no PVCs" };
+    let targets: Vec<&PodRow> = diagnosis.targets().map(|pod| &*pod.row).collect();
     let count = pluralize(usize::try_from(surged).unwrap_or(0), "replica");
     offer = offer
-        .require("its pods have no persistent volumes", !workload.mounts_claims, claims)
         .require("its strategy is not Recreate", workload.strategy != Strategy::Recreate, "")
         .with_condition(check_rollout_complete(workload))
         .require(
@@ -34,7 +35,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
             row.healthy >= diagnosis.facts.expected(),
             format!("{} of {}", row.healthy, diagnosis.facts.expected()),
         )
-        .with_condition(diagnosis.capacity_condition())
+        .adding_pods(diagnosis, &surge_steps(&targets, delta), &targets)
         .with_condition(check_readiness_probe(workload))
         .with_warning(format!("the application must support running {count} at once (no singleton lock)"));
     let no_autoscaler = "no autoscaler removes the extra pods";
@@ -55,6 +56,16 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         .with_command(revert)
         .with_undo(format!("{restored} is restored when the new pod is Ready"));
     Some(offer.with_warning("the controller chooses which pod to remove on scale-down"))
+}
+
+/// Each eviction needs all extra pods. The last replacement is not awaited, because scaling down removes it.
+fn surge_steps<'a>(targets: &[&'a PodRow], delta: i32) -> Vec<RemedyStep<'a>> {
+    let Some(first) = targets.first() else { return Vec::new() };
+    let mut steps: Vec<_> = (0..delta).map(|_| RemedyStep::AddBeside(first)).collect();
+    for pod in targets {
+        steps.extend([RemedyStep::AwaitReady(delta), RemedyStep::Remove(vec![pod])]);
+    }
+    steps
 }
 
 fn min_replicas_command(autoscaler: &Autoscaler, min: Option<i32>) -> String {
@@ -99,11 +110,7 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
 fn check_rollout_complete(workload: &Workload) -> Condition {
     let rollout = &workload.rollout;
     let desired = workload.replicas.unwrap_or(0);
-    let is_deployment = workload.key.kind == "Deployment";
-    let is_complete = rollout.observed >= rollout.generation
-        && rollout.replicas == desired
-        && rollout.available >= desired
-        && (!is_deployment || rollout.updated == desired);
+    let is_complete = workload.is_rolled_out();
     let reason = if is_complete {
         format!("{desired}/{desired} updated and available")
     } else {
@@ -128,17 +135,26 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         [BlockClass::StructuralZero, BlockClass::Overlap, BlockClass::Uncomputed, BlockClass::WideSelector];
     let Ok(Some(workload)) = diagnosis.workload() else { return None };
     let is_deployment = workload.key.kind == "Deployment";
-    if !is_deployment || !diagnosis.has_any(&classes) || diagnosis.has(BlockClass::PinnedPod) {
+    if !is_deployment || !diagnosis.has_any(&classes) {
         return None;
     }
     let (strategy, reason) = check_rolling_strategy(workload);
+    let surge = match workload.strategy {
+        Strategy::Rolling { surge, .. } => {
+            usize::try_from(surge.resolve(workload.replicas.unwrap_or(0))).unwrap_or(0)
+        }
+        _ => 0,
+    };
+    let steps = diagnosis.targets().next().map(|pod| RemedyStep::Roll { pod: &pod.row, surge });
+    let replaced: Vec<&PodRow> =
+        diagnosis.facts.pods.iter().map(|pod| &*pod.row).filter(|pod| workload.owns(pod)).collect();
     let namespace = &workload.key.namespace;
     let mut offer = diagnosis
         .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
         .require("the rollout adds a pod before removing one", strategy, reason)
         .with_condition(check_rollout_complete(workload))
         .require("its rollout is not paused", !workload.rollout.is_paused, "")
-        .with_condition(diagnosis.capacity_condition())
+        .adding_pods(diagnosis, steps.as_slice(), &replaced)
         .with_condition(check_readiness_probe(workload))
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
         .with_command(kubectl::rollout_status(workload))
@@ -149,8 +165,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         let owner = format!("{} {}", operator.kind, operator.name);
         offer.conditions.push(Condition::new("no operator manages the pod template", Met::Unknown, owner));
     }
-    let warning = "its pods cannot share a node, so the rollout stalls if no node is free";
-    Some(offer.warn_if(workload.has_anti_affinity, warning))
+    Some(offer.with_undo("a rollout that does not complete is rolled back"))
 }
 
 /// Returns whether the effective `maxSurge` is at least 1 and `maxUnavailable` is 0, with an explanation. As in

@@ -380,3 +380,41 @@ fn large_cluster_defers_changes_without_losing_them() {
     sim.observe();
     assert!(!sim.rolling_update.would_miss_change(&sim.cluster, &removal));
 }
+
+#[test]
+fn rollback_ends_the_update_with_no_node_missing() {
+    let mut sim = Simulation::new(0, 2);
+    for name in ["new-1", "new-2"] {
+        sim.join(node(name), NEW_VERSION);
+    }
+    for name in ["worker-1", "worker-2"] {
+        sim.cordon(name, "provider");
+    }
+    sim.advance(60);
+    for name in ["worker-1", "worker-2"] {
+        sim.uncordon(name);
+    }
+    for name in ["new-1", "new-2"] {
+        sim.delete_drained(name);
+    }
+    sim.advance(5);
+    assert_eq!((sim.outcome(), sim.rolling_update.progress()), (Some(RollEnd::Stopped), (0, 2)));
+    assert!(!sim.rolling_update.has_succeeded() && sim.rolling_update.in_phase(NodePhase::Down).is_empty());
+}
+
+#[test]
+fn blocked_node_with_any_tools_marker_is_an_update() {
+    for mark in [
+        "machine-config operator: working",
+        "machine-config operator: degraded",
+        "KubeOne: upgrade in progress",
+    ] {
+        let mut sim = Simulation::new(0, 3);
+        sim.set_budget(3, 3, 0);
+        sim.mark("worker-1", mark);
+        sim.cordon("worker-1", "operator");
+        sim.advance(15);
+        assert!(sim.rolling_update.is_roll(), "{mark}");
+        assert!(sim.rolling_update.stalls(sim.now)[0].budget.is_some(), "{mark}");
+    }
+}

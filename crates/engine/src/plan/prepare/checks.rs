@@ -196,10 +196,15 @@ async fn predict(
     if !is_drained(plan) {
         return Ok((None, None));
     }
-    Ok(match forecast_roll(backends, plan).await? {
-        Some(roll) => (Some(roll.forecast), Some(roll.estimate)),
-        None => (Some(forecast(&backends.cluster, &plan.nodes, &plan.drain).await?), None),
-    })
+    let (mut forecast, estimate) = match forecast_roll(backends, plan).await? {
+        Some(roll) => (roll.forecast, Some(roll.estimate)),
+        None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None),
+    };
+    if forecast.pods().any(|pod| pod.warning(pitstop_domain::forecast::WarningKind::Outage).is_some()) {
+        // They affect only the order in which outages are listed.
+        forecast.balanced = backends.cluster.list_load_balancers().await.unwrap_or_default();
+    }
+    Ok((Some(forecast), estimate))
 }
 
 /// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings stop `--yes`.

@@ -110,7 +110,7 @@ impl PodDrain {
 
     /// Returns whether the pod is unfinished and has no owner to recreate it.
     pub(super) fn is_unmanaged(&self) -> bool {
-        self.row.owner.is_none() && !self.row.is_finished()
+        self.row.owner.is_none() && !self.row.is_finished() && !self.row.is_guard()
     }
 
     /// Returns whether the pod's class allows evicting it.

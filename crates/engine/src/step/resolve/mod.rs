@@ -13,7 +13,9 @@ mod read;
 mod recovery;
 mod relax;
 pub mod remote;
+mod restart;
 mod skip_node;
+mod stall;
 mod surge;
 mod temporary;
 mod wait;
@@ -55,11 +57,13 @@ pub async fn diagnose_budget(
 }
 
 async fn load_facts(cluster: &Cluster, budget: &BudgetKey, pods: &[String]) -> Result<BudgetFacts, Failure> {
-    fetch_budget_facts(cluster, budget, pods).await.map_err(|error| match error.kind {
+    let mut facts = fetch_budget_facts(cluster, budget, pods).await.map_err(|error| match error.kind {
         // Lookup errors already carry a complete message.
         FailureKind::NotFound if error.op == read::LOOKUP_OP => Failure::new(error.kind, error.message),
         _ => error.into(),
-    })
+    })?;
+    read::inspect_replacements(cluster, &mut facts).boxed().await?;
+    Ok(facts)
 }
 
 /// Diagnoses a PDB for display, even if none of its pods has to move yet.
@@ -123,6 +127,11 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     let remedy = resolution.remedy;
     ctx.set_status("reading the PDB, its pods and their owners");
     let facts = fetch_facts(ctx).await?;
+    let inspect = || async {
+        let mut facts = facts.clone();
+        read::inspect_replacements(ctx.cluster(), &mut facts).boxed().await.map(|()| facts)
+    };
+    let facts = ctx.retry("checking the replacement pods", inspect).await?;
     let analysis = analyze_for_user(ctx.cluster(), &facts).boxed().await;
     let items: Vec<String> =
         analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
@@ -137,7 +146,14 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
             if resolution.targets.len() == 1 { "the pod was" } else { "the pods were" }
         )));
     }
-    check_preconditions(&analysis, remedy)
+    let outcome = check_preconditions(&analysis, remedy)?;
+    match analysis.offer(remedy) {
+        Some(offer) if offer.leaves_shortfall() && resolution.ready_while_cordoned.is_none() => {
+            Err(failure!(Denied, "the impact of {remedy} has changed since it was chosen: {}", offer.effect)
+                .with_hint(format!("review it with {}", cmd!("pitstop plan resolve {}", resolution.budget))))
+        }
+        _ => Ok(outcome),
+    }
 }
 
 /// Checks the preconditions of `remedy`, with a warning for any that cannot be determined.
@@ -170,6 +186,10 @@ pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
         let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
         return temporary::revert_all(ctx, result).await;
     }
+    if let Some(change) = restart::find_active(ctx).boxed().await? {
+        let result = with_remedy_timeout(ctx, restart::finish(ctx, &change).boxed()).await;
+        return temporary::revert_all(ctx, result).await;
+    }
     // Revert the changes of an earlier attempt first. Each change records the original value, so a second one stacked
     // on top could not be reverted.
     temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
@@ -194,7 +214,7 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
     let future = match remedy {
         Remedy::Wait => wait::wait_for_disruption(ctx).boxed(),
         Remedy::Surge => surge::surge(ctx).boxed(),
-        Remedy::Restart => surge::restart_rollout(ctx).boxed(),
+        Remedy::Restart => restart::restart_rollout(ctx).boxed(),
         Remedy::AllowUnhealthy => relax::allow_unhealthy(ctx).boxed(),
         Remedy::Relax => relax::relax_and_evict(ctx).boxed(),
         Remedy::DeleteUnready => eviction::delete_unready(ctx).boxed(),

@@ -5,10 +5,11 @@
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::PodRow;
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use pitstop_domain::remedy::impact::NodeImpact;
 use pitstop_domain::remedy::managers::Ownership;
-use pitstop_domain::remedy::placement::{candidate_nodes, pinning_volumes};
+use pitstop_domain::remedy::placement::pinning_volumes;
 use pitstop_domain::{
     Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, FailureKind, Readiness, Shared,
     TableKind, UnhealthyPolicy,
@@ -54,19 +55,25 @@ pub async fn fetch_budget_facts(
     }
     facts.workloads = fetch_workloads(cluster, key, &facts.pods).await.map_err(error_message);
     let has_full_state = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
-    let sample = facts.pods.iter().find(|pod| pod.is_target).or(facts.pods.first());
+
     // The same choice of node as in the offer, which skips pods that are already terminating.
     let target = facts.targets().find(|pod| pod.row.deleting.is_none());
     let node = target.into_iter().chain(&facts.pods).find_map(|pod| pod.row.node.as_ref());
     let impact =
         has_full_state.clone().map(|()| node.map(|node| NodeImpact::of(node, &state)).unwrap_or_default());
-    facts.candidate_nodes = match sample {
-        Some(sample) => has_full_state.map(|()| candidate_nodes(&sample.row, &state)),
-        None => Ok(Vec::new()),
-    };
+    facts.cluster = has_full_state.map(|()| state.into());
     facts.node_impact = impact;
     fetch_resource_versions(cluster, &mut facts).await?;
     Ok(facts)
+}
+
+/// Reads what the forecast of a remedy needs to know about the replacements of the PDB's pods.
+pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
+    let pods: Vec<PodRow> = facts.pods.iter().map(|pod| PodRow::clone(&pod.row)).collect();
+    if let Ok(state) = &mut facts.cluster {
+        state.inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?.into();
+    }
+    Ok(())
 }
 
 /// Fetches the cluster state and reports whether it includes the pods of all namespaces.
@@ -78,8 +85,8 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
     let (volumes, slots) = futures::join!(cluster.list_volumes(), cluster.list_csi_nodes());
     let mut state = ClusterState::default();
     state.store_result(TableKind::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());
-    state.volumes = volumes.unwrap_or_default().into_iter().collect();
-    state.slots = slots.unwrap_or_default().into_iter().collect();
+    state.store_result(TableKind::Volumes, volumes, |state, rows| state.volumes = rows.into_iter().collect());
+    state.store_result(TableKind::Slots, slots, |state, rows| state.slots = rows.into_iter().collect());
     state.set_budgets(budgets?);
     let has_all_pods = pods.as_ref().map(drop).map_err(ToString::to_string);
     state.set_pods(match pods {

@@ -30,7 +30,7 @@ pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
     for (index, target) in targets.iter().enumerate() {
         if index > 0 {
             temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
-            if let Outcome::Warned(message) = wait::wait_for_recovery(ctx).await? {
+            if let Outcome::Warned(message) = super::recovery::wait_for_recovery(ctx).await? {
                 let remaining = pluralize(targets.len() - index, "pod");
                 return Err(failure!(Timeout, "{remaining} not evicted: {message}").with_causes(messages));
             }

@@ -1,20 +1,14 @@
-//! Remedies that add pods temporarily.
-//!
-//! A surge scales the owner up (or raises its autoscaler's minimum), evicts the targets and scales back down. A rollout
-//! restart has the owner replace all of its pods instead.
+//! The surge remedy, which scales the owner up or raises its autoscaler's minimum, evicts the targets and scales back down.
 
+use super::stall::Stall;
 use super::wait::{self, BudgetCheck};
 use super::{WAIT_TIMEOUT, ahead, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
-use pitstop_backend::clock::{now, rfc3339};
 use pitstop_domain::change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, CoveredPod, Workload};
 use pitstop_domain::remedy::{BudgetFacts, analyze};
 use pitstop_domain::text::pluralize;
-use pitstop_domain::{
-    BudgetRow, Change, Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange, cmd,
-};
-use tokio::time::Instant;
+use pitstop_domain::{BudgetRow, Change, Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange};
 
 /// Returns the workload that owns the targets, or the PDB's only workload.
 pub(super) fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
@@ -54,16 +48,21 @@ pub(super) async fn resume(ctx: &StepContext, temporary: &TemporaryChange) -> St
     move_targets(ctx, &fetch_facts(ctx).await?, temporary).await
 }
 
-/// Evicts the targets that still exist, and waits until all pods of the PDB are Ready.
+/// Evicts the targets that still exist, and waits until the original number of pods is Ready.
 async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &TemporaryChange) -> StepResult {
-    let Resolution { budget: key, targets, pending, .. } = planned_resolution(ctx)?;
-    let ensure_intact = || ensure_surge_intact(ctx, temporary);
+    let Resolution { budget: key, targets, pending, healthy, .. } = planned_resolution(ctx)?;
+    let stall = Stall::new(ctx);
+    let ensure_intact = || async {
+        stall.report("waiting for the new pods to become Ready".to_owned()).await;
+        ensure_surge_intact(ctx, temporary).await
+    };
     // The update itself evicts the pods of the nodes that it has not reached.
     let is_due =
         |pod: &CoveredPod| pending.is_empty() || facts.node_of(&pod.row).is_some_and(|node| node.cordoned);
     for target in targets.iter().filter(|target| facts.pod(&target.pod).is_some_and(is_due)) {
         wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, wait::check_disruption_allowed, ensure_intact)
-            .await?;
+            .await
+            .map_err(|failure| stall.explain(failure))?;
         let message = eviction::evict(ctx, target).await?;
         ctx.note(message).await;
         eviction::wait_for_deletion(ctx, target).await?;
@@ -73,25 +72,20 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
     } else {
         Box::pin(ahead::keep_surge(ctx, temporary)).await?
     };
-    // The PDB may count pods on a dead node, which never become Ready.
-    let replicas = match temporary {
-        TemporaryChange::OwnerScaled { ours, .. } | TemporaryChange::HpaRaised { ours, .. }
-            if facts.stranded() > 0 =>
-        {
-            Some(*ours)
-        }
-        _ => None,
-    };
+    // The last replacement may not fit, and scaling down removes pods that are not Ready first.
+    let needed = healthy.unwrap_or(facts.budget.desired);
     let evaluate = |row: &BudgetRow| {
-        if row.is_current() && row.healthy >= replicas.unwrap_or(row.expected) && row.disrupted.is_empty() {
+        if row.is_current() && row.healthy >= needed && row.disrupted.is_empty() {
             return BudgetCheck::Satisfied;
         }
         BudgetCheck::Pending(format!(
-            "{} of {} pods are Ready; waiting for all before scaling down",
-            row.healthy, row.expected
+            "{} of {needed} pods are Ready; waiting before scaling down",
+            row.healthy
         ))
     };
-    wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, ensure_intact).await?;
+    wait::watch_budget_until(ctx, key, WAIT_TIMEOUT, evaluate, ensure_intact)
+        .await
+        .map_err(|failure| stall.explain(failure))?;
     Ok(outcome)
 }
 
@@ -173,79 +167,9 @@ pub(super) async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryCha
             (autoscaler, hpa.min.unwrap_or(1), *ours)
         }
         TemporaryChange::BudgetChanged { .. }
+        | TemporaryChange::Restarting { .. }
         | TemporaryChange::NodesMarked { .. }
         | TemporaryChange::HostPod { .. } => return Ok(()),
     };
     if current == surged { Ok(()) } else { Err(concurrent_change_failure(key, &current.to_string())) }
-}
-
-/// Restarts the rollout and waits until it is complete and the target pods are gone.
-pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
-    let initial = fetch_facts(ctx).await?;
-    if initial.targets().next().is_none() && !planned_resolution(ctx)?.targets.is_empty() {
-        return Ok(Outcome::Done("the pods were already deleted".to_owned()));
-    }
-    let workload = target_workload(&initial)?;
-    let key = workload.key.clone();
-    // If an earlier attempt already started a rollout, wait for it instead of starting another.
-    if is_rollout_complete(&workload) {
-        let timestamp = rfc3339(now());
-        let cluster = ctx.cluster();
-        let change = Change::Restart(key.clone());
-        ctx.retry("restarting the rollout", || async {
-            let request = cluster.restart_rollout(&key, &timestamp, &change, ctx.permit());
-            ctx.apply_change(&change, request).await
-        })
-        .await?;
-    }
-    wait_for_rollout(ctx, &workload).await?;
-    for target in &planned_resolution(ctx)?.targets {
-        eviction::wait_for_deletion(ctx, target).await?;
-    }
-    Ok(Outcome::Done(format!("{key} restarted; its pods have left the node")))
-}
-
-/// Returns whether the rollout is complete in the sense of `kubectl rollout status`: the status reflects the current
-/// spec, and all replicas are updated and available.
-fn is_rollout_complete(workload: &Workload) -> bool {
-    let (rollout, desired) = (&workload.rollout, workload.replicas.unwrap_or(1));
-    rollout.observed >= rollout.generation
-        && rollout.updated == desired
-        && rollout.replicas == desired
-        && rollout.available == desired
-}
-
-/// Polls until the rollout completes. Fails if it stops progressing or times out.
-async fn wait_for_rollout(ctx: &StepContext, before: &Workload) -> Result<(), Failure> {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    let owner = pitstop_domain::pod::Owner {
-        api_version: before.key.api_version.clone().into(),
-        kind: before.key.kind.clone().into(),
-        name: before.key.name.clone().into(),
-        uid: before.key.uid.clone().into(),
-    };
-    let cluster = ctx.cluster();
-    loop {
-        let fetch = || cluster.fetch_workload(&before.key.namespace, &owner);
-        let current = ctx.retry("reading the rollout status", fetch).await?;
-        let rollout = &current.rollout;
-        let is_new = rollout.generation > before.rollout.generation || !is_rollout_complete(before);
-        if is_new && is_rollout_complete(&current) {
-            return Ok(());
-        }
-        let (key, desired) = (&current.key, current.replicas.unwrap_or(1));
-        let message =
-            format!("{key}: {} of {desired} updated, {} available", rollout.updated, rollout.available);
-        if let Some((false, reason)) = &rollout.progressing {
-            let undo = cmd!("kubectl -n {} rollout undo {}", key.namespace, current.kubectl_name());
-            return Err(failure!(Refused, "{key} is stuck: {reason}").with_cause(message).with_hint(undo));
-        }
-        if Instant::now() >= deadline {
-            return Err(failure!(Timeout, "timed out waiting for the rollout").with_cause(message));
-        }
-        ctx.set_status(message);
-        if ctx.cancel.run_until_cancelled(ctx.sleep_poll_interval()).await.is_none() {
-            bail!(Cancelled, "stopped during the rollout");
-        }
-    }
 }

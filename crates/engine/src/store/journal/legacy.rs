@@ -58,7 +58,7 @@ pub(super) fn parse_leftover(view: &RunView, text: &str) -> Option<Change> {
         TemporaryChange::OwnerScaled { owner: object, .. }
         | TemporaryChange::HpaRaised { autoscaler: object, .. } => text.starts_with(&format!("{object} ")),
         TemporaryChange::NodesMarked { .. } => text.contains(" marked with the taint "),
-        TemporaryChange::HostPod { .. } => false,
+        TemporaryChange::Restarting { .. } | TemporaryChange::HostPod { .. } => false,
     });
     found.cloned().map(Change::Borrow).or_else(|| match subject(text).split_once(' ')? {
         (node, "is cordoned by this run" | "is drained by this run") => Some(Change::Cordon(node.into())),

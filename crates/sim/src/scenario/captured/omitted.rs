@@ -28,7 +28,10 @@ pub(super) fn create_stand_ins(context: &Context, capture: &Capture) {
         }
     }
     for namespace in capture.of_kind("Namespace") {
-        if namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"].is_string() {
+        let has_quota = capture
+            .of_kind("ResourceQuota")
+            .any(|quota| quota["metadata"]["namespace"] == namespace["metadata"]["name"]);
+        if has_quota || namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"].is_string() {
             context.modify(&NAMESPACES, &Key::of(namespace), |object| {
                 object["metadata"]["annotations"][EXEMPT] = "true".into();
             });

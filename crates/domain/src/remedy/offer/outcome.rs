@@ -1,0 +1,111 @@
+//! Derives the availability, impact and warnings of a remedy from the forecast of its steps.
+
+use super::{Condition, Diagnosis, Met, Offer};
+use crate::forecast::{ForecastInput, RemedyForecast, RemedyStep, data_warnings, play};
+use crate::remedy::facts::Fetched;
+use crate::text::{abbreviate, join};
+use crate::{PodRow, Replacement};
+use std::collections::BTreeSet;
+
+const COMPLETES: &str = "the new pods can start";
+const MAX_LISTED: usize = 3;
+
+impl Diagnosis<'_> {
+    pub(super) fn play(&self, steps: &[RemedyStep<'_>]) -> Fetched<RemedyForecast> {
+        let cluster = self.facts.cluster.as_ref().map_err(Clone::clone)?;
+        Ok(play(&ForecastInput::from_state(cluster, self.facts.now), &self.facts.budget, steps))
+    }
+}
+
+impl Offer {
+    /// Completes the offer of a remedy that starts new pods before the `moved` ones leave.
+    pub(super) fn adding_pods(
+        mut self,
+        diagnosis: &Diagnosis<'_>,
+        steps: &[RemedyStep<'_>],
+        moved: &[&PodRow],
+    ) -> Self {
+        let forecast = diagnosis.play(steps);
+        let has_claims = moved.iter().any(|pod| !pod.claims.is_empty());
+        self.conditions.push(match &forecast {
+            Err(why) if has_claims => {
+                Condition::new(COMPLETES, Met::No, format!("could not check its volumes: {why}"))
+            }
+            Ok(RemedyForecast { stall: Some(why), .. }) => {
+                Condition::new(COMPLETES, Met::No, format!("a new pod could not start elsewhere: {why}"))
+            }
+            Ok(RemedyForecast { doubt: Some(why), .. }) | Err(why) => {
+                Condition::new(COMPLETES, Met::Unknown, why)
+            }
+            Ok(_) => Condition::new(COMPLETES, Met::Yes, ""),
+        });
+        let lacks_quotas =
+            diagnosis.facts.cluster.as_ref().is_ok_and(|cluster| cluster.inspection.quotas.is_none());
+        self.warn_if(lacks_quotas, "ResourceQuotas could not be listed, and may not allow another pod")
+            .with_side_effects(forecast.ok(), moved)
+    }
+
+    /// Completes the offer of a remedy that removes the Ready `pod` first, and says for how long it is missing.
+    pub(super) fn removing_one(mut self, diagnosis: &Diagnosis<'_>, pod: &PodRow) -> Self {
+        let forecast = diagnosis.play(&[RemedyStep::Remove(vec![pod])]);
+        let node = pod.node.as_ref().map_or("its node", |node| node.as_str());
+        let until = match forecast.as_ref().map(|forecast| &forecast.replacement) {
+            Ok(Replacement::Nowhere { returns: true, .. }) => Some(format!("until {node} is uncordoned")),
+            Ok(Replacement::Unclear { .. }) | Err(_) => Some(format!("possibly until {node} is uncordoned")),
+            Ok(Replacement::Untested { .. }) => Some("until its new revision is Ready".to_owned()),
+            Ok(Replacement::Lost) => Some("until the pod is created again".to_owned()),
+            Ok(other) if other.is_lasting_loss() => Some("until the cause is fixed".to_owned()),
+            Ok(_) => None,
+        };
+        if let Some(until) = &until {
+            let healthy = diagnosis.facts.healthy();
+            self.effect = format!("One fewer pod {until}: {} of {healthy} healthy", healthy - 1);
+        }
+        let is_down = diagnosis.is_down_without(|other| other.key == pod.key);
+        self.downtime_if(is_down, until.as_deref().unwrap_or("until the replacement is Ready"))
+            .with_replacements(forecast, &[pod])
+    }
+
+    /// Completes the offer of a remedy that removes `pods` at once.
+    pub(super) fn removing(self, diagnosis: &Diagnosis<'_>, pods: &[&PodRow]) -> Self {
+        self.with_replacements(diagnosis.play(&[RemedyStep::Remove(pods.to_vec())]), pods)
+    }
+
+    fn with_replacements(mut self, forecast: Fetched<RemedyForecast>, pods: &[&PodRow]) -> Self {
+        let condition = Condition::from_fetched("the pod can run again", &forecast, |forecast| {
+            (!forecast.replacement.is_lasting_loss(), forecast.replacement.warning().unwrap_or_default())
+        });
+        if condition.met == Met::Yes && !condition.why.is_empty() {
+            self.traps.push(condition.why.clone());
+        }
+        // A pod that is not Ready has nothing to lose.
+        if pods.iter().any(|pod| pod.ready) {
+            self.conditions.push(condition);
+        }
+        self.with_side_effects(forecast.ok(), pods)
+    }
+
+    /// Names the data that the remedy discards, and the pods that it could preempt.
+    fn with_side_effects(mut self, forecast: Option<RemedyForecast>, moved: &[&PodRow]) -> Self {
+        let dirs: BTreeSet<&String> = moved.iter().flat_map(|pod| &pod.empty_dirs).collect();
+        if !dirs.is_empty() {
+            self.effect += &format!("; discards emptyDir {}", abbreviate(dirs, MAX_LISTED));
+        }
+        let losses =
+            moved.iter().map(|pod| (pod, data_warnings(pod))).filter(|(_, warnings)| !warnings.is_empty());
+        self.traps.extend(
+            losses.take(MAX_LISTED).map(|(pod, warnings)| format!("{}: {}", pod.key, join(warnings, "; "))),
+        );
+        let victims: Vec<_> = forecast.iter().flat_map(|forecast| &forecast.preempts).collect();
+        if let Some(victim) = victims.iter().find(|victim| victim.violates.is_some()) {
+            self = self.require(
+                "no pod is preempted past its PDB",
+                false,
+                format!("a new pod could preempt {victim}"),
+            );
+        } else if !victims.is_empty() {
+            self.effect += &format!("; could preempt {}", abbreviate(victims, MAX_LISTED));
+        }
+        Self { forecast, ..self }
+    }
+}
