@@ -3,6 +3,7 @@
 //! An unknown key is an error that reports the file, line and key, so that a misspelled `protected` cannot go
 //! unnoticed.
 
+mod contexts;
 mod diagnostics;
 mod file;
 mod health;
@@ -12,7 +13,6 @@ mod paths;
 mod probe;
 mod service;
 mod ssh;
-mod unapplied;
 mod unmatched;
 
 pub use file::{

@@ -179,5 +179,5 @@ impl Config {
 }
 
 #[cfg(test)]
-#[path = "unapplied_tests.rs"]
+#[path = "contexts_tests.rs"]
 mod tests;
