@@ -192,3 +192,27 @@ fn scenarios() {
         }
     }
 }
+
+#[test]
+fn status_views() {
+    assert_preserved("statuses", |sample| {
+        let object = json(&sample.text);
+        let data =
+            object["binaryData"].as_object().and_then(|data| data.values().next()?.as_str()).expect("a view");
+        round_trip::<pitstop::engine::attach::Status>(&gunzip(&STANDARD.decode(data).expect("base64")))
+    });
+}
+
+#[test]
+fn job_configurations() {
+    for sample in samples("job-configs") {
+        let object = json(&sample.text);
+        let text = object["data"]["config.toml"].as_str().expect("a configuration");
+        assert!(
+            !pitstop::config::parse(text, Path::new("config.toml"))
+                .expect("a valid configuration")
+                .cluster
+                .is_empty()
+        );
+    }
+}
