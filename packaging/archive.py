@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
 """Writes a .tar.gz that depends only on the names, contents and executable bits of its files, on any system.
 
-Usage: archive.py ARCHIVE DIRECTORY NAME. DIRECTORY is stored as NAME. SOURCE_DATE_EPOCH is the time of every entry.
+Usage: archive.py ARCHIVE DIRECTORY NAME. DIRECTORY is stored as NAME, without links, which krew cannot extract.
+SOURCE_DATE_EPOCH is the time of every entry.
 """
+
+from __future__ import annotations
 
 import gzip
 import os
@@ -10,7 +13,9 @@ import sys
 import tarfile
 
 
-def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    if entry.issym():
+        return None
     entry.uid = entry.gid = 0
     entry.uname = entry.gname = ""
     entry.mtime = int(os.environ["SOURCE_DATE_EPOCH"])

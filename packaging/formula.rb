@@ -8,6 +8,7 @@ class Pitstop < Formula
 
   def install
     bin.install Dir["bin/*"]
+    bin.install_symlink "pitstop" => "kubectl-pitstop"
     man1.install Dir["share/man/man1/*"]
     doc.install Dir["share/doc/pitstop/*"]
     bash_completion.install "share/bash-completion/completions/pitstop"
