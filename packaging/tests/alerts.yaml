@@ -92,8 +92,30 @@ tests:
           - exp_labels: {namespace: pitstop, cronjob: pitstop, severity: warning}
             exp_annotations:
               summary: Scheduled runs keep failing
-              description: No scheduled run has succeeded for over two days. Run kubectl -n pitstop get jobs
+              description: Scheduled runs have failed for over two days. Run kubectl -n pitstop get jobs
       - {eval_time: 115m, alertname: PitstopScheduleFailing}
+
+  - name: with an hourly schedule, failures in the window are reported on the third night, until a night has none
+    interval: 5m
+    input_series:
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="pitstop", cronjob="pitstop"}', values: 0+300x900}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="pitstop", cronjob="pitstop"}', values: 0+300x900}
+      - {series: 'kube_job_status_start_time{namespace="pitstop", job_name="pitstop-1"}', values: 0x288}
+      - {series: 'kube_job_failed{namespace="pitstop", job_name="pitstop-1", condition="true"}', values: 1x288}
+      - {series: 'kube_job_status_start_time{namespace="pitstop", job_name="pitstop-2"}', values: _x288 86400x288}
+      - {series: 'kube_job_failed{namespace="pitstop", job_name="pitstop-2", condition="true"}', values: _x288 1x288}
+      - {series: 'kube_job_status_start_time{namespace="pitstop", job_name="pitstop-3"}', values: _x576 172800x324}
+      - {series: 'kube_job_failed{namespace="pitstop", job_name="pitstop-3", condition="true"}', values: _x576 1x324}
+    alert_rule_test:
+      - {eval_time: 30h, alertname: PitstopScheduleFailing}
+      - eval_time: 54h
+        alertname: PitstopScheduleFailing
+        exp_alerts:
+          - exp_labels: {namespace: pitstop, cronjob: pitstop, severity: warning}
+            exp_annotations:
+              summary: Scheduled runs keep failing
+              description: Scheduled runs have failed for over two days. Run kubectl -n pitstop get jobs
+      - {eval_time: 74h, alertname: PitstopScheduleFailing}
 
   - name: a node that stays in maintenance is reported
     interval: 1m

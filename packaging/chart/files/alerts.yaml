@@ -81,17 +81,31 @@ groups:
         annotations:
           summary: The maintenance lock is not being renewed
           description: The run of {{ $labels.lease_holder }} has stopped, and may have left a node cordoned. Run pitstop runs list
+      # When the newest scheduled Job that failed had started.
+      - record: cronjob:pitstop_failed_job_start_time:max
+        expr: |
+          label_replace(max by (namespace) (
+            kube_job_status_start_time{namespace="pitstop", job_name=~"pitstop-[0-9]+"}
+            and on (namespace, job_name) (kube_job_failed{condition="true"} == 1)
+          ), "cronjob", "pitstop", "", "")
+      # A Job outside the maintenance window succeeds, so a failure on each of the last three days also counts.
       - alert: PitstopScheduleFailing
         expr: |
-          max by (namespace, cronjob) (kube_cronjob_status_last_schedule_time{namespace="pitstop", cronjob="pitstop"})
-          - max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) > 2 * 86400
-          unless on (namespace, cronjob) (kube_cronjob_status_active > 0 or kube_cronjob_spec_suspend == 1)
+          (
+            max by (namespace, cronjob) (kube_cronjob_status_last_schedule_time{namespace="pitstop", cronjob="pitstop"})
+            - max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) > 2 * 86400
+            unless on (namespace, cronjob) kube_cronjob_status_active > 0
+          or
+            time() - cronjob:pitstop_failed_job_start_time:max{namespace="pitstop", cronjob="pitstop"} < 86400
+            and time() - cronjob:pitstop_failed_job_start_time:max offset 1d < 2 * 86400
+            and time() - cronjob:pitstop_failed_job_start_time:max offset 2d < 3 * 86400
+          ) unless on (namespace, cronjob) kube_cronjob_spec_suspend == 1
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: Scheduled runs keep failing
-          description: No scheduled run has succeeded for over two days. Run kubectl -n {{ $labels.namespace }} get jobs
+          description: Scheduled runs have failed for over two days. Run kubectl -n {{ $labels.namespace }} get jobs
       - alert: PitstopWatchdogFailing
         expr: |
           time() - max by (namespace, cronjob) (

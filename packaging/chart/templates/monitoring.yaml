@@ -33,6 +33,7 @@ spec:
   {{- .Files.Get "files/alerts.yaml"
     | replace `namespace="pitstop"` (printf "namespace=%q" .Release.Namespace)
     | replace `cronjob="pitstop"` (printf "cronjob=%q" $name)
+    | replace `"cronjob", "pitstop"` (printf `"cronjob", %q` $name)
     | replace `cronjob="pitstop-watchdog"` (printf "cronjob=%q" (include "pitstop.watchdogName" .))
     | replace `=~"pitstop-` (printf `=~"(pitstop|%s)-` $name)
     | fromYaml | toYaml | nindent 2 }}
