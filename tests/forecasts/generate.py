@@ -32,7 +32,8 @@ def shared_objects() -> list[Json]:
     namespaces = [new("Namespace", name) for name in NAMESPACES]
     for namespace in namespaces:
         namespace["metadata"]["labels"] = {"team": namespace["metadata"]["name"]}
-    classes = [new("StorageClass", name, provisioner=DRIVER, volumeBindingMode="WaitForFirstConsumer") for name in ["disk", "zonal", "local"]]
+    kinds = ["disk", "zonal", "local"]
+    classes = [new("StorageClass", name, provisioner=DRIVER, volumeBindingMode="WaitForFirstConsumer") for name in kinds]
     priorities = [
         new("PriorityClass", "low", value=-10),
         new("PriorityClass", "high", value=1000),
@@ -60,7 +61,8 @@ def fill(case: Case, name: str) -> None:
     selector = {"matchLabels": {"app": name}}
     container = {"name": "main", "image": "app:1", "resources": {"requests": {"cpu": "1500m"}}}
     template = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container], "priorityClassName": "low"}}
-    case.workloads.append(new("Deployment", name, "data", spec={"replicas": 2 * len(case.nodes), "selector": selector, "template": template}))
+    spec = {"replicas": 2 * len(case.nodes), "selector": selector, "template": template}
+    case.workloads.append(new("Deployment", name, "data", spec=spec))
     limit = case.random.choice([{"minAvailable": 1}, {"minAvailable": "80%"}, {"maxUnavailable": 1}])
     case.others.append(new("PodDisruptionBudget", name, "data", spec={"selector": selector, **limit}))
 

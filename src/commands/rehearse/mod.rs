@@ -138,7 +138,7 @@ fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
             block.filter(|_| run.person.is_empty() && run.blocks.iter().all(|block| block.ended))
         {
             let why = format!("the simulated drain finished, but the forecast is that it {block}");
-            let avoid = vec!["trust the forecast, and review it with pitstop plan".to_owned()];
+            let avoid = vec!["trust the forecast, and resolve that block first".to_owned()];
             run.person.push(crate::domain::rehearsal::Intervention {
                 at: std::time::Duration::ZERO,
                 node: None,

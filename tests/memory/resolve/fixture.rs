@@ -136,7 +136,7 @@ pub async fn run_to_end(mut run: Run, mut on_change: impl FnMut(&RunChange)) -> 
     let mut view: Option<RunView> = None;
     loop {
         let event = tokio::time::timeout(Duration::from_hours(1), run.events.recv()).await;
-        let Some(event) = event.expect("the run hangs") else { break };
+        let Some(event) = event.unwrap_or_else(|_| panic!("the run hangs: {view:?}")) else { break };
         match &mut view {
             Some(view) => view.apply(&event),
             None => view = RunView::from_first_event(&event),

@@ -94,12 +94,12 @@ async fn stalled_remedy_names_the_cause_within_30s_and_is_undone() {
     };
     for remedy in [Remedy::Surge, Remedy::Restart] {
         for (obstruct, cause) in [(cordon_all, "FailedScheduling"), (limit_to_one_pod, "exceeded quota")] {
-            let (fixture, _) = blocked("Deployment", 1, "").await;
+            let (fixture, _) = blocked("Deployment", 1, "port = 80").await;
             let (pods, started, mut told) = (fixture.pods("shop", "app"), Instant::now(), None);
             let view = run_to_end(fixture.start_remedy(APP, remedy).await, |change| match change {
                 RunChange::StepEnded { step: 0, .. } => obstruct(&fixture),
                 RunChange::Noted { text, .. } if text.contains(cause) => {
-                    told = told.or(Some(started.elapsed()))
+                    told = told.or(Some(started.elapsed()));
                 }
                 _ => {}
             })

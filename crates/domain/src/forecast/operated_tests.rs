@@ -57,3 +57,17 @@ fn operator_controlled_evictions_are_unclear() {
         assert_eq!(result.verdict, DrainVerdict::Finishes, "{case}: deletion bypasses eviction checks");
     }
 }
+
+#[test]
+fn pods_that_an_operator_recreates_neither_complete_nor_are_lost() {
+    let mut manager = PodRow { may_exit: true, ..pod("manager", "manager") };
+    manager.labels.insert("longhorn.io/component".into(), "instance-manager".into());
+    manager.owner.as_mut().unwrap().api_version = "longhorn.io/v1beta2".into();
+    let guard = PodRow { owner: None, ..crate::pod::sample_of("openshift-etcd", "guard", "etcd-guard") };
+    for result in
+        forecast_for(&[manager, guard], &[], &DrainOptions { force: true, ..DrainOptions::default() })
+    {
+        assert!(matches!(result.replacement, Replacement::Nowhere { returns: true, .. }), "{result:?}");
+        assert_eq!(result.warning(WarningKind::Work).or(result.warning(WarningKind::NotRecreated)), None);
+    }
+}

@@ -77,3 +77,21 @@ fn eviction_fails_job_at_backoff_limit() {
     );
     assert!(matches!(replacements(None)[0], Replacement::Unclear { .. }));
 }
+
+#[test]
+fn warns_about_lost_data_and_bare_pods() {
+    let mut pinned = pod("a", "web").with_spec(|spec| spec.empty_dirs = vec!["cache".into()]);
+    pinned.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
+    let options = DrainOptions { delete_emptydir_data: true, force: true, ..DrainOptions::default() };
+    let bare = PodRow { owner: None, ..pod("b", "web") };
+    let result = forecast_for(&[pinned, bare], &[], &options);
+    assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
+    assert_eq!(result[1].warnings, [WarningKind::NotRecreated.with("will not be recreated")]);
+    let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
+    let warning =
+        "all 2 Ready replicas of ReplicaSet web are on worker-1: evictions wait for Ready replacements";
+    assert_eq!(
+        twins.into_iter().flat_map(|entry| entry.warnings).map(|warning| warning.text).collect::<Vec<_>>(),
+        [warning]
+    );
+}

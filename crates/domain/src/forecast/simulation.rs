@@ -107,7 +107,9 @@ pub(super) fn simulate<'a>(
         if index > 0 {
             simulation.uncordon_wave();
         }
-        wave.iter().for_each(|node| simulation.cordon(node));
+        for node in wave {
+            simulation.cordon(node);
+        }
         drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
     }
     let is_uncertain = simulation.is_uncertain || simulation.budgets.is_uncertain;

@@ -13,6 +13,8 @@ use crate::{
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
+#[path = "digest_tests.rs"]
+mod digests;
 #[path = "operated_tests.rs"]
 mod operated;
 #[path = "owners_tests.rs"]
@@ -130,24 +132,6 @@ fn overlapping_budgets_block_eviction() {
         forecast_for(&[pod("a", "web")], &[budget("web", 5, 9, 4, 9), wide], &DrainOptions::default());
     let Expectation::Blocked { why, helps: None, .. } = &result[0].expectation else { panic!("{result:?}") };
     assert!(why.contains("web, wide"), "{why}");
-}
-
-#[test]
-fn warns_about_lost_data_and_bare_pods() {
-    let mut pinned = pod("a", "web").with_spec(|spec| spec.empty_dirs = vec!["cache".into()]);
-    pinned.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
-    let options = DrainOptions { delete_emptydir_data: true, force: true, ..DrainOptions::default() };
-    let bare = PodRow { owner: None, ..pod("b", "web") };
-    let result = forecast_for(&[pinned, bare], &[], &options);
-    assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
-    assert_eq!(result[1].warnings, [WarningKind::NotRecreated.with("will not be recreated")]);
-    let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
-    let warning =
-        "all 2 Ready replicas of ReplicaSet web are on worker-1: evictions wait for Ready replacements";
-    assert_eq!(
-        twins.into_iter().flat_map(|entry| entry.warnings).map(|warning| warning.text).collect::<Vec<_>>(),
-        [warning]
-    );
 }
 
 #[test]
@@ -511,50 +495,4 @@ fn later_wave_starts_from_earlier_results() {
     let gone = predict(&bare, &DrainOptions { force: true, ..DrainOptions::default() });
     assert_eq!(gone[0].verdict, DrainVerdict::Finishes, "{gone:?}");
     assert!(gone[1].verdict.is_blocked(), "{gone:?}");
-}
-
-#[test]
-fn digest_of_sixty_pods_is_short_and_leads_with_the_exposed_one() {
-    let mut pods: Vec<PodRow> = (0..60).map(|n| pod(&format!("app{n}-0"), &format!("app{n}"))).collect();
-    for pod in pods.iter_mut().step_by(3) {
-        pod.empty_dirs.push("cache".into());
-    }
-    pods[7].node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
-    let cluster = cluster(
-        &["worker-1", "worker-2"].map(|name| NodeRow { pod_capacity: None, ..node(name) }),
-        &pods,
-        &[],
-    );
-    let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
-    let ingress = crate::node::load_balancer::BalancedService {
-        name: "shop/edge".into(),
-        selector: [("app", "app41")].into(),
-        local_nodes: None,
-    };
-    let rows =
-        digest(&forecast(&forecast_input(&cluster), &["worker-1".into()], &options), &cluster, &[ingress]);
-    let rows: Vec<String> = rows.iter().map(|(label, text)| format!("{label}: {text}")).collect();
-    assert_eq!(
-        rows,
-        [
-            "Downtime: shop/app41, behind a LoadBalancer Service",
-            "Downtime: shop/app7, until worker-1 is back (pinned)",
-            "Downtime: 58 other applications without a replica elsewhere",
-            "Data lost: emptyDir of 20 pods"
-        ]
-    );
-}
-
-#[test]
-fn pods_that_an_operator_recreates_neither_complete_nor_are_lost() {
-    let mut manager = PodRow { may_exit: true, ..pod("manager", "manager") };
-    manager.labels.insert("longhorn.io/component".into(), "instance-manager".into());
-    manager.owner.as_mut().unwrap().api_version = "longhorn.io/v1beta2".into();
-    let guard = PodRow { owner: None, ..crate::pod::sample_of("openshift-etcd", "guard", "etcd-guard") };
-    for result in
-        forecast_for(&[manager, guard], &[], &DrainOptions { force: true, ..DrainOptions::default() })
-    {
-        assert!(matches!(result.replacement, Replacement::Nowhere { returns: true, .. }), "{result:?}");
-        assert_eq!(result.warning(WarningKind::Work).or(result.warning(WarningKind::NotRecreated)), None);
-    }
 }

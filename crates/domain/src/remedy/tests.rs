@@ -155,7 +155,7 @@ fn restart_requires_surging_strategy() {
         "0.75 rounds down to 0"
     );
     assert!(!can_restart(Percent(25), Percent(25), 4), "one may be unavailable");
-    assert!(!can_restart(Pods(0), Pods(1), 2) && can_restart(Pods(1), Pods(0), 9));
+    assert!(!can_restart(Pods(0), Pods(1), 2) && can_restart(Pods(1), Pods(0), 3));
 }
 
 #[test]

@@ -40,7 +40,10 @@ pub(super) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
 /// Names the remedy and its PDB, and what its step has observed.
 fn summarize_remedy(run: &RunView, resolution: &crate::remedy::Resolution) -> String {
     let mut text = format!("applied {} to PDB {}", resolution.remedy, resolution.budget);
-    let step = run.steps.iter().rfind(|view| view.step.kind == StepKind::Remedy);
+    // If a pod may be down until the uncordon, that matters more than how it was evicted.
+    let kind =
+        if resolution.ready_while_cordoned.is_some() { StepKind::WorkloadRecovery } else { StepKind::Remedy };
+    let step = run.steps.iter().rfind(|view| view.step.kind == kind);
     if let Some(StepState::Ended(Outcome::Done(message), _)) = step.map(|view| &view.state) {
         text += &format!(": {message}");
     }

@@ -71,6 +71,19 @@ impl Offer {
         self.with_replacements(diagnosis.play(&[RemedyStep::Remove(pods.to_vec())]), pods)
     }
 
+    /// Withdraws a broad remedy if the narrow ones would lose the pod. It could save that pod only at the cost of another.
+    pub(super) fn unless_target_is_lost(self, diagnosis: &Diagnosis<'_>) -> Self {
+        let Some(target) = diagnosis.first_target(true).filter(|_| self.is_runnable()) else { return self };
+        match diagnosis.play(&[RemedyStep::Remove(vec![&*target.row])]) {
+            Ok(RemedyForecast { replacement, .. }) if replacement.is_lasting_loss() => self.require(
+                "no other pod is lost in its place",
+                false,
+                replacement.warning().unwrap_or_default(),
+            ),
+            _ => self,
+        }
+    }
+
     fn with_replacements(mut self, forecast: Fetched<RemedyForecast>, pods: &[&PodRow]) -> Self {
         let condition = Condition::from_fetched("the pod can run again", &forecast, |forecast| {
             (!forecast.replacement.is_lasting_loss(), forecast.replacement.warning().unwrap_or_default())

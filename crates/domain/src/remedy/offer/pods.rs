@@ -99,6 +99,7 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
         .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
         .with_warning("bypasses all PDBs for pods on the node, not only this one")
-        .removing(diagnosis, &removed);
+        .removing(diagnosis, &removed)
+        .unless_target_is_lost(diagnosis);
     Some(add_operator_risk(diagnosis, offer))
 }

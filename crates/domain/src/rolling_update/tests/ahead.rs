@@ -37,7 +37,13 @@ fn pdb_that_requires_all_pods_is_forecast_and_qualifies_the_estimate() {
 #[test]
 fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
     let mut sim = roll_in_progress();
-    sim.set_budget(2, 2, 0);
+    let ready =
+        sim.cluster.pods().rows().values().filter(|pod| pod.ready && pod.key.name.starts_with("web")).count();
+    let ready = i32::try_from(ready).unwrap();
+    sim.cluster.observe(Observation::Budgets(Delta::Upsert(BudgetRow {
+        expected: ready + 1,
+        ..budget(ready, ready, 0)
+    })));
     sim.advance(30);
     assert!(blocked_nodes(&sim).is_empty());
     let crashing =

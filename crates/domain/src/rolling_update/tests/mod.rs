@@ -50,7 +50,8 @@ fn may_become(phase: NodePhase, next: NodePhase) -> bool {
     match next {
         P::Cordoned => matches!(phase, P::Waiting | P::Done | P::Cordoned),
         P::Draining => matches!(phase, P::Waiting | P::Done | P::Cordoned | P::Draining | P::Down),
-        P::Failed => phase.is_unfinished(),
+        // A tool can report a failure before it has cordoned the node.
+        P::Failed => phase.is_unfinished() || phase == P::Waiting,
         P::Waiting | P::Down | P::Back | P::Ready | P::Done => true,
     }
 }

@@ -112,10 +112,15 @@ impl Census {
     }
 
     /// The next eviction also needs the PDB's status to have caught up.
-    fn has_recovered(&self) -> bool {
+    fn has_recovered(&self, remedy: Remedy) -> bool {
         let budget = &self.budget;
         let is_counted = budget.is_current() && budget.disrupted.is_empty() && budget.healthy >= self.needed;
-        self.ready >= self.needed && self.total > 0 && (is_counted || budget.sync_failed.is_some())
+        // These remedies also apply to overlapping PDBs, of which Kubernetes updates only one when a pod changes.
+        let evicts_nothing =
+            matches!(remedy, Remedy::DeleteHealthy | Remedy::DisableEviction | Remedy::Restart);
+        self.ready >= self.needed
+            && self.total > 0
+            && (is_counted || evicts_nothing || budget.sync_failed.is_some())
     }
 
     fn lacks_only_a_node(&self) -> bool {
@@ -135,7 +140,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     loop {
         let census = Census::take(ctx, resolution).await?;
         let ready = census.ready;
-        if census.has_recovered() {
+        if census.has_recovered(resolution.remedy) {
             let (desired, demand) = (count_desired(ctx).await.unwrap_or(0).max(ready), census.budget.demand);
             return Ok(Outcome::Done(format!(
                 "{ready} of {desired} pods of {key} are Ready; the PDB specifies {demand}"
