@@ -1,4 +1,4 @@
-//! Converts Events to log lines. All node and PDB events are kept, but pod events only if they are warnings or concern
+//! Converts Events to log lines. Most node and PDB events are kept, but pod events only if they are warnings or concern
 //! scheduling and eviction.
 
 use super::{Meta, Wire, nullable, sanitize_owned, time};
@@ -10,6 +10,9 @@ use serde::Deserialize;
 /// The reasons of Normal pod events that are logged: the pod was scheduled, stopped or evicted.
 const LOGGED_POD_REASONS: &[&str] =
     &["Scheduled", "Killing", "Evicted", "Preempted", "Preempting", "TaintManagerEviction"];
+
+/// A kubelet reports these on every start.
+const ROUTINE_NODE_REASONS: &[&str] = &["CgroupV1", "InvalidDiskCapacity", "NodeAllocatableEnforced"];
 
 /// The fields of a `v1` Event that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
@@ -115,7 +118,7 @@ impl Wire for EventWire {
     fn into_row(self) -> Option<EventRow> {
         let is_warning = self.is_warning();
         let is_logged = match self.involved_object.kind.as_str() {
-            "Node" | "PodDisruptionBudget" => true,
+            "Node" | "PodDisruptionBudget" => !ROUTINE_NODE_REASONS.contains(&self.reason.as_str()),
             "Pod" => is_warning || LOGGED_POD_REASONS.contains(&self.reason.as_str()),
             _ => false,
         };

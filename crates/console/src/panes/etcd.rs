@@ -98,8 +98,8 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let view = model.known.cluster.etcd.as_ref();
     let margin = quorum_summary(model, false).map(|text| (quorum_tone(model), text));
     let count = model.known.etcd_history.election_count();
-    let elections = (count > 0)
-        .then(|| (if count > 1 { Tone::Warn } else { Tone::Text }, pluralize(count, "leader change")));
+    let elections =
+        (count > 0).then(|| (if count > 1 { Tone::Warn } else { Tone::Text }, pluralize(count, "election")));
     let access = view.map_or("", |view| view.access.as_str());
     PaneSummary {
         source: Source::Etcd,

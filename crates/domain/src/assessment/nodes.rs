@@ -41,14 +41,14 @@ fn problem_of(seen: &Observations<'_>, node: &NodeName, findings: &[&Finding]) -
         problem.text = format!("{node} is {activity}");
     }
     if is_control_plane && problem.is_alarm() && has_no_margin(seen) {
-        problem.text += "; etcd cannot lose another member";
+        problem.text += "; etcd has no spare member";
         problem.next_steps.push("do not restart any other control-plane node".to_owned());
     }
     if let Some(own) =
         findings.iter().find(|it| it.offender.kind == "Node" && it.offender.name == node.as_str())
     {
         if !own.consequences.is_empty() {
-            problem.details.push(format!("also affects {}", crate::text::abbreviate(&own.consequences, 4)));
+            problem.details.push(format!("also affects {}", crate::text::abbreviate(&own.consequences, 2)));
         }
         // The check's advice is for a node whose fault is not known.
         if seen.chains.get(node).is_none_or(|chain| chain.broken().is_none()) {

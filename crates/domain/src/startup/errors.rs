@@ -50,12 +50,12 @@ fn weigh(line: &str) -> Option<(Weight, String)> {
         Some('F') => Weight::Fatal,
         _ if is_fatal => Weight::Fatal,
         Some('W') => Weight::Warning,
-        Some(_) => Weight::Error,
+
         None if text.contains("level=info") || !ERROR_WORDS.iter().any(|word| lowercase.contains(word)) => {
             return None;
         }
         None if text.contains(".service") && !text.contains("Failed at step") => Weight::Supervisor,
-        None => Weight::Error,
+        Some(_) | None => Weight::Error,
     };
     let cause = text.strip_prefix("\"command failed\" err=\"").and_then(|rest| rest.strip_suffix('"'));
     Some((weight, cause.map_or_else(|| text.to_owned(), |cause| cause.replace("\\\"", "\""))))

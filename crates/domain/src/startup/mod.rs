@@ -160,6 +160,9 @@ pub struct StartupChain {
 
 impl StartupChain {
     pub fn new(reading: &StartupReading, reports: &NodeReports, at: Stamp) -> Self {
+        // A running API server cannot serve without its local member.
+        let lacks_etcd = reading.etcd.is_some() && reports.is_member_healthy == Some(false);
+        let is_api_server_ready = if lacks_etcd { Some(false) } else { reports.is_api_server_ready };
         let mut links = vec![Link::new("host", LinkState::Up, "responds", None)];
         for unit in reading.runtime.iter().chain(&reading.kubelet) {
             links.push(reading.unit_link(unit));
@@ -171,7 +174,7 @@ impl StartupChain {
             reading
                 .api_server
                 .as_ref()
-                .map(|api| reading.server_link("API server", api, reports.is_api_server_ready)),
+                .map(|api| reading.server_link("API server", api, is_api_server_ready)),
         );
         links.push(reading.ready_link(reports));
         let mut not_up =
