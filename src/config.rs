@@ -25,6 +25,7 @@ pub use probe::{ComponentConfig, ProbeConfig};
 pub use service::{BmcConfig, BmcKind, CommandConfig, RebootConfig, RebootExecutor, ReplaceConfig};
 pub use ssh::SshConfig;
 
+use crate::backend::input_file;
 use crate::domain::decode::decode;
 use crate::domain::{Failure, FailureKind};
 use std::path::{Path, PathBuf};
@@ -34,9 +35,14 @@ use std::path::{Path, PathBuf};
 /// If `explicit_path` is given, the file must exist. Otherwise the default location is used, and a missing file yields
 /// the default configuration.
 pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
-    let path = explicit_path.map(Path::to_owned).or_else(|| config_path().filter(|path| path.exists()));
+    let path = explicit_path.map(Path::to_owned).or_else(|| config_path().filter(|path| is_intended(path)));
     let Some(path) = path else { return Ok(Config::default()) };
     parse(&read(&path)?, &path)
+}
+
+/// Returns whether the file exists or may have been meant to. A broken link must not silently remove every safeguard.
+fn is_intended(path: &Path) -> bool {
+    path.exists() || path.ancestors().any(|part| part.is_symlink() && !part.exists())
 }
 
 /// Reads the text of a configuration file.
@@ -45,8 +51,9 @@ pub fn read(path: &Path) -> Result<String, Failure> {
         let message = format!("could not read configuration file {}: {reason}", path.display());
         Failure::new(FailureKind::Local, message)
     };
-    let bytes = std::fs::read(path)
-        .map_err(|error| read_error(error.to_string()).with_hint("check --config and PITSTOP_CONFIG"))?;
+    let bytes = input_file::read(path, input_file::CONFIGURATION).map_err(|error| {
+        read_error(error.to_string()).with_hint("check --config, PITSTOP_CONFIG and any link in the path")
+    })?;
     decode(&bytes).map_err(read_error)
 }
 

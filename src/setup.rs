@@ -67,6 +67,7 @@ pub(crate) fn kube_options(global: &GlobalFlags) -> KubeOptions {
         as_groups: global.as_group.clone(),
         request_timeout: global.request_timeout,
         maintenance_namespace: None,
+        state_dir: Some(crate::config::state_dir()),
         read_only: global.read_only,
     }
 }
@@ -248,9 +249,11 @@ fn assemble_backends(
     let mut service = environment.service_options(config);
     service.health.checks = environment.config.health_checks(&context)?;
     let known_contexts = cluster.command_target().known_contexts.clone().unwrap_or_default();
-    service.defects = environment.config.unapplied_safeguards(&context, &known_contexts);
-    service.defects.extend(service.miswritten_commands());
-    service.not_inherited = environment.config.not_inherited(&context);
+    let missed = environment.config.missed_safeguards(&context, &known_contexts);
+    service.defects = missed.defects;
+    service.warnings = missed.warnings;
+    service.elsewhere = missed.elsewhere;
+    service.review_commands();
     let settings = Settings {
         holder: holder_identity(),
         lease_namespace: config.maintenance_namespace.clone(),

@@ -204,7 +204,10 @@ pub(super) fn nodes() -> ArgValueCandidates {
 /// Completes the IDs of local runs, newest first.
 pub(super) fn runs() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
-        let records = journal::list(&crate::config::state_dir()).into_iter().flatten();
+        const MAX_RUNS: usize = 100;
+        let history = journal::History::open(&crate::config::state_dir());
+        let entries = history.recent().filter(|entry| history.is_top_level(entry));
+        let records = entries.take(MAX_RUNS).filter_map(journal::Entry::skim);
         candidates(records.map(|record| {
             let nodes: Vec<&str> = record.header.nodes.iter().map(|node| node.as_str()).collect();
             let help = format!("{} {}, {}", record.header.kind, nodes.join(", "), record.state().label());

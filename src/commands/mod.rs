@@ -269,7 +269,8 @@ async fn snapshot(
 async fn connect(environment: &Environment) -> Result<Backends, Failure> {
     let backends = build_backends(environment).await?;
     let context = backends.cluster.context();
-    if environment.config.table_name(context) != Some(context) && backends.settings.service.defects.is_empty()
+    if matches!(environment.config.table_name(context), None | Some("*"))
+        && backends.settings.service.defects.is_empty()
     {
         let mut context_names = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
         context_names.push(context.to_owned());

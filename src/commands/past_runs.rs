@@ -8,7 +8,7 @@ use crate::commands::headless::{
 use crate::config;
 use crate::domain::{Failure, FailureKind, LeftoverChange, RunCommand, RunState};
 use crate::engine::journal;
-use crate::engine::report::{Detail, is_update_id, run_behind_newest_remedy};
+use crate::engine::report::{Detail, is_update_id};
 use crate::engine::{Backends, Record};
 use crate::engine::{attach, change_status, remote_runs, spec};
 use crate::setup::{Environment, build_backends};
@@ -86,7 +86,7 @@ pub(super) async fn run_subcommand(global: &GlobalFlags, command: Runs) -> Resul
             if let Some(id) = id.as_deref().filter(|id| is_update_id(id)) {
                 return report::of_update(&state_dir, id, detail, output.into());
             }
-            let id = id.or_else(|| Some(run_behind_newest_remedy(&state_dir)?.0));
+
             report::of_run(
                 &state_dir,
                 &Box::pin(find_watched(global, id.as_deref())).await?,

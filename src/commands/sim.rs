@@ -1,6 +1,7 @@
 //! Commands for the simulated cluster: `pitstop sim` serves it to other clients, and `pitstop demo` opens the console
 //! on it.
 
+use crate::backend::input_file;
 use crate::cli::{DemoOptions, GlobalFlags};
 use crate::commands::headless::{Exit, print_line, print_notice};
 use crate::config;
@@ -42,7 +43,7 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
         return Scenario::built_in(name).map_err(|error| to_failure(error.to_string()));
     };
     let unusable = |reason: String| to_failure(format!("could not load scenario {name:?}: {reason}"));
-    let bytes = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
+    let bytes = input_file::read_cluster(path).map_err(|error| unusable(error.to_string()))?;
     let text = decode(&bytes).map_err(unusable)?;
     Scenario::from_file_content(name, &text).map_err(|error| {
         let lines = text.lines().zip(1..).filter(|_| !is_capture(&text));

@@ -26,8 +26,8 @@ const SAFEGUARDS: [&str; 14] = [
     "[cluster.'prod-eu'.command.swap]\nargv = ['apply']\nbefore = ['plan']\ncheck = ['plan']\n",
 ];
 
-const CONTEXT_TYPOS: [&str; 9] =
-    ["prod_eu", "Prod-EU", "prodeu", "prod.eu", "prod-eu ", "prod\u{2013}eu", "prdo-eu", "prod-ue", "prod-e"];
+const CONTEXT_TYPOS: [&str; 7] =
+    ["admin@prod-eu", "Prod-EU", "prodeu", "prod-eu ", "prdo-eu", "prod-ue", "prod-e"];
 
 fn config(text: &str) -> Config {
     parse(text, Path::new("c.toml")).unwrap_or_else(|failure| panic!("{text}: {failure}"))
@@ -35,16 +35,17 @@ fn config(text: &str) -> Config {
 
 fn defects(text: &str, kubeconfig: &[&str]) -> usize {
     let kubeconfig: Vec<String> = kubeconfig.iter().map(|name| (*name).to_owned()).collect();
-    config(text).unapplied_safeguards(CONTEXT, &kubeconfig).len()
+    config(text).missed_safeguards(CONTEXT, &kubeconfig).defects.len()
 }
 
-/// Returns everything that limits a run in [`CONTEXT`], or `None` if the configuration stops it.
+/// Returns everything that limits a run in [`CONTEXT`], or `None` if the configuration is refused or causes a warning.
 fn effect(text: &str) -> Option<String> {
     let config = parse(text, Path::new("c.toml")).ok()?;
     let table = config.cluster(CONTEXT);
     let mut service = table.service_options();
     service.health.checks = config.health_checks(CONTEXT).ok()?;
-    if !config.unapplied_safeguards(CONTEXT, &[]).is_empty() || !service.miswritten_commands().is_empty() {
+    service.review_commands();
+    if !config.missed_safeguards(CONTEXT, &[]).defects.is_empty() || !service.warnings.is_empty() {
         return None;
     }
     let read_only = config.read_only.is_everywhere() || config.read_only_glob(CONTEXT, &[]).is_some();
@@ -92,37 +93,6 @@ fn misspelled_safeguard_takes_effect_or_is_an_error() {
 }
 
 #[test]
-fn safeguards_of_other_known_clusters_are_no_error() {
-    let (staging, sibling) = (WINDOW.replace(CONTEXT, "staging"), WINDOW.replace(CONTEXT, "prod-eu2"));
-    let check = "[[health_check]]\nname = 'db'\ncommand = ['true']\ncontexts = ['stag*']\n";
-    for text in [staging.as_str(), check] {
-        assert_eq!(defects(text, &[]), 1, "{text}");
-        assert_eq!(defects(text, &["staging"]), 0, "{text}");
-        for declared in ["staging", "st*", "*"] {
-            assert_eq!(defects(&format!("other_contexts = ['{declared}']\n{text}"), &[]), 0, "{text}");
-        }
-    }
-    assert_eq!(defects(&format!("{staging}{sibling}[cluster.prod-eu]\n"), &[]), 0);
-    assert_eq!(defects("protected = ['*live*']\n[cluster.staging.ssh]\nuser = 'ops'\n", &[]), 0);
-}
-
-#[test]
-fn declaration_does_not_excuse_a_misspelling_of_the_context() {
-    let text = format!("other_contexts = ['*']\n{}", WINDOW.replace(CONTEXT, "prod_eu"));
-    assert_eq!(defects(&text, &[]), 1);
-    let check = "[[cluster.prod-eu.health_check]]\nname = 'db'\ncommand = ['true']\ncontexts = ['staging']\n";
-    assert_eq!(defects(check, &["staging"]), 1, "the table and contexts exclude each other");
-}
-
-#[test]
-fn own_table_that_lacks_a_safeguard_of_the_fallback_is_reported() {
-    let fallback = WINDOW.replace(CONTEXT, "*");
-    assert!(config(&format!("{fallback}[cluster.prod-eu]\n")).not_inherited(CONTEXT).is_some());
-    assert_eq!(config(&format!("{fallback}{WINDOW}")).not_inherited(CONTEXT), None);
-    assert_eq!(config(&fallback).not_inherited(CONTEXT), None);
-}
-
-#[test]
 fn read_only_applies_to_its_contexts_and_fails_closed() {
     let kubeconfig = [CONTEXT, "prod-eu2", "staging"];
     let outcome = |glob: &str| {
@@ -135,9 +105,9 @@ fn read_only_applies_to_its_contexts_and_fails_closed() {
         ("PROD-*", (true, 0)),
         ("staging", (false, 0)),
         ("prod-eu2", (false, 0)),
-        ("prod_eu", (true, 1)),
+        ("admin@prod-eu", (true, 1)),
         ("prdo-eu", (true, 1)),
-        ("live", (false, 1)),
+        ("live", (false, 0)),
     ] {
         assert_eq!(outcome(glob), expected, "{glob}");
     }
@@ -145,4 +115,28 @@ fn read_only_applies_to_its_contexts_and_fails_closed() {
     for text in ["read_only = 'prod-eu'", "[cluster.prod-eu]\nread_only = true"] {
         assert!(parse(text, Path::new("c.toml")).is_err(), "{text}");
     }
+}
+
+#[test]
+fn most_specific_table_applies() {
+    let names = [CONTEXT, "PROD-e?", "prod-e*", "prod-*", "*-eu", "*"];
+    for first in 0..names.len() {
+        let text: String = names[first..].iter().map(|name| format!("[cluster.'{name}']\n")).collect();
+        assert_eq!(config(&text).table_name(CONTEXT), Some(names[first]));
+    }
+}
+
+#[test]
+fn similar_name_is_no_typo_if_its_context_is_known() {
+    for (name, declared) in [("prod-eus", "'prod-*'"), ("admin@prod-eu", "'admin@prod-eu', 'prod-eu'")] {
+        let text = WINDOW.replace(CONTEXT, name);
+        assert_eq!((defects(&text, &[CONTEXT]), defects(&text, &[CONTEXT, name])), (1, 0), "{name}");
+        assert_eq!(defects(&format!("other_contexts = [{declared}]\n{text}"), &[]), 0, "{name}");
+    }
+}
+
+#[test]
+fn entry_that_excludes_its_own_table_is_reported() {
+    let config = config(&format!("{WINDOW}contexts = ['staging']"));
+    assert_eq!(config.missed_safeguards(CONTEXT, &["staging".to_owned()]).warnings.len(), 1);
 }

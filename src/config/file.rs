@@ -1,5 +1,6 @@
 //! The schema of the configuration file.
 
+use super::contexts::table_selects;
 use super::health::{HealthCheckConfig, MonitoringConfig};
 use super::hosts::HostsConfig;
 use super::notify::{NotifyConfig, WindowConfig};
@@ -27,7 +28,7 @@ use std::time::Duration;
 pub struct Config {
     /// Glob patterns of contexts whose name must be typed to confirm any change.
     pub protected: Vec<String>,
-    /// Glob patterns of the contexts that this file configures, but that may be missing from the kubeconfig.
+    /// Glob patterns of contexts that exist although the kubeconfig may lack them, and are therefore no typos.
     pub other_contexts: Vec<String>,
     /// The steps that wait for confirmation: `actions` or `steps`.
     pub confirm: ConfirmMode,
@@ -48,7 +49,9 @@ pub struct Config {
     pub component: Vec<ComponentConfig>,
     /// Checks that must pass before and after each node, in addition to those in the context's table.
     pub health_check: Vec<HealthCheckConfig>,
-    /// Settings per context. The `*` table applies to every context that has none of its own.
+    /// Maintenance windows, in addition to those in the context's table.
+    pub window: Vec<WindowConfig>,
+    /// Settings by the name of a context or by a glob. Only the best match applies.
     pub cluster: BTreeMap<String, ClusterConfig>,
     /// The path of the file that was loaded, if any.
     #[serde(skip)]
@@ -100,20 +103,12 @@ impl Default for RunnerConfig {
 }
 
 impl Config {
-    /// Returns the settings for `context`: its own table, else `*`, else the defaults. Tables are not merged.
-    pub fn cluster(&self, context: &str) -> ClusterConfig {
-        self.table_name(context).and_then(|name| self.cluster.get(name)).cloned().unwrap_or_default()
-    }
-
-    /// Returns the name of the `[cluster.X]` table that applies to `context`, or `None` if the defaults apply.
-    pub fn table_name(&self, context: &str) -> Option<&str> {
-        let entry = self.cluster.get_key_value(context).or_else(|| self.cluster.get_key_value("*"));
-        entry.map(|(name, _)| name.as_str())
-    }
-
     /// Returns the names of the `[cluster.X]` tables that match none of `contexts`.
     pub fn unused_tables<'a>(&'a self, contexts: &'a [String]) -> impl Iterator<Item = &'a str> {
-        let names = self.cluster.keys().filter(|name| *name != "*" && !contexts.contains(name));
+        let names = self
+            .cluster
+            .keys()
+            .filter(|name| *name != "*" && !contexts.iter().any(|context| table_selects(name, context)));
         names.map(String::as_str)
     }
 
@@ -220,7 +215,7 @@ impl Default for ClusterConfig {
 impl ClusterConfig {
     /// Returns the configured timing, including the maintenance windows.
     pub fn timing(&self) -> Timing {
-        let windows = Windows(self.window.iter().map(|window| window.0.clone()).collect());
+        let windows = Windows(self.window.iter().map(|config| config.window.clone()).collect());
         Timing { windows, ..Timing::from(&self.timing) }
     }
 

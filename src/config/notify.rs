@@ -1,4 +1,4 @@
-//! Notification settings (`[notify]`) and maintenance windows (`[[cluster.X.window]]`).
+//! Notification settings (`[notify]`) and maintenance windows (`[[window]]`).
 
 use crate::backend::webhook::Webhook;
 use crate::domain::decode::decode;
@@ -82,7 +82,11 @@ impl NotifyConfig {
 /// A validated maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "RawWindow")]
-pub struct WindowConfig(pub Window);
+pub struct WindowConfig {
+    pub(super) window: Window,
+    /// The context globs that it applies to. An empty list matches every context.
+    pub(super) contexts: Vec<String>,
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -92,13 +96,16 @@ struct RawWindow {
     from: String,
     to: String,
     zone: String,
+    #[serde(default)]
+    contexts: Vec<String>,
 }
 
 impl TryFrom<RawWindow> for WindowConfig {
     type Error = String;
 
     fn try_from(raw: RawWindow) -> Result<Self, String> {
-        Window::new(&raw.days, &raw.from, &raw.to, &raw.zone).map(Self)
+        Window::new(&raw.days, &raw.from, &raw.to, &raw.zone)
+            .map(|window| Self { window, contexts: raw.contexts })
     }
 }
 

@@ -44,6 +44,9 @@ impl Config {
         components
             .for_each(|component| add("component", &component.spec.name, component.contexts.as_slice()));
         checks.for_each(|health| add("health check", &health.check.name, health.contexts.as_slice()));
+        for config in &self.window {
+            add("window", &config.window.summary(), config.contexts.as_slice());
+        }
         let patterns = settings.into_iter().flat_map(|(setting, globs)| {
             globs.iter().map(move |glob| ContextPattern { setting: setting.clone(), glob })
         });

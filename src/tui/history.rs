@@ -26,9 +26,10 @@ const FINAL_COPY_ATTEMPTS: usize = 15;
 /// Reads the most recent journals in `state_dir`. Typical step durations use only the runs in `context`.
 pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
     let mut history = RunHistory { upgrades: past_upgrades(state_dir), ..RunHistory::default() };
-    let records: Vec<Record> = journal::list_all(state_dir).into_iter().flatten().take(MAX_RUNS).collect();
+    let records: Vec<Record> =
+        journal::History::open(state_dir).recent().filter_map(journal::Entry::skim).take(MAX_RUNS).collect();
     let in_context = records.iter().filter(|record| record.header.context == context);
-    history.typical = TypicalDurations::learn(in_context.filter_map(|record| record.view.as_ref()));
+    history.typical = TypicalDurations::learn(in_context.clone().filter_map(|record| record.view.as_ref()));
     for record in &records {
         let Some(view) = &record.view else { continue };
         history.runs.push(PastRun {
@@ -51,8 +52,7 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
     history.runs.extend(updates.iter().filter_map(|(context, update)| past_update(context, update)));
     history.runs.sort_by_key(|run| std::cmp::Reverse(run.at));
     let own_updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
-    history.blockers =
-        report::rank_blocks(records.iter().filter(|record| record.header.context == context), own_updates);
+    history.blockers = report::rank_blocks(in_context.map(|record| &record.checkpoint.blocks), own_updates);
     history
 }
 
@@ -147,9 +147,9 @@ pub(super) async fn check_reviewed(
 /// Sends the event loop the runs that other machines have abandoned.
 pub(super) async fn report_remote_unfinished(backends: Backends, tx: mpsc::Sender<Msg>) {
     let Ok(remote) = remote_runs::list_runs(&backends).await else { return };
-    let local = journal::list(&backends.settings.state_dir);
+
     let mut abandoned = Vec::new();
-    for mut record in remote_runs::merge_runs(local, remote).into_iter().flatten() {
+    for mut record in remote_runs::merge_open_runs(&backends.settings.state_dir, remote) {
         remote_runs::watch_holder(&backends, &mut record, drop).await;
         if record.is_imported() && record.is_unsettled() && record.header.context == backends.settings.context
         {

@@ -9,8 +9,8 @@ use crate::console::UnfinishedRun;
 use crate::console::keymap;
 use crate::console::model::{Appearance, Setup, Theme};
 use crate::domain::{DrainOptions, Failure, RunId};
-use crate::engine::journal::list;
-use crate::engine::{Backends, Record, Reservations};
+use crate::engine::journal::History;
+use crate::engine::{Backends, Reservations};
 use crate::setup::{Environment, build_backends};
 use crate::tui::{ConnectBackends, ConsoleOptions, unfinished_run};
 use std::path::Path;
@@ -149,8 +149,7 @@ pub(crate) fn resolve_appearance(
 
 /// Lists the runs that failed or never ended and may have leftover changes.
 fn list_unfinished_runs(state_dir: &Path) -> Vec<UnfinishedRun> {
-    let records = list(state_dir).into_iter().filter_map(Result::ok);
-    records.filter(Record::is_unsettled).map(|record| unfinished_run(&record)).collect()
+    History::open(state_dir).unsettled().iter().map(unfinished_run).collect()
 }
 
 #[cfg(test)]

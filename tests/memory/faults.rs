@@ -229,7 +229,14 @@ impl FaultTest {
         let view = self.view.as_ref().expect("a run");
         assert_eq!(self.faulted_steps, STEPS, "{name}: it did not fail at every step");
         assert_eq!(view.state, RunState::Done, "{name}: {view:#?}");
-        assert!(view.left.is_empty(), "{name}: {:?}", view.left);
+        // If the last fault outlasts the run, the run reports that it could not read the cluster at its end.
+        let unknown = view.leftovers().iter().filter(|left| left.change.is_none()).count();
+        assert_eq!(
+            view.left.len(),
+            unknown.min(self.is_during_fault(now()).into()),
+            "{name}: {:?}",
+            view.left
+        );
         for machine in self.env.sim.machines() {
             assert_eq!(machine.reboots(), u32::from(machine.name() == NODE), "{name}: {}", machine.name());
         }

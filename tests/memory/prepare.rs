@@ -242,3 +242,23 @@ fn dialog_shows_the_preflight_result() {
         },
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn window_must_also_be_open_by_the_clock_of_the_cluster() {
+    const HOUR: i64 = 3_600_000;
+    let env = TestEnv::new("size = { control_planes = 1, workers = 2 }");
+    let (mut backends, now) = (env.backends.clone(), pitstop::backend::clock::now().0);
+    let [from, to] = [now - HOUR, now + HOUR].map(pitstop::domain::Stamp);
+    backends.settings.timing.windows = crate::window::daily_window(from, to);
+    let is_daytime = (6..18).contains(&(now / HOUR % 24));
+    let far_off = if is_daytime { "Thu, 01 Jan 2026 00:00:00 GMT" } else { "Thu, 01 Jan 2026 12:00:00 GMT" };
+    for (date, expected) in [(None, (0, 0)), (Some(far_off), (1, 1))] {
+        let mut network = crate::handover::network::Network::default();
+        network.date = date;
+        backends.cluster = network.cluster(&env.sim);
+        let drain = request(Kind::Drain, &["worker-1"]);
+        let prepared =
+            prepare(&backends, &Policy::default(), &drain, &Caller::Unattended).await.expect("a plan");
+        assert_eq!((prepared.warnings.len(), prepared.refusals.len()), expected);
+    }
+}

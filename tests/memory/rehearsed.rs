@@ -157,7 +157,8 @@ async fn report_compares_run_with_its_rehearsal() {
     simulations::save(state_dir, &drains).expect("both are kept");
     let (_, state, _) = run_for_real(&env, &flags).await;
     assert_eq!(state, RunState::Done);
-    let records = journal::list_all(state_dir).into_iter().map(|record| record.expect("a journal"));
+    let records =
+        journal::History::open(state_dir).read_all().into_iter().map(|record| record.expect("a journal"));
     let record = records.into_iter().find(|record| record.header.kind == Kind::Roll).expect("the roll");
     let report = RunReport::new(&record);
     let node_report = &report.node_runs[0];

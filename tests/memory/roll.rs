@@ -351,7 +351,8 @@ async fn resumes_interrupted_roll() {
     }
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
     // A node run cannot be resumed on its own.
-    let child = journal::list_all(&env.backends.settings.state_dir)
+    let child = journal::History::open(&env.backends.settings.state_dir)
+        .read_all()
         .into_iter()
         .flatten()
         .find(|record| record.header.parent.is_some())

@@ -285,12 +285,17 @@ fn informational_commands_work_without_cluster() {
 
 /// Starts a webhook server and returns its URL and a channel that receives each request body.
 pub fn start_webhook_server() -> (String, std::sync::mpsc::Receiver<String>) {
+    start_failing_webhook_server(&[])
+}
+
+/// Like [`start_webhook_server`], but rejects the first requests with `statuses`, and does not pass those on.
+pub fn start_failing_webhook_server(statuses: &'static [u16]) -> (String, std::sync::mpsc::Receiver<String>) {
     use std::io::{Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}/hooks/topsecret", listener.local_addr().expect("its address"));
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
-        for stream in listener.incoming() {
+        for (number, stream) in listener.incoming().enumerate() {
             let mut stream = stream.expect("a connection");
             let mut request = String::new();
             let mut buf = [0; 4096];
@@ -298,13 +303,13 @@ pub fn start_webhook_server() -> (String, std::sync::mpsc::Receiver<String>) {
                 let count = stream.read(&mut buf).expect("a request");
                 request.push_str(&String::from_utf8_lossy(&buf[..count]));
             }
-            stream
-                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
-                .expect("sent");
             let body = request.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned();
-            if sender.send(body).is_err() {
+            let status = statuses.get(number).copied().unwrap_or(200);
+            if status == 200 && sender.send(body).is_err() {
                 return;
             }
+            let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+            stream.write_all(response.as_bytes()).expect("sent");
         }
     });
     (address, receiver)

@@ -1,8 +1,14 @@
 //! Anything that limits a run takes effect, or stops the run with a message that names the cause.
 
+mod alarms;
+mod brakes;
 mod commands;
 mod configuration;
+mod contexts;
+mod files;
 mod flags;
+mod history;
+mod hooks;
 mod leftovers;
 mod previews;
 mod read_only;
@@ -13,6 +19,7 @@ use pitstop::domain::NodeRow;
 use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
 use std::path::PathBuf;
+use std::process::Command;
 
 const WORKER: &str = "worker-1";
 const SMALL: &str = "[size]\ncontrol_planes = 1\nworkers = 3\n";
@@ -33,6 +40,15 @@ struct Ended {
 }
 
 impl Ended {
+    fn of(command: &mut Command) -> Self {
+        let output = command.output().expect("the program runs");
+        Self {
+            code: output.status.code().expect("an exit code"),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
+    }
+
     fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
@@ -67,15 +83,39 @@ impl Site {
         std::fs::write(self.path("config.toml"), text).expect("a file");
     }
 
-    fn run(&self, args: &str) -> Ended {
+    fn command(&self, args: &str) -> Command {
         let mut command = self.served.command();
         command.env("PATH", std::env::var_os("PATH").expect("a PATH")).env("PGPASS", "planted");
-        let output = command.args(args.split(' ')).output().expect("pitstop runs");
-        Ended {
-            code: output.status.code().expect("an exit code"),
-            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        }
+        command.args(args.split(' '));
+        command
+    }
+
+    fn run(&self, args: &str) -> Ended {
+        Ended::of(&mut self.command(args))
+    }
+
+    /// Returns the command of a pod of the Job `job`.
+    fn runner(&self, job: &str, args: &str) -> Command {
+        let mut command = self.command(args);
+        command.env("PITSTOP_TERMINATION_LOG", self.path("termination-log")).envs([
+            ("PITSTOP_POD_NAME", "first"),
+            ("PITSTOP_POD_NAMESPACE", "default"),
+            ("PITSTOP_NODE_NAME", "worker-2"),
+            ("PITSTOP_JOB_NAME", job),
+            ("PITSTOP_JOB_UID", job),
+        ]);
+        command
+    }
+
+    fn kubectl(&self, args: &str) {
+        let mut command = Command::new("kubectl");
+        command.env("HOME", self.served.home()).env("KUBECONFIG", self.path("kubeconfig"));
+        let ended = Ended::of(command.args(args.split(' ')));
+        assert_eq!(ended.code, 0, "{ended:?}");
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
     fn node(&self, name: &str) -> NodeRow {

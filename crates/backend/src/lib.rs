@@ -9,6 +9,7 @@ pub mod error;
 pub mod etcd;
 pub mod host;
 mod http;
+pub mod input_file;
 pub mod kube;
 pub mod local;
 pub mod monitoring;

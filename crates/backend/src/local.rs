@@ -1,13 +1,18 @@
 //! Runs local commands without a shell, streaming their output line by line and enforcing a timeout.
 
-use super::process;
+mod command;
+mod group;
+
+pub use command::{LocalCommand, Subject};
+
 use crate::{Error, Result};
 use futures::FutureExt;
 use futures::future::FusedFuture;
+use group::GRACE_PERIOD;
 use pitstop_domain::FailureKind;
 use pitstop_domain::secret::redact;
 use pitstop_domain::text::sanitize;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -19,45 +24,9 @@ use zeroize::Zeroizing;
 
 const MAX_LINE_BYTES: u64 = 4096;
 const MAX_SECRET_BYTES: u64 = 4096;
-/// How long a command has to exit after SIGTERM before it is killed.
-const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(15);
+
 /// How long to keep reading output after a command has exited.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Replaces `{node}` and `{address}` in each argument of a command template. Arguments are never split.
-///
-/// Fails if the template is empty or a substituted value is not a valid host name, which rules out values that look
-/// like options.
-pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>> {
-    let refuse = |reason: &str| Error::new(FailureKind::Denied, "expand the command for", node, reason);
-    if template.is_empty() {
-        return Err(refuse("the command is empty"));
-    }
-    let address = address.unwrap_or_default();
-    let contains_token = |token: &str| template.iter().any(|arg| arg.contains(token));
-    let is_valid_host = |text: &str| super::host::is_host_name(text);
-    if contains_token("{node}") && !is_valid_host(node) {
-        return Err(refuse("the node name is not a valid host name"));
-    }
-    if contains_token("{address}") && !is_valid_host(address) {
-        return Err(refuse("the node has no valid address"));
-    }
-    let expand = |arg: &String| arg.replace("{node}", node).replace("{address}", address);
-    Ok(template.iter().map(expand).collect())
-}
-
-/// A program with its arguments, and the environment variables that it gets besides those of pitstop.
-#[derive(Debug, Clone, Copy)]
-pub struct Invocation<'a> {
-    pub argv: &'a [String],
-    pub variables: &'a [(&'static str, String)],
-}
-
-impl<'a, T: AsRef<[String]> + ?Sized> From<&'a T> for Invocation<'a> {
-    fn from(argv: &'a T) -> Self {
-        Self { argv: argv.as_ref(), variables: &[] }
-    }
-}
 
 /// Returns the advice for a program that was not found, if its name suggests a whole command line in one string.
 pub fn advice_for_missing(program: &str) -> Option<&'static str> {
@@ -69,52 +38,47 @@ pub fn advice_for_missing(program: &str) -> Option<&'static str> {
 /// Runs a command to completion and returns its exit code. Sanitized lines from stdout and stderr are sent to
 /// `output_tx` as they arrive.
 ///
-/// If the timeout expires or the future is dropped, the process group receives SIGTERM, which lets a provisioner record
-/// what it has created. After a timeout, a command that still does not exit is killed. `limit` is called again when it
+/// If the timeout expires, the future is dropped or pitstop is killed, the process group receives SIGTERM, which lets a
+/// provisioner record what it has created. A command that still does not exit is killed. `limit` is called again when it
 /// expires, because it may have been extended.
-pub async fn run<'a>(
-    invocation: impl Into<Invocation<'a>>,
+pub async fn run(
+    local: &LocalCommand,
     limit: impl Fn() -> Duration + Send,
     output_tx: mpsc::Sender<String>,
 ) -> Result<i32> {
-    let Invocation { argv, variables } = invocation.into();
-    let (program, mut command) = process::from_argv(argv)?;
+    let command = local.build()?;
     if let Some(substitute) = crate::substitute::start(&command) {
         return Ok(substitute.await.status.code().unwrap_or(1));
     }
-    // A whole command line in place of the program may contain secrets.
-    let fail = |kind, reason: String| Error::new(kind, "run", redact(program), reason);
-    // `ProcessGroup` sends SIGTERM on drop instead
-    let spawned = command.envs(variables.iter().cloned()).kill_on_drop(false).process_group(0).spawn();
-    let mut child = spawned.map_err(|error| {
-        let advice = advice_for_missing(program).unwrap_or("install it, or correct the command");
-        fail(FailureKind::Local, error.to_string()).hint(advice)
-    })?;
-    let mut group = ProcessGroup::from_child(&child);
+    let fail = |kind, reason: String| Error::new(kind, "run", local.program(), reason);
+    let (mut child, group) = local.spawn(command).await?;
     let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
     };
     let mut forwarding = pin!(forward_output(stdout, stderr, output_tx).fuse());
     let outcome = tokio::select! {
-        exit_status = wait_for_exit(&mut child, forwarding.as_mut()) => Some(exit_status),
-        () = sleep_until_expired(limit) => None,
+        exit_status = wait_for_exit(&mut child, forwarding.as_mut()) => Ok(exit_status),
+        () = sleep_until_expired(limit) => {
+            Err(fail(FailureKind::Timeout, "timed out and was killed; the result is unknown".to_owned()))
+        }
+        () = group.wait_for_prompt() => {
+            let error = fail(FailureKind::Timeout, "prompted on the terminal and was killed".to_owned());
+            Err(error.hint("make it run without a prompt, for example with sudo -n or an SSH agent"))
+        }
     };
-    if outcome.is_none() {
+    if outcome.is_err() {
         group.signal(Signal::TERM);
-        if timeout(TERMINATION_GRACE_PERIOD, wait_for_exit(&mut child, forwarding.as_mut())).await.is_err() {
+        group.signal(Signal::CONT);
+        if timeout(GRACE_PERIOD, wait_for_exit(&mut child, forwarding.as_mut())).await.is_err() {
             group.signal(Signal::KILL);
         }
     }
-    group.disarm();
+    group.release();
     if !forwarding.is_terminated() {
         // A background process may still hold the output pipes open.
         let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
     }
-    let Some(exit_status) = outcome else {
-        let text = "timed out and was killed; the result is unknown";
-        return Err(fail(FailureKind::Timeout, text.to_owned()));
-    };
-    let status = exit_status.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    let status = outcome?.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     status
         .code()
         .ok_or_else(|| fail(FailureKind::Timeout, "killed by a signal; the result is unknown".to_owned()))
@@ -124,10 +88,7 @@ pub async fn run<'a>(
 const TAIL_LINES: usize = 5;
 
 /// Runs a read-only check command and returns its exit code and last non-empty lines, with secrets redacted.
-pub async fn run_check<'a>(
-    invocation: impl Into<Invocation<'a>>,
-    limit: Duration,
-) -> Result<(i32, Vec<String>)> {
+pub async fn run_check(local: &LocalCommand, limit: Duration) -> Result<(i32, Vec<String>)> {
     let (output_tx, mut output_rx) = mpsc::channel::<String>(64);
     let collect_tail = async {
         let mut lines = Vec::new();
@@ -141,7 +102,7 @@ pub async fn run_check<'a>(
         }
         lines
     };
-    let (status, lines) = futures::join!(run(invocation, || limit, output_tx), collect_tail);
+    let (status, lines) = futures::join!(run(local, || limit, output_tx), collect_tail);
     status.map(|status| (status, lines))
 }
 
@@ -188,33 +149,6 @@ async fn forward_output(
     }
 }
 
-/// A guard that sends SIGTERM to a command's process group when dropped.
-struct ProcessGroup(Option<Pid>);
-
-impl ProcessGroup {
-    fn from_child(child: &Child) -> Self {
-        Self(child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)))
-    }
-
-    fn signal(&self, signal: Signal) {
-        if let Some(id) = self.0 {
-            // An error means that the group has no processes left.
-            let _ = kill_process_group(id, signal);
-        }
-    }
-
-    /// Disarms the guard, so that background processes started by the command keep running.
-    fn disarm(&mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        self.signal(Signal::TERM);
-    }
-}
-
 /// A reader of sanitized lines. Trailing output without a newline counts as a line.
 struct OutputLines<R> {
     reader: BufReader<R>,
@@ -249,9 +183,10 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
 }
 
 /// Runs a command and returns the first line of its output as a secret. The output never appears in an error.
-pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>> {
-    let (program, mut command) = process::from_argv(argv)?;
-    let fail = |kind, reason: String| Error::new(kind, "get a password from", program, reason);
+pub async fn read_secret(local: &LocalCommand, limit: Duration) -> Result<Zeroizing<String>> {
+    // It changes nothing, and stays in the process group of pitstop so that a password manager can prompt.
+    let mut command = local.build()?;
+    let fail = |kind, reason: String| Error::new(kind, "get a password from", local.program(), reason);
     let mut child =
         command.stderr(Stdio::null()).spawn().map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     let Some(stdout) = child.stdout.take() else {
@@ -280,34 +215,22 @@ pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<S
 mod tests {
     use super::*;
 
-    fn argv(args: &[&str]) -> Vec<String> {
-        args.iter().map(|arg| (*arg).to_owned()).collect()
-    }
-
-    #[test]
-    fn expands_template_and_rejects_unsafe_values() {
-        let template = argv(&["talosctl", "reboot", "-n", "{address}", "--why={node} down"]);
-        let filled = expand_template(&template, "cp-1", Some("10.0.0.1")).expect("filled");
-        assert_eq!(filled, ["talosctl", "reboot", "-n", "10.0.0.1", "--why=cp-1 down"]);
-        for (name, address) in
-            [("-x", "10.0.0.1"), ("cp-1", "$(reboot)"), ("cp-1", "--all"), ("a b", "10.0.0.1")]
-        {
-            let error = expand_template(&template, name, Some(address)).expect_err(name);
-            assert_eq!(error.kind, FailureKind::Denied);
-        }
-    }
-
     #[tokio::test]
     async fn streams_sanitized_output_lines() {
         let (output_tx, mut output_rx) = mpsc::channel(8);
         let script = "printf 'one\\n\\033[31mtwo'; printf 'three\\n' >&2; exit 3";
-        let status = run(&argv(&["sh", "-c", script]), || Duration::from_secs(10), output_tx.clone()).await;
+        let status =
+            run(&LocalCommand::plain(&["sh", "-c", script]), || Duration::from_secs(10), output_tx.clone())
+                .await;
         let mut lines: Vec<String> = std::iter::from_fn(|| output_rx.try_recv().ok()).collect();
         lines.sort();
         assert_eq!((status.expect("ended"), lines), (3, vec!["one".into(), "three".into(), "two".into()]));
-        let timed_out = run(&argv(&["sleep", "60"]), || Duration::from_millis(50), output_tx.clone()).await;
+        let timed_out =
+            run(&LocalCommand::plain(&["sleep", "60"]), || Duration::from_millis(50), output_tx.clone())
+                .await;
         assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
-        let missing = run(&argv(&["/no/such/program"]), || Duration::from_secs(1), output_tx).await;
+        let missing =
+            run(&LocalCommand::plain(&["/no/such/program"]), || Duration::from_secs(1), output_tx).await;
         assert_eq!(missing.expect_err("none").kind, FailureKind::Local);
     }
 
@@ -315,23 +238,33 @@ mod tests {
     async fn terminates_gracefully_and_ignores_background_children() {
         let (output_tx, mut output_rx) = mpsc::channel(8);
         let script = "trap 'echo saved; exit 0' TERM; sleep 60 & wait";
-        let timed_out =
-            run(&argv(&["sh", "-c", script]), || Duration::from_millis(300), output_tx.clone()).await;
+        let timed_out = run(
+            &LocalCommand::plain(&["sh", "-c", script]),
+            || Duration::from_millis(300),
+            output_tx.clone(),
+        )
+        .await;
         assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
         assert_eq!(output_rx.recv().await.as_deref(), Some("saved"));
         // A background child that holds the output open does not delay the result.
-        let detached =
-            run(&argv(&["sh", "-c", "sleep 20 & exit 0"]), || Duration::from_secs(15), output_tx).await;
+        let detached = run(
+            &LocalCommand::plain(&["sh", "-c", "sleep 20 & exit 0"]),
+            || Duration::from_secs(15),
+            output_tx,
+        )
+        .await;
         assert_eq!(detached.expect("ended"), 0);
     }
 
     #[tokio::test]
     async fn reads_secret_from_first_line_without_leaking_it() {
         let limit = Duration::from_secs(10);
-        let password = read_secret(&argv(&["printf", "PLANTED\\nmore"]), limit).await.expect("a secret");
+        let password =
+            read_secret(&LocalCommand::plain(&["printf", "PLANTED\\nmore"]), limit).await.expect("a secret");
         assert_eq!(password.as_str(), "PLANTED");
-        let failed =
-            read_secret(&argv(&["sh", "-c", "echo PLANTED; exit 1"]), limit).await.expect_err("failed");
+        let failed = read_secret(&LocalCommand::plain(&["sh", "-c", "echo PLANTED; exit 1"]), limit)
+            .await
+            .expect_err("failed");
         assert!(!format!("{failed:?}").contains("PLANTED"), "{failed}");
     }
 }

@@ -1,6 +1,7 @@
 //! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
 
 use super::process;
+use crate::local::LocalCommand;
 use crate::{Error, Result, Stream};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -84,8 +85,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 ///
 /// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
 /// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
-pub(super) fn spawn_stream(argv: &[String]) -> Result<Stream> {
-    let (program, mut command) = process::from_argv(argv)?;
+pub(super) fn spawn_stream(local: &LocalCommand) -> Result<Stream> {
+    let (program, mut command) = (&local.program(), local.build()?);
     let (child, input, output, stderr) = process::spawn_piped(command.process_group(0))
         .map_err(|error| Error::local("run", program, error))?;
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
@@ -119,13 +120,9 @@ mod tests {
     use pitstop_domain::FailureKind;
     use tokio::io::AsyncWriteExt;
 
-    fn argv(args: &[&str]) -> Vec<String> {
-        args.iter().map(|arg| (*arg).to_owned()).collect()
-    }
-
     #[tokio::test]
     async fn streams_through_stdin_and_stdout() {
-        let mut stream = spawn_stream(&argv(&["cat"])).expect("started");
+        let mut stream = spawn_stream(&LocalCommand::plain(&["cat"])).expect("started");
         stream.write_all(b"hello").await.expect("written");
         let mut echoed = [0; 5];
         stream.read_exact(&mut echoed).await.expect("read");
@@ -135,18 +132,19 @@ mod tests {
     #[tokio::test]
     async fn reports_last_stderr_line_as_error() {
         let script = "echo first >&2; printf 'connection \\033[1mrefused\\n\\n' >&2; exit 1";
-        let mut stream = spawn_stream(&argv(&["sh", "-c", script])).expect("started");
+        let mut stream = spawn_stream(&LocalCommand::plain(&["sh", "-c", script])).expect("started");
         let error = stream.read_u8().await.expect_err("ended");
         assert_eq!(error.to_string(), "sh: connection refused");
-        let mut quiet = spawn_stream(&argv(&["true"])).expect("started");
+        let mut quiet = spawn_stream(&LocalCommand::plain(&["true"])).expect("started");
         assert_eq!(quiet.read_u8().await.expect_err("ended").to_string(), "true exited");
-        let missing = spawn_stream(&argv(&["/no/such/program"])).err().expect("none");
+        let missing = spawn_stream(&LocalCommand::plain(&["/no/such/program"])).err().expect("none");
         assert_eq!(missing.kind, FailureKind::Local);
     }
 
     #[tokio::test]
     async fn kills_process_when_stream_is_dropped() {
-        let mut stream = spawn_stream(&argv(&["sh", "-c", "echo $$; exec cat"])).expect("started");
+        let mut stream =
+            spawn_stream(&LocalCommand::plain(&["sh", "-c", "echo $$; exec cat"])).expect("started");
         let mut line = String::new();
         BufReader::new(&mut stream).read_line(&mut line).await.expect("its id");
         drop(stream);

@@ -3,7 +3,7 @@
 //! Arguments go to the program unchanged, without a shell. Other users can read them, so pass secrets in the environment or on
 //! standard input. Output is returned raw: the caller must sanitize it and remove secrets before showing it.
 
-use crate::{Error, Result};
+use crate::Result;
 use std::ffi::OsStr;
 use std::io;
 use std::process::{Output, Stdio};
@@ -23,16 +23,6 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
-}
-
-/// Builds a [`command`] from a program and its arguments, and returns the program's name with it. Fails if `argv` is empty.
-pub(super) fn from_argv(argv: &[String]) -> Result<(&str, Command)> {
-    let Some((program, arguments)) = argv.split_first() else {
-        return Err(Error::local("run", "", "the command is empty"));
-    };
-    let mut command = command(program);
-    command.args(arguments);
-    Ok((program, command))
 }
 
 /// Runs a command for at most `limit` and collects its output. A nonzero exit status is not an error.

@@ -10,6 +10,8 @@ use std::fmt;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delays before the retries.
+const RETRY_SECONDS: &[u64] = &[1, 2, 4, 8];
 
 /// A client for one webhook URL.
 #[derive(Clone)]
@@ -17,6 +19,7 @@ pub struct Webhook {
     url: Uri,
     host: String,
     timeout: Duration,
+    retry_seconds: &'static [u64],
     client: PooledClient,
 }
 
@@ -38,15 +41,34 @@ impl Webhook {
         }
         let tls = client_config(None)
             .map_err(|error| Failure::new(FailureKind::Local, format!("{NO_SYSTEM_ROOTS}: {error}")))?;
-        Ok(Self { url, host, timeout: REQUEST_TIMEOUT, client: PooledClient::new(tls) })
+        Ok(Self {
+            url,
+            host,
+            timeout: REQUEST_TIMEOUT,
+            retry_seconds: RETRY_SECONDS,
+            client: PooledClient::new(tls),
+        })
     }
 
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Posts `text`. Fails on a timeout, a connection error or a non-2xx response.
+    /// Posts `text`, and retries unless the server has rejected it. A duplicate is better than a lost alarm.
     pub async fn post(&self, text: &str) -> Result<(), Failure> {
+        for delay in self.retry_seconds {
+            match self.post_once(text).await {
+                Err(failure) if matches!(failure.kind, FailureKind::Timeout | FailureKind::Unreachable) => {
+                    tracing::debug!("{failure}; retrying");
+                }
+                result => return result,
+            }
+            tokio::time::sleep(Duration::from_secs(*delay)).await;
+        }
+        self.post_once(text).await
+    }
+
+    async fn post_once(&self, text: &str) -> Result<(), Failure> {
         let body = serde_json::json!({ "text": escape_text(text) }).to_string();
         let request = Request::builder()
             .method(Method::POST)
@@ -69,7 +91,13 @@ impl Webhook {
             Ok(Err(_)) => Err(failed(FailureKind::Unreachable, "closed the connection".to_owned())),
             Ok(Ok(response)) if response.status().is_success() => Ok(()),
             Ok(Ok(response)) => {
-                Err(failed(FailureKind::Refused, format!("returned HTTP {}", response.status().as_u16())))
+                let status = response.status().as_u16();
+                let kind = if matches!(status, 408 | 429 | 500..) {
+                    FailureKind::Unreachable
+                } else {
+                    FailureKind::Refused
+                };
+                Err(failed(kind, format!("returned HTTP {status}")))
             }
         }
     }
@@ -131,6 +159,7 @@ mod tests {
             if expected.contains("within") {
                 webhook.timeout = Duration::from_millis(50);
             }
+            webhook.retry_seconds = &[];
             let failure = webhook.post("text").await.unwrap_err();
             assert_eq!(failure.to_line(), format!("the webhook at 127.0.0.1 {expected}"));
             assert!(!format!("{webhook:?}").contains("topsecret"));

@@ -106,6 +106,9 @@ pub struct NodeRow {
     /// Whether pitstop has requested a reboot in this boot. The node may be Ready until the moment it goes down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_reboot_pending: bool,
+    /// Whether an annotation excludes the node from rolls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_exclude_annotation: bool,
     /// `status.nodeInfo.machineID`.
     pub machine_id: String,
     /// The first address of type `InternalIP`.

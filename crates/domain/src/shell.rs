@@ -1,8 +1,9 @@
 //! Quotes and splits POSIX shell commands so that every argument reaches the program unchanged.
 
 mod miswritten;
+pub mod placeholder;
 
-pub use miswritten::find_mistake;
+pub use miswritten::{Mistake, find_mistake};
 
 use std::fmt::Display;
 

@@ -10,6 +10,7 @@ use crate::domain::mark::{self, NodeMark};
 use crate::domain::node::condition::NodeCondition;
 use crate::domain::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use crate::domain::node::{CordonNote, NodeRow, Readiness, annotation};
+use crate::domain::roll::brakes;
 use crate::domain::time::Stamp;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,6 +153,10 @@ impl Wire for NodeWire {
             os_image: sanitize_owned(status.node_info.os_image),
             boot_id: sanitize_owned(status.node_info.boot_id),
             is_reboot_pending,
+            has_exclude_annotation: metadata
+                .annotations
+                .get(brakes::EXCLUDE_LABEL)
+                .is_some_and(|value| brakes::is_engaged(value)),
             machine_id: sanitize_owned(status.node_info.machine_id),
             labels: sanitize_labels(metadata.labels),
         })

@@ -141,9 +141,13 @@ impl Terminal {
         self.master.resize(pty_size(columns, rows)).expect("another size");
     }
 
+    pub fn process_id(&self) -> u32 {
+        self.child.process_id().expect("a process")
+    }
+
     /// Sends the named signal to the program.
     pub fn signal(&self, name: &str) {
-        let pid = self.child.process_id().expect("a process").to_string();
+        let pid = self.process_id().to_string();
         let sent = std::process::Command::new("kill").args(["-s", name, &pid]).status().expect("kill");
         assert!(sent.success());
     }

@@ -1,7 +1,7 @@
 //! Packs API objects into the capture format, storing identical pod specs and metadata only once.
 
 use super::timing::{Timings, WorkloadKey, controller_of};
-use crate::engine::journal::list_all;
+use crate::engine::journal::{Entry, History};
 use crate::sim::scenario::captured::anonymize::Anonymizer;
 use crate::sim::scenario::captured::{Capture, Header, Line, Pod, PodGroup, Spec, defaults};
 use serde_json::{Value, json};
@@ -104,8 +104,7 @@ impl Packer {
 
     /// Adds the pod termination times that earlier runs in `context` recorded.
     pub(super) fn load_stop_times(&mut self, state_dir: &Path, context: &str) {
-        let records = list_all(state_dir).into_iter().flatten();
-        for record in records.filter(|record| record.header.context == context) {
+        for record in History::open(state_dir).recent_in(context).filter_map(Entry::skim) {
             for (owner, durations) in &record.checkpoint.stops {
                 self.timings.record_stops(owner, durations.iter().copied().map(Duration::from_millis));
             }

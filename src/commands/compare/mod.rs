@@ -2,6 +2,7 @@
 
 mod inventory;
 
+use crate::backend::input_file;
 use crate::backend::probe::Prober;
 use crate::backend::{Cluster, Dialer};
 use crate::commands::capture;
@@ -47,7 +48,7 @@ impl Side {
             Failure::new(FailureKind::Local, format!("cannot compare {}: {reason}", path.display()))
                 .with_hint("specify a context or a file written by pitstop capture")
         };
-        let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+        let bytes = input_file::read_cluster(path).map_err(|error| invalid(error.to_string()))?;
         let text = decode(&bytes).map_err(invalid)?;
         if !is_capture(&text) {
             return Err(invalid("not a cluster capture".to_owned()));

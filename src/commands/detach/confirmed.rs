@@ -118,7 +118,7 @@ impl Confirmed {
         if !self.windows.is_empty() && (own.is_empty() || !own.is_subset(&self.windows)) {
             let message =
                 format!("the Job is not limited to your maintenance windows: {}", join(&self.windows, "; "));
-            problems.push(denied(message).with_hint("copy [[cluster.CONTEXT.window]] to the chart's config"));
+            problems.push(denied(message).with_hint("copy the window to the chart's config"));
         }
         problems
     }

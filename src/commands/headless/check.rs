@@ -34,6 +34,8 @@ struct CheckJson<'a> {
     findings: &'a [Finding],
     /// The assessment that the console shows, with causes before symptoms.
     problems: &'a [Problem],
+    /// The configured safeguards and commands that may not take effect.
+    warnings: &'a [String],
     /// Checks that could not be evaluated.
     unknown: Vec<UnknownCheckJson<'a>>,
     gates: &'a [Gate],
@@ -98,6 +100,12 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     let exit = exit_status(&gates);
     let problems = Box::pin(assess_with_hosts(backends, &input, &all_findings)).await;
     let context = backends.settings.context.as_str();
+    let warnings = &backends.settings.service.warnings;
+    if format == Format::Text {
+        for warning in warnings {
+            print_notice(&format!("warning: {warning}"));
+        }
+    }
     match format {
         Format::Json => {
             let unknown = unknown_checks(&gates).map(|gate| UnknownCheckJson {
@@ -112,6 +120,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
                 at: input.at,
                 findings: &all_findings,
                 problems: &problems,
+                warnings,
                 unknown,
                 gates: &gates,
                 not_checked,

@@ -4,7 +4,7 @@ use super::summary::name_nodes;
 use crate::domain::finding::Finding;
 use crate::domain::resume::resume_blocker;
 use crate::domain::{ClusterState, GateId, NodeName, Offender, RunId, RunState, RunView, Stamp};
-use crate::engine::{Backends, Record, journal, remote_runs};
+use crate::engine::{Backends, Record, remote_runs};
 
 /// Merges the findings of every run that still holds the lock or a cordon although its process has ended.
 pub(super) async fn merge_findings(
@@ -19,9 +19,7 @@ pub(super) async fn merge_findings(
     }
     // Without the in-cluster copies, a run that was resumed on another machine would appear interrupted.
     let Ok(remote) = remote_runs::list_runs(backends).await else { return };
-    for mut record in
-        remote_runs::merge_runs(journal::list(&backends.settings.state_dir), remote).into_iter().flatten()
-    {
+    for mut record in remote_runs::merge_open_runs(&backends.settings.state_dir, remote) {
         if record.lock.as_ref().is_some_and(|lock| lock.is_stale(now)) {
             remote_runs::watch_holder(backends, &mut record, |text| super::print_notice(&text)).await;
         }

@@ -9,8 +9,8 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// How long to wait for pending notifications once the run has ended.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for pending notifications and their retries once the run has ended.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends notifications and updates the terminal title for one run.
 pub(crate) struct RunNotifier {
@@ -37,7 +37,7 @@ impl RunNotifier {
     }
 
     /// Handles a run event. `run` must already reflect `change`.
-    pub(crate) fn handle_change(&mut self, run: &RunView, change: &RunChange) {
+    pub(crate) fn handle_change(&mut self, run: &RunView, change: &RunChange, is_attended: bool) {
         if matches!(
             change,
             RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
@@ -46,8 +46,12 @@ impl RunNotifier {
         }
         self.set_title(&format!("{} - {} - pitstop", headline(run), self.context));
         let Some(notice) = for_change(run, &self.context, change) else { return };
-        let delay = if is_urgent(&notice, run) { Duration::ZERO } else { self.notifier.after };
-        self.send(notice, delay);
+        if is_urgent(&notice, run) {
+            self.send(notice, Duration::ZERO);
+        } else if is_attended {
+            // With --yes, nobody has to answer a prompt.
+            self.send(notice, self.notifier.after);
+        }
     }
 
     /// Sends `notice` after `delay`, if its cause is enabled.

@@ -189,7 +189,7 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
     let mut lines = Vec::new();
     match &prepared.forecast {
         Some(drains) if prepared.estimate.is_some() => {
-            lines.extend(super::roll::format_roll(plan, drains, is_verbose))
+            lines.extend(super::roll::format_roll(plan, drains, is_verbose));
         }
         Some(drains) => {
             lines.extend(

@@ -57,17 +57,17 @@ pub fn of_update(state_dir: &Path, id: &str, detail: Detail, format: Format) -> 
 
 /// Prints how often and for how long each PDB has blocked, by context.
 pub fn rank_pdbs(state_dir: &Path, format: Format) -> Result<Exit, Failure> {
-    let records: Vec<Record> = journal::list_all(state_dir).into_iter().flatten().collect();
+    let history = journal::History::open(state_dir);
+    let records = history.all().filter_map(journal::Entry::skim);
+    let logs: Vec<_> = records.map(|record| (record.header.context, record.checkpoint.blocks)).collect();
     let updates = rolling_updates::list(state_dir);
-    let of_runs = records.iter().map(|record| &record.header.context);
+    let of_runs = logs.iter().map(|(context, _)| context);
     let contexts: BTreeSet<&String> = of_runs.chain(updates.iter().map(|(context, _)| context)).collect();
     let mut rows = Vec::new();
     for context in contexts {
-        let records = records.iter().filter(|record| record.header.context == *context);
+        let logs = logs.iter().filter(|(other, _)| other == context).map(|(_, log)| log);
         let updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
-        rows.extend(
-            report::rank_blocks(records, updates).into_iter().map(|total| RankJson { context, total }),
-        );
+        rows.extend(report::rank_blocks(logs, updates).into_iter().map(|total| RankJson { context, total }));
     }
     if format == Format::Json {
         rows.iter().try_for_each(print_json)?;

@@ -158,12 +158,13 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     Ok(RestorePlan { file, recipe })
 }
 
-/// Finds the cluster's newest valid snapshot in the configured directory and in any directory used by a local run.
+/// Finds the cluster's newest valid snapshot in the configured directory and in any directory used by a recent run.
 fn find_newest_snapshot(
     settings: &Settings,
     cluster_id: Option<&str>,
 ) -> Result<Option<SnapshotFile>, Error> {
-    let stored = journal::list_all(&settings.state_dir).into_iter().flatten();
+    let history = journal::History::open(&settings.state_dir);
+    let stored = history.recent().filter_map(journal::Entry::skim);
     let stored = stored.filter_map(|record| Some(record.checkpoint.snapshot?.parent()?.to_owned()));
     let dirs: BTreeSet<PathBuf> = stored.chain([settings.snapshot_dir.clone()]).collect();
     let found: Result<Vec<_>, _> = dirs.iter().map(|dir| newest_verified(dir, cluster_id)).collect();

@@ -212,11 +212,9 @@ fn join_counts<const N: usize>(counts: [(usize, &str); N]) -> Option<String> {
 
 /// Estimates a run's duration as the console does, excluding the time spent at prompts.
 fn estimate_duration(settings: &Settings, plan: &Plan, is_control_plane: bool) -> String {
-    let records = journal::list_all(&settings.state_dir).into_iter().flatten().take(MAX_PAST_RUNS);
-    let runs: Vec<RunView> = records
-        .filter(|record| record.header.context == settings.context)
-        .filter_map(|record| record.view)
-        .collect();
+    let history = journal::History::open(&settings.state_dir);
+    let entries = history.recent_in(&settings.context).take(MAX_PAST_RUNS);
+    let runs: Vec<RunView> = entries.filter_map(|entry| entry.skim()?.view).collect();
     let steps = plan.steps.iter().filter(|step| step.not_applicable.is_none()).map(|step| step.kind);
     let estimate = TypicalDurations::learn(&runs).of_steps(steps, is_control_plane);
     let basis = if estimate.is_measured { "based on previous runs" } else { "default estimate" };

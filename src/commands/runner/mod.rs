@@ -86,6 +86,9 @@ impl Runner {
         if let Some(failure) = backends.settings.service.defects.first() {
             return Err(failure.clone());
         }
+        for warning in &backends.settings.service.warnings {
+            print_notice(&format!("warning: {warning}"));
+        }
         backends.settings.holder = job.identity.holder();
         backends.settings.runner = Some(job.identity.clone());
         Ok(Self {

@@ -10,7 +10,7 @@ use crate::domain::{Failure, Notice};
 use crate::engine::session::job::watchdog::Watchdog;
 use crate::setup::Environment;
 
-/// Fails if a notification cannot be delivered. The next inspection repeats it if the run still has no runner.
+/// Fails if a notification cannot be delivered. The next inspection then repeats it.
 pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
     let identity = Job::from_variables(&|name| std::env::var(name).ok())?.identity;
     let namespace = identity.namespace.clone();
@@ -24,14 +24,20 @@ pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
     if alarms.is_empty() {
         print_notice("nothing to report");
     }
+    let mut result = Ok(Exit::Done);
     for alarm in alarms {
         let text = redact(&sanitize(&format!("{}: {}", policy.context, alarm.notice.text)));
         print_notice(&text);
         let notice = Notice { cause: alarm.notice.cause, text };
-        if notifier.is_enabled_for(&notice) {
-            notifier.post(&notice).await?;
+        let deliver = async {
+            if notifier.is_enabled_for(&notice) {
+                notifier.post(&notice).await?;
+            }
+            watchdog.acknowledge(&alarm).await
+        };
+        if let Err(failure) = deliver.await {
+            result = Err(failure);
         }
-        watchdog.acknowledge(&alarm).await?;
     }
-    Ok(Exit::Done)
+    result
 }

@@ -18,6 +18,8 @@ pub struct Network {
     pub suspend_after_write: Option<&'static str>,
     /// Delays each request, so that a test sees a step start before the step can send anything.
     pub latency: Option<Duration>,
+    /// Replaces the time in the API server's responses.
+    pub date: Option<&'static str>,
     writes: Arc<Mutex<Vec<String>>>,
 }
 
@@ -28,6 +30,7 @@ impl Default for Network {
             forbidden_path: None,
             suspend_after_write: None,
             latency: None,
+            date: None,
             writes: Arc::default(),
         }
     }
@@ -57,7 +60,10 @@ impl Network {
         if self.forbidden_path.is_some_and(|part| path.contains(part)) {
             return Ok(forbidden_response());
         }
-        let response = endpoint.oneshot(request).await?;
+        let mut response = endpoint.oneshot(request).await?;
+        if let Some(date) = self.date {
+            response.headers_mut().insert(http::header::DATE, http::HeaderValue::from_static(date));
+        }
         // Access reviews do not count as writes.
         if method != Method::GET && response.status().is_success() && !path.starts_with("/apis/auth") {
             self.writes.lock().unwrap().push(format!("{method} {path}"));

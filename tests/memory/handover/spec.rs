@@ -82,7 +82,10 @@ pub(super) fn unconfigured(mut backends: Backends) -> Backends {
 /// Returns what has happened on both machines, without the parts that differ between two equal runs.
 pub(super) fn effects(stage: &TestEnv) -> BTreeSet<String> {
     let path = stage.dir.path();
-    let records = ["state", "bob"].into_iter().flat_map(|name| journal::list_all(&path.join(name))).flatten();
+    let records = ["state", "bob"]
+        .into_iter()
+        .flat_map(|name| journal::History::open(&path.join(name)).read_all())
+        .flatten();
     let changes = records.flat_map(|record| record.changes).filter_map(|announced| match announced.change {
         change @ (Change::Patch { .. } | Change::Cordon(_) | Change::Uncordon(_) | Change::DeleteNode(_)) => {
             Some(change.journal_key())

@@ -198,7 +198,7 @@ async fn inconsistent_copies_are_refused_and_not_installed() {
             let refused = taken.await.err().unwrap_or_else(|| panic!("{reason}: accepted"));
             assert!(refused.message.contains(reason), "{reason}: {refused}");
         }
-        assert!(journal::list_all(&colleague.settings.state_dir).is_empty(), "{reason}");
+        assert!(journal::History::open(&colleague.settings.state_dir).read_all().is_empty(), "{reason}");
     }
 }
 

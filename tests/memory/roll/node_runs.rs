@@ -38,7 +38,7 @@ impl WatchedRoll {
 
 /// Returns the journals of the node runs.
 fn node_run_records(env: &TestEnv) -> Vec<journal::Record> {
-    let records = journal::list_all(&env.backends.settings.state_dir).into_iter().flatten();
+    let records = journal::History::open(&env.backends.settings.state_dir).read_all().into_iter().flatten();
     records.filter(|record| record.header.parent.is_some()).collect()
 }
 

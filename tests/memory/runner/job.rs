@@ -39,8 +39,8 @@ impl<'a> TestJob<'a> {
     pub fn scheduled(env: &'a TestEnv, name: &str, args: &'static str) -> Self {
         // The Job is suspended so that the simulated controller creates no pods.
         let job = json!({
-            "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name, "namespace": "default"},
-            "spec": {"suspend": true},
+            "apiVersion": "batch/v1", "kind": "Job", "spec": {"suspend": true},
+            "metadata": {"name": name, "namespace": "default", "labels": {"app.kubernetes.io/name": "pitstop"}},
         });
         let job = env.sim.store().create(&JOBS, job).expect("a Job");
         let uid = job["metadata"]["uid"].as_str().expect("a UID").to_owned();
@@ -61,7 +61,7 @@ impl<'a> TestJob<'a> {
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {
                 "name": name, "namespace": "default", "ownerReferences": [owner],
-                "labels": {"app.kubernetes.io/name": "pitstop", "app.kubernetes.io/component": "runner"},
+                "labels": {"app.kubernetes.io/name": "pitstop", "app.kubernetes.io/component": "runner", "job-name": self.name},
                 "annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"},
             },
             "spec": {

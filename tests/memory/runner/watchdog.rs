@@ -184,3 +184,26 @@ async fn watchdog_sends_no_reboot_request() {
     assert_eq!(Box::pin(inspect_from_pod(&env)).await.len(), 1);
     assert_eq!(reboots(&env, WORKERS), [0, 0, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn job_without_a_running_pod_is_reported_once() {
+    let env = TestEnv::new(CLUSTER);
+    let job = TestJob::scheduled(&env, "nightly", "reboot worker-1");
+    for expected in [&[][..], &[Cause::NeedsYou], &[]] {
+        sleep(Duration::from_mins(3)).await;
+        assert_eq!(inspect(&env).await, expected);
+    }
+    job.fail();
+    assert_eq!(inspect(&env).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn undelivered_alarm_about_a_lost_runner_is_raised_again() {
+    let env = TestEnv::new(CLUSTER);
+    TestJob::scheduled(&env, "nightly", "reboot worker-1").pod_on("worker-2").await;
+    env.sim.machine("worker-2").expect("a machine").power_off();
+    sleep(Duration::from_mins(3)).await;
+    let watchdog = Watchdog { backends: &env.backends, policy: &Policy::default(), namespace: "default" };
+    assert_eq!(Box::pin(watchdog.inspect()).await.expect("an inspection").len(), 1);
+    assert_eq!((inspect(&env).await, inspect(&env).await), (vec![Cause::Failed], vec![]));
+}

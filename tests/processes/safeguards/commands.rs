@@ -67,7 +67,7 @@ fn command_that_would_exit_0_without_running_stops_the_run() {
         health_check("['true', '&&', 'false']"),
         health_check("['sh', '-c', '# false']"),
         table("around", "before = ['sh']"),
-        table("around", "before_node = ['echo', '{NODE}']"),
+        health_check("['bash', '-c', 'set -e', 'test -e /absent']"),
         table("around", "after_node = ['/bin/sh', '-ec', '']"),
         table("reboot", "patch = ['sudo', '-n', 'env', 'DEBIAN_FRONTEND=noninteractive apt-get -y upgrade']"),
         table("reboot", "executor = 'command'"),
@@ -75,5 +75,32 @@ fn command_that_would_exit_0_without_running_stops_the_run() {
         site.configure(&text);
         let ended = site.refuses("reboot worker-1 --yes");
         assert!(ended.code == 2 && ended.mentions("would not run as written"), "{text}: {ended:?}");
+    }
+}
+
+#[test]
+fn shell_variable_named_like_a_placeholder_keeps_its_meaning() {
+    let site = Site::new(SMALL);
+    site.configure(&health_check("['sh', '-c', 'node=db2; test ${node} != db2']"));
+    assert_eq!(verdict(&site), "failed");
+}
+
+#[test]
+fn suspicious_command_runs_with_at_most_a_warning() {
+    let site = Site::new(SMALL);
+    for (command, warnings) in [
+        ("['awk', '-F', '|', 'BEGIN { exit 0 }']", 0),
+        ("['echo', '{{ node }}']", 0),
+        ("['echo', 'f\"{NODE}\"']", 1),
+        ("['echo', '{hostname}']", 1),
+        ("['echo', ';', 'false']", 1),
+    ] {
+        site.configure(&health_check(command));
+        let ended = site.run("check -o json");
+        assert_eq!(
+            (ended.code, ended.json()["warnings"].as_array().map(Vec::len)),
+            (0, Some(warnings)),
+            "{command}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! A safeguard that applies to no context stops a run, and every run lists the safeguards in force.
+//! A safeguard for a misspelled context stops a run, and every run lists the safeguards in force.
 
 use super::{SMALL, Site, closed_window};
 
@@ -7,7 +7,7 @@ const FAILING_CHECK: &str = "[[health_check]]\nname = 'db'\ncommand = ['false']\
 #[test]
 fn window_of_a_misspelled_context_stops_runs_but_not_recovery() {
     let site = Site::new(SMALL);
-    for name in ["pitstop_sim", "Pitstop-Sim", "pitstop", "pitstop-*"] {
+    for name in ["pitsotp-sim", "Pitstop-Sim", "pitstop-*"] {
         site.configure(&format!("[[cluster.'{name}'.window]]\n{}", closed_window()));
         for args in ["reboot worker-1 --yes", "drain worker-1 --yes", "plan drain worker-1", "check"] {
             let ended = site.refuses(args);
@@ -17,16 +17,6 @@ fn window_of_a_misspelled_context_stops_runs_but_not_recovery() {
     for args in ["cordon worker-1 --yes", "uncordon worker-1 --yes", "snapshot", "runs list"] {
         assert_eq!(site.run(args).code, 0, "{args}");
     }
-}
-
-#[test]
-fn health_check_for_no_context_stops_the_run_unless_that_context_is_elsewhere() {
-    let site = Site::new(SMALL);
-    let check = format!("{FAILING_CHECK}contexts = ['*prod*']\n");
-    site.configure(&check);
-    assert!(site.refuses("reboot worker-1 --yes").mentions("health check db"));
-    site.configure(&format!("other_contexts = ['prod-eu']\n{check}"));
-    assert_eq!(site.run("reboot worker-1 --yes").code, 0);
 }
 
 #[test]

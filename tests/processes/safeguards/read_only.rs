@@ -28,7 +28,7 @@ fn commands_change_only_other_contexts() {
 #[test]
 fn misspelled_context_is_read_only() {
     let site = site();
-    site.configure("read_only = ['pitstop_sim']");
+    site.configure("read_only = ['pitsotp-sim']");
     assert_eq!(site.refuses("cordon worker-1 --yes").code, 2);
 }
 
@@ -36,16 +36,8 @@ fn misspelled_context_is_read_only() {
 fn runner_changes_nothing() {
     let site = site();
     let boot_id = site.node(WORKER).boot_id;
-    let mut command = site.served.command();
-    command.env("PITSTOP_TERMINATION_LOG", site.path("termination-log")).envs([
-        ("PITSTOP_POD_NAME", "first"),
-        ("PITSTOP_POD_NAMESPACE", "pitstop"),
-        ("PITSTOP_NODE_NAME", "worker-2"),
-        ("PITSTOP_JOB_NAME", "nightly"),
-        ("PITSTOP_JOB_UID", "1"),
-    ]);
     let output =
-        command.args(["--context", "prod", "runner", "reboot", WORKER]).output().expect("pitstop runs");
+        site.runner("nightly", "--context prod runner reboot worker-1").output().expect("pitstop runs");
     let node = site.node(WORKER);
     assert!(output.status.code() == Some(2) && node.boot_id == boot_id && !node.cordoned, "{output:?}");
 }

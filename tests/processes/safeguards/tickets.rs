@@ -33,16 +33,19 @@ fn drain_waits_for_replacements_only_on_request() {
 fn remedy_appears_in_the_report_of_the_drain_that_it_unblocked() {
     let site = Site::new(&format!("{API}budget = {{ min_available = 3 }}\n"));
     let mut command = site.served.command();
-    let args = ["drain", WORKER, "--yes", "--accept", "drain-blocked=test"];
+    let args = ["drain", WORKER, "--yes", "--accept", "drain-blocked=test", "--reason", "INC-7"];
     let mut drain = command.args(args).stdout(Stdio::null()).spawn().expect("pitstop runs");
     while !site.node(WORKER).cordoned {
         assert!(drain.try_wait().expect("a status").is_none());
     }
-    assert_eq!(site.run("resolve billing/api --remedy surge --yes").code, 0);
+    assert_eq!(site.run("resolve billing/api --remedy restart --yes").code, 0);
     assert!(drain.wait().expect("a status").success());
-    let report = site.run("runs report -o json").json();
-    assert_eq!((&report["kind"], &report["remedies"][0]["remedy"]), (&"drain".into(), &"surge".into()));
-    let summary = site.run("runs report --summary");
-    assert!(summary.mentions("Decisions: surge for PDB billing/api"), "{summary:?}");
+    assert_eq!(site.run("runs report -o json").json()["kind"], "resolve", "the newest run is the default");
+    let report = site.run("runs report drain -o json").json();
+    assert_eq!((&report["reason"], &report["remedies"][0]["remedy"]), (&"INC-7".into(), &"restart".into()));
+    let full = site.run("runs report drain");
+    assert!(!full.mentions("not evicted"), "{full:?}");
+    let summary = site.run("runs report drain --summary");
+    assert!(summary.mentions("Decisions: restart for PDB billing/api"), "{summary:?}");
     assert!(summary.stdout.lines().take_while(|line| !line.starts_with("```")).count() <= 12, "{summary:?}");
 }

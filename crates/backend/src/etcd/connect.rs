@@ -13,6 +13,8 @@ use futures::future::{BoxFuture, Shared};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use hyper_util::rt::TokioIo;
 use pitstop_domain::FailureKind;
+use pitstop_domain::command::CommandTarget;
+use pitstop_domain::shell::placeholder;
 use pitstop_etcd_api::cluster_client::ClusterClient;
 use pitstop_etcd_api::kv_client::KvClient;
 use pitstop_etcd_api::lease_client::LeaseClient;
@@ -264,9 +266,15 @@ impl Etcd {
                 _ => Err(fail("no etcd pod found to port-forward to")),
             },
             (EtcdRoute::Command, ..) => {
-                let args = self.inner.options.command.iter();
-                let args: Vec<String> = args.map(|arg| arg.replace("{port}", &port.to_string())).collect();
-                pipe::spawn_stream(&local::expand_template(&args, slot.node.as_str(), Some(&host))?)
+                let template =
+                    placeholder::fill_all(&self.inner.options.command, &[("port", &port.to_string())]);
+                let cluster = self.inner.kube.get();
+                let target =
+                    cluster.map_or_else(CommandTarget::current, |cluster| cluster.command_target().clone());
+                let context = cluster.map_or(target.context.as_str(), |cluster| cluster.context());
+                let subject =
+                    local::Subject { context, node: Some(slot.node.as_str()), address: Some(&host) };
+                pipe::spawn_stream(&local::LocalCommand::new(&template, subject, target.clone())?)
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::prompts::PromptState;
 use crate::state_file::with_suffix;
 use russh::keys::{Certificate, HashAlg, PrivateKey, PublicKey};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -79,7 +79,10 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
         let public = PublicKey::new(certificate.public_key().clone(), "");
         return KeyFile { certificates: vec![certificate], ..fail(Some(public), KeyUnavailable::PublicOnly) };
     }
-    let is_insecure = path.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o077 != 0);
+    // Like ssh, check only the user's own files. A key from a mounted Secret belongs to root and is readable by a group.
+    let user = rustix::process::getuid().as_raw();
+    let is_insecure =
+        path.metadata().is_ok_and(|meta| meta.uid() == user && meta.permissions().mode() & 0o077 != 0);
     if is_insecure {
         return invalid(
             "permissions are too open (ssh also rejects this key); run chmod 600 on it".to_owned(),
@@ -105,9 +108,9 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
             _ => fail(public, KeyUnavailable::Encrypted),
         };
     }
-    match russh::keys::decode_secret_key(&text, None) {
-        Ok(key) => usable(Arc::new(key)),
-        Err(_) => fail(public, KeyUnavailable::Invalid("not a private key in a supported format".to_owned())),
+    match decode(&text, None) {
+        Some(key) => usable(Arc::new(key)),
+        None => fail(public, KeyUnavailable::Invalid("not a private key in a supported format".to_owned())),
     }
 }
 
@@ -115,7 +118,13 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
 pub(super) fn decrypt_key_file(path: &Path, passphrase: &str) -> Result<PrivateKey, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let text = zeroize::Zeroizing::new(text);
-    russh::keys::decode_secret_key(&text, Some(passphrase)).map_err(|_| "incorrect passphrase".to_owned())
+    decode(&text, Some(passphrase)).ok_or_else(|| "incorrect passphrase".to_owned())
+}
+
+fn decode(text: &str, passphrase: Option<&str>) -> Option<PrivateKey> {
+    russh::keys::decode_secret_key(text, passphrase)
+        .ok()
+        .or_else(|| super::short_key::decode(text, passphrase))
 }
 
 /// Returns whether two public keys have the same key data, ignoring comments.

@@ -35,6 +35,7 @@ mod reboot_required;
 mod revoked;
 mod route;
 mod session;
+mod short_key;
 mod software;
 mod ssh;
 mod ssh_config;

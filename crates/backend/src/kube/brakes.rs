@@ -12,7 +12,7 @@ use crate::{Error, Result};
 use futures::StreamExt as _;
 use pitstop_domain::Delta;
 use pitstop_domain::roll::brakes::{
-    APPROVE_ANNOTATION, PAUSE_ANNOTATION, Pause, RUN_PAUSE_ANNOTATION, is_engaged,
+    APPROVE_ANNOTATION, Form, PAUSE_ANNOTATION, Pause, RUN_PAUSE_ANNOTATION, is_engaged,
 };
 use pitstop_domain::{Change, FailureKind, NodeName, Permit, RunId};
 use serde::de::IgnoredAny;
@@ -25,6 +25,7 @@ fn run_pause(namespace: &str, wire: &LeaseWire) -> Option<Pause> {
     Some(Pause {
         namespace: namespace.to_owned(),
         is_on_lease: true,
+        form: Form::Annotation,
         reason: sanitize_owned(by.clone()),
         run: Some(run),
     })
@@ -83,20 +84,28 @@ impl Cluster {
             self.fetch_items::<KubeObject<IgnoredAny, IgnoredAny, Annotations>>(&request),
             self.fetch_lease_object(namespace)
         );
-        let pause = |annotations: &Annotations, is_on_lease| {
-            let reason = annotations.get(PAUSE_ANNOTATION).filter(|value| is_engaged(value))?;
+        let pause = |annotations: &Annotations, labels: &pitstop_domain::Labels, is_on_lease| {
+            let annotation =
+                annotations.get(PAUSE_ANNOTATION).map(|value| (Form::Annotation, value.as_str()));
+            let label = labels.get(PAUSE_ANNOTATION).map(|value| (Form::Label, value));
+            let (form, reason) = annotation.into_iter().chain(label).find(|(_, value)| is_engaged(value))?;
             Some(Pause {
                 namespace: namespace.to_owned(),
                 is_on_lease,
-                reason: sanitize_owned(reason.clone()),
+                form,
+                reason: sanitize_owned(reason.to_owned()),
                 run: None,
             })
         };
-        let on_namespace = namespaces
-            .map(|found| found.iter().find_map(|object| pause(&object.metadata.annotations, false)));
+        let on_namespace = namespaces.map(|found| {
+            found
+                .iter()
+                .find_map(|object| pause(&object.metadata.annotations, &object.metadata.labels, false))
+        });
         let on_lease = lease.map(|found| {
             found.and_then(|wire| {
-                pause(&wire.metadata.annotations, true).or_else(|| run_pause(namespace, &wire))
+                pause(&wire.metadata.annotations, &wire.metadata.labels, true)
+                    .or_else(|| run_pause(namespace, &wire))
             })
         });
         match (on_namespace, on_lease) {

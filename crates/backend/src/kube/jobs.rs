@@ -71,6 +71,13 @@ impl Cluster {
         self.fetch_items(&request.query("labelSelector", CHART_SELECTOR)).await
     }
 
+    /// Lists the Jobs of scheduled and detached runs in `namespace`.
+    pub async fn list_chart_jobs(&self, namespace: &str) -> Result<Vec<Value>> {
+        let request =
+            ApiRequest::list("list Jobs", path(&["apis", "batch", "v1", "namespaces", namespace, "jobs"]));
+        self.fetch_items(&request.query("labelSelector", CHART_SELECTOR)).await
+    }
+
     /// Fetches a CronJob, or `None` if it does not exist.
     pub async fn fetch_cron_job(&self, key: &JobKey) -> Result<Option<Value>> {
         self.get_opt("read CronJob", key, key.path("cronjobs")).await

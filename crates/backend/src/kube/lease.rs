@@ -100,6 +100,9 @@ impl Cluster {
             if let Some(reason) = wire.metadata.annotations.get(PAUSE_ANNOTATION) {
                 body["metadata"]["annotations"][PAUSE_ANNOTATION] = reason.as_str().into();
             }
+            if let Some(value) = wire.metadata.labels.get(PAUSE_ANNOTATION) {
+                body["metadata"]["labels"][PAUSE_ANNOTATION] = value.into();
+            }
             ApiRequest::put(op, "", lease_path(&claim.namespace), &body)
         } else {
             ApiRequest::post(op, "", leases_path(&claim.namespace), &lease_body(claim, since, 0))

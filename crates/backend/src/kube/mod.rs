@@ -76,6 +76,7 @@ mod watchdog;
 #[cfg(test)]
 mod testing;
 
+pub(crate) use connect::CommandKubeconfig;
 pub use connect::{
     KubeconfigNames, KubeconfigOverrides, LoginEvent, capture_plugin_output, command_target,
     kubeconfig_names, observe_logins,
@@ -135,6 +136,8 @@ pub struct KubeOptions {
     pub kubeconfig: Option<PathBuf>,
     /// The pitstop configuration file from `--config`. Only used to repeat that flag in printed commands.
     pub config_file: Option<PathBuf>,
+    /// Where to keep the files that configured commands need.
+    pub state_dir: Option<PathBuf>,
     /// The context to use instead of the current one (`--context`).
     pub context: Option<String>,
     /// The cluster to use instead of the context's (`--cluster`).

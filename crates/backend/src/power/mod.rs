@@ -10,6 +10,7 @@ mod tls;
 
 use super::local;
 use crate::{Clearance, Error, Result};
+use pitstop_domain::command::CommandTarget;
 use pitstop_domain::power::PowerState;
 use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
 use std::fmt::{self, Display};
@@ -225,7 +226,19 @@ impl Machine<'_> {
 
     async fn read_password(self) -> Result<Zeroizing<String>> {
         match &self.bmc.password {
-            PasswordSource::Command(argv) => local::read_secret(argv, PASSWORD_COMMAND_TIMEOUT).await,
+            PasswordSource::Command(argv) => {
+                let target = CommandTarget::current();
+                let subject = local::Subject {
+                    context: &target.context,
+                    node: Some(self.node.as_str()),
+                    address: Some(&self.bmc.host),
+                };
+                local::read_secret(
+                    &local::LocalCommand::new(argv, subject, target.clone())?,
+                    PASSWORD_COMMAND_TIMEOUT,
+                )
+                .await
+            }
             PasswordSource::File(path) => self.parse_password(path, tokio::fs::read_to_string(path).await),
         }
     }

@@ -30,6 +30,8 @@ pub struct CommandTarget {
     pub known_contexts: Option<Vec<String>>,
     /// Flags that replace a part of the context, such as `--cluster`, with their values.
     pub overrides: Vec<(&'static str, String)>,
+    /// Where to keep the files that configured commands need.
+    pub state_dir: Option<std::path::PathBuf>,
 }
 
 impl CommandTarget {

@@ -1,4 +1,4 @@
-//! The annotations and the label with which anyone who has kubectl can hold back a roll.
+//! The marks with which anyone who has kubectl can hold back a roll. A pause or an exclusion is a label or an annotation.
 
 use super::RollAction;
 use crate::text::prefixed;
@@ -30,12 +30,29 @@ pub fn is_engaged(value: &str) -> bool {
     !value.trim().eq_ignore_ascii_case("false")
 }
 
-/// A pause annotation that is set.
+/// How a pause or an exclusion is set. The two are easily confused in an incident, so both work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Label,
+    Annotation,
+}
+
+impl Form {
+    fn kubectl_verb(self) -> &'static str {
+        match self {
+            Self::Label => "label",
+            Self::Annotation => "annotate",
+        }
+    }
+}
+
+/// A pause that is set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pause {
     pub namespace: String,
     /// Whether the annotation is on the Lease, as opposed to the namespace.
     pub is_on_lease: bool,
+    pub form: Form,
     /// The annotation's value.
     pub reason: String,
     /// The roll that `pitstop runs pause` paused, if the pause is not for all rolls. `reason` is then the user.
@@ -65,9 +82,9 @@ impl Pause {
         let command = if let Some(run) = &self.run {
             cmd!("pitstop runs resume {}", run)
         } else if self.is_on_lease {
-            cmd!("kubectl -n {} annotate lease pitstop {}", self.namespace, removal)
+            cmd!("kubectl -n {} {} lease pitstop {}", self.namespace, self.form.kubectl_verb(), removal)
         } else {
-            cmd!("kubectl annotate namespace {} {}", self.namespace, removal)
+            cmd!("kubectl {} namespace {} {}", self.form.kubectl_verb(), self.namespace, removal)
         };
         format!("to continue, run {command}")
     }
@@ -87,25 +104,31 @@ pub fn approve_command(namespace: &str, node: &NodeName) -> String {
     )
 }
 
-/// Returns the command that removes the exclude label from `node`.
-pub fn include_command(node: &NodeName) -> String {
-    cmd!("kubectl label node {} {}", node, format!("{EXCLUDE_LABEL}-"))
+/// Returns the command that ends the exclusion of `row`.
+pub fn include_command(row: &NodeRow) -> String {
+    let form = if row.has_exclude_annotation { Form::Annotation } else { Form::Label };
+    cmd!("kubectl {} node {} {}", form.kubectl_verb(), row.name, format!("{EXCLUDE_LABEL}-"))
 }
-
 /// Explains why the workers must not follow if `action` skips the control-plane node `row`. Returns `None` if they may.
 pub fn skew_reason(action: &RollAction, row: &NodeRow) -> Option<String> {
     let RollAction::Upgrade(upgrade) = action else { return None };
     Version::parse_lenient(&row.version).is_none_or(|current| current < upgrade.to).then(|| {
         format!(
-            "control-plane node {} has the label {EXCLUDE_LABEL}, but must be upgraded before any worker",
-            row.name
+            "control-plane node {} has {}, but must be upgraded before any worker",
+            row.name,
+            row.exclusion_mark()
         )
     })
 }
 
 impl NodeRow {
-    /// Returns whether the exclude label keeps the node out of rolls and upgrades.
+    /// Returns whether a label or an annotation keeps the node out of rolls and upgrades.
     pub fn is_excluded(&self) -> bool {
-        self.labels.get(EXCLUDE_LABEL).is_some_and(is_engaged)
+        self.has_exclude_annotation || self.labels.get(EXCLUDE_LABEL).is_some_and(is_engaged)
+    }
+
+    /// Names the label or annotation of an excluded node.
+    pub fn exclusion_mark(&self) -> String {
+        format!("the {} {EXCLUDE_LABEL}", if self.has_exclude_annotation { "annotation" } else { "label" })
     }
 }

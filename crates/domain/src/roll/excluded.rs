@@ -74,9 +74,9 @@ impl ExcludedNode {
 pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<ExcludedNode> {
     let is_labeled = |node: &NodeName| cluster.nodes.get(node).is_some_and(NodeRow::is_excluded);
     let (labeled, others): (Vec<NodeName>, Vec<NodeName>) = nodes.iter().cloned().partition(is_labeled);
-    let labeled = labeled
-        .iter()
-        .map(|node| ExcludedNode::new(node, Exclusion::Label, "it has the label pitstop.dev/exclude"));
+    let labeled = labeled.iter().filter_map(|node| cluster.nodes.get(node)).map(|row| {
+        ExcludedNode::new(&row.name, Exclusion::Label, format!("it has {}", row.exclusion_mark()))
+    });
     labeled.chain(excluded_workers(action, &others, nodes.len(), cluster)).collect()
 }
 

@@ -260,10 +260,10 @@ impl RollPosition {
     /// Replaces `{role}`, `{turn}` and `{first}` in each argument.
     pub fn expand_placeholders(&self, argv: &[String]) -> Vec<String> {
         let (position, first) = (self.turn.to_string(), self.is_first.to_string());
-        let expand = |arg: &String| {
-            arg.replace("{role}", &self.role).replace("{turn}", &position).replace("{first}", &first)
-        };
-        argv.iter().map(expand).collect()
+        crate::shell::placeholder::fill_all(
+            argv,
+            &[("role", &self.role), ("turn", &position), ("first", &first)],
+        )
     }
 }
 

@@ -212,7 +212,7 @@ impl<'a> Scheduler<'a> {
             && let Some(row) = cluster.nodes.get(&node_run.node)
             && let Some(skew) = skew_reason(&self.roll.options.action, row)
         {
-            let include = include_command(&node_run.node);
+            let include = include_command(row);
             return NextNode::Wait(Wait::External(format!("{skew}; to include it, run {include}")));
         }
         NextNode::Exclude(node_run.step, node_run.node.clone())

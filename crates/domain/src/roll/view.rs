@@ -46,7 +46,7 @@ impl NodeRunView {
         let kind = |step: usize| Some(self.child.as_ref()?.steps.get(step)?.step.kind);
         match &event.change {
             RunChange::RequestSent { step, is_withdrawn } if kind(*step) == Some(StepKind::Reboot) => {
-                self.down = (!is_withdrawn).then_some((event.at, None))
+                self.down = (!is_withdrawn).then_some((event.at, None));
             }
             RunChange::StepStarted { step, .. } if kind(*step) == Some(StepKind::Verify) => {
                 if let Some((_, back)) = &mut self.down {

@@ -3,7 +3,7 @@
 use crate::plan::prepare::Caller;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
-use pitstop_domain::roll::brakes::{EXCLUDE_LABEL, Pause, include_command, skew_reason};
+use pitstop_domain::roll::brakes::{Pause, include_command, skew_reason};
 use pitstop_domain::text::abbreviate;
 use pitstop_domain::{Failure, FailureKind, Kind, LockChoice, NodeName, NodeRow, Plan, Roll, RollGroup};
 use pitstop_domain::{LeaseRow, Permit, RunId};
@@ -75,7 +75,7 @@ pub(crate) async fn admit(
         let mut rows = plan.nodes.iter().filter_map(|node| facts.cluster.nodes.get(node));
         let labeled = rows.find(|row| plan.kind == Kind::Reboot && row.is_excluded());
         return Ok(labeled.map(|row| {
-            format!("{} has the label {EXCLUDE_LABEL}, which excludes it only from rolls", row.name)
+            format!("{} has {}, which excludes it only from rolls", row.name, row.exclusion_mark())
         }));
     };
     check_exclusions(roll, facts)?;
@@ -102,21 +102,22 @@ pub(crate) async fn admit(
 fn check_exclusions(roll: &Roll, facts: &PlanInput) -> Result<(), Failure> {
     let labeled = roll.left_alone.iter().filter(|entry| entry.is_labeled());
     let rows: Vec<&NodeRow> = labeled.filter_map(|entry| facts.cluster.nodes.get(&entry.node)).collect();
-    let refusal = |message: String, node: &NodeName| {
+    let refusal = |message: String, row: &NodeRow| {
         Err(Failure::new(FailureKind::Denied, message)
-            .with_hint(format!("to include it, run {}", include_command(node))))
+            .with_hint(format!("to include it, run {}", include_command(row))))
     };
     if let Some(first) = rows.first().filter(|_| roll.nodes.is_empty() && !roll.options.awaits_selection()) {
         let names: Vec<NodeName> = rows.iter().map(|row| row.name.clone()).collect();
         let message = format!(
-            "no nodes are left, because the label {EXCLUDE_LABEL} excludes {}",
+            "no nodes are left, because {} excludes {}",
+            first.exclusion_mark(),
             abbreviate(&names, 5)
         );
-        return refusal(message, &first.name);
+        return refusal(message, first);
     }
     let has_workers = roll.nodes.iter().any(|entry| entry.group != RollGroup::ControlPlane);
     let mut control_planes =
         rows.iter().filter(|row| has_workers && facts.cluster.hosts_control_plane_or_etcd(&row.name));
-    let blocker = control_planes.find_map(|row| Some((skew_reason(&roll.options.action, row)?, &row.name)));
-    blocker.map_or(Ok(()), |(reason, node)| refusal(reason, node))
+    let blocker = control_planes.find_map(|row| Some((skew_reason(&roll.options.action, row)?, *row)));
+    blocker.map_or(Ok(()), |(reason, row)| refusal(reason, row))
 }

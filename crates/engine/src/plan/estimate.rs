@@ -248,11 +248,11 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
             record.view.iter().flat_map(|view| &view.steps).any(|step| step.step.kind == marker_step);
         has_step && command.is_none_or(|name| record.checkpoint.serviced.as_ref() == Some(name))
     };
-    let records = journal::list_without_rolls(&settings.state_dir).into_iter().flatten();
+    let history = journal::History::open(&settings.state_dir);
+    let entries = history.recent_in(&settings.context).filter(|entry| entry.is(kind));
+    let records = entries.take(MAX_SAMPLES * 4).filter_map(journal::Entry::skim);
     let of_kind = records.filter(|record| {
-        record.header.kind == kind
-            && record.header.context == settings.context
-            && record.header.nodes.len() == 1
+        record.header.nodes.len() == 1
             && record.later_headers.is_empty()
             && record.state() == RunState::Done
             && is_comparable(record)

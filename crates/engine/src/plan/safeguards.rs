@@ -8,11 +8,17 @@ use pitstop_domain::{Kind, Plan, RollAction};
 
 /// Describes the safeguards in force for `plan` in one line. Returns `None` for a run to which none could apply.
 pub fn describe(backends: &Backends, plan: &Plan) -> Option<String> {
-    let all = in_force(backends, plan);
-    if all.is_empty() {
-        return plan.kind.rules().respects_windows.then(|| "none configured".to_owned());
+    let mut all = in_force(backends, plan);
+    if plan.kind.rules().respects_windows {
+        if all.is_empty() {
+            all.push("none configured".to_owned());
+        }
+        let elsewhere = &backends.settings.service.elsewhere;
+        if !elsewhere.is_empty() {
+            all.push(format!("set only for unknown contexts: {}", elsewhere.join(", ")));
+        }
     }
-    Some(sanitize(&all.join("; ")))
+    (!all.is_empty()).then(|| sanitize(&all.join("; ")))
 }
 
 fn in_force(backends: &Backends, plan: &Plan) -> Vec<String> {

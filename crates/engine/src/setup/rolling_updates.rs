@@ -180,7 +180,7 @@ pub async fn observe_once(backends: &Backends) -> Result<RollingUpdate, Failure>
     state.set_pods(pods);
     state.actors = cluster.detect_rolling_updates().await.0;
     state.store_result(TableKind::Volumes, cluster.list_volumes().await, |state, rows| {
-        state.volumes = rows.into_iter().collect()
+        state.volumes = rows.into_iter().collect();
     });
     let saved = load(&settings.state_dir, &settings.context, now());
     let mut update =

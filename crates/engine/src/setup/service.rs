@@ -4,6 +4,7 @@ use crate::setup::health_options::HealthOptions;
 use crate::setup::hosts::HostAccess;
 use pitstop_backend::{Bmc, local};
 use pitstop_domain::secret::redact;
+use pitstop_domain::shell::{Mistake, placeholder};
 use pitstop_domain::text::prefixed;
 use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, cmd, shell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +66,10 @@ pub struct ServiceOptions {
     pub images: Option<String>,
     /// Why a configured safeguard or command would not take effect. Each of these refuses a run that disrupts anything.
     pub defects: Vec<Failure>,
-    /// Describes the safeguards of the fallback table that this context's own table lacks.
-    pub not_inherited: Option<String>,
+    /// Why a configured safeguard or command may not take effect. Every front end shows these.
+    pub warnings: Vec<String>,
+    /// The safeguards that are set only for unknown contexts.
+    pub elsewhere: Vec<String>,
 }
 
 /// How a replacement for a lost machine is provisioned.
@@ -107,14 +110,15 @@ impl Default for ServiceOptions {
             kubeadm_flags: Vec::new(),
             images: None,
             defects: Vec::new(),
-            not_inherited: None,
+            warnings: Vec::new(),
+            elsewhere: Vec::new(),
         }
     }
 }
 
 impl ServiceOptions {
-    /// Returns a failure for each command that would not run as written.
-    pub fn miswritten_commands(&self) -> Vec<Failure> {
+    /// Adds a defect for each command that cannot run as written, and a warning for each that may not.
+    pub fn review_commands(&mut self) {
         let mut commands: Vec<(String, &[String])> = Vec::new();
         for (name, command) in [
             ("the patch command", &self.patch),
@@ -140,11 +144,17 @@ impl ServiceOptions {
         for check in self.health.checks.iter().filter(|check| check.bounds.is_none()) {
             commands.push((format!("health check {}", check.name), &check.args));
         }
-        let to_failure = |(name, argv): (String, &[String])| {
-            let mistake = shell::find_mistake(argv)?;
-            Some(failure!(Denied, "{name} would not run as written").with_hint(mistake))
-        };
-        commands.into_iter().filter_map(to_failure).collect()
+        for (name, argv) in commands {
+            match shell::find_mistake(argv) {
+                Some(Mistake::Certain(why)) => {
+                    self.defects.push(failure!(Denied, "{name} would not run as written").with_hint(why));
+                }
+                Some(Mistake::Possible(why)) => {
+                    self.warnings.push(format!("{name} may not run as intended: {why}"));
+                }
+                None => {}
+            }
+        }
     }
 
     /// Returns a failed check that lists the defects, if there are any.
@@ -193,11 +203,9 @@ pub fn missing_program_error(argv: &[String]) -> Option<String> {
 
 /// Formats `argv` as a shell command line, with placeholders substituted and secrets redacted.
 pub fn format_command_line(argv: &[String], node: &NodeName, address: Option<&str>) -> String {
-    let fill = |arg: &String| {
-        let arg = arg.replace("{node}", node.as_str());
-        address.map_or_else(|| arg.clone(), |address| arg.replace("{address}", address))
-    };
-    redact(&shell::join(argv.iter().map(fill)))
+    let mut values = vec![("node", node.as_str())];
+    values.extend(address.map(|address| ("address", address)));
+    redact(&shell::join(placeholder::fill_all(argv, &values)))
 }
 
 #[cfg(test)]

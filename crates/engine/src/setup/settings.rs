@@ -4,6 +4,7 @@ use crate::setup::probe::ProbeRunner;
 use crate::setup::reservations::Reservations;
 use crate::setup::runner_identity::RunnerIdentity;
 use crate::setup::service::ServiceOptions;
+use pitstop_backend::local::{LocalCommand, Subject};
 use pitstop_backend::store::{Recipient, Upload};
 use pitstop_backend::{Cluster, Etcd, Hosts};
 use pitstop_domain::checklist::ComponentSpec;
@@ -159,5 +160,22 @@ impl Default for Timing {
             lease: Duration::from_mins(1),
             windows: Windows::default(),
         }
+    }
+}
+
+impl Backends {
+    /// Returns the values of the placeholders in a command or a query that concerns `node`.
+    pub(crate) fn subject<'a>(&'a self, node: &'a NodeName, address: Option<&'a str>) -> Subject<'a> {
+        Subject { context: &self.settings.context, node: Some(node.as_str()), address }
+    }
+
+    /// Prepares a configured command that concerns `node`.
+    pub(crate) fn command(
+        &self,
+        template: &[String],
+        node: &NodeName,
+        address: Option<&str>,
+    ) -> pitstop_backend::Result<LocalCommand> {
+        LocalCommand::new(template, self.subject(node, address), self.cluster.command_target().clone())
     }
 }

@@ -1,7 +1,7 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
 use super::clearance::{self, Checked, Disruption};
-use super::patch::{log_output, run_logged};
+use super::patch::run_logged;
 use super::reboot_record;
 use super::return_evidence::{Missing, ReturnEvidence};
 use crate::context::output::excerpt;
@@ -13,6 +13,7 @@ use crate::setup::text::join;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
 use pitstop_backend::local;
+use pitstop_backend::local::LocalCommand;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::roll::RollPosition;
 use pitstop_domain::rolling_update::NodeIdentity;
@@ -23,7 +24,6 @@ use pitstop_domain::{
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Plans the step that runs the command `name` for `node`.
@@ -57,7 +57,7 @@ pub(crate) fn plan_as_reboot(
     Step { what, command, timeout: reboot.timeout + timeout, ..reboot }
 }
 
-/// Returns the roll's command, if the steps of the built-in reboot run it. Only `{node}` and `{address}` remain to be filled.
+/// Returns the roll's command, if the steps of the built-in reboot run it. Its position in the roll is filled in.
 pub(super) fn rebooting_command(ctx: &StepContext) -> Result<Option<CommandSpec>, Failure> {
     if !matches!(ctx.shared.plan.roll_action(), Some(RollAction::Command(_))) {
         return Ok(None);
@@ -69,9 +69,9 @@ pub(super) fn rebooting_command(ctx: &StepContext) -> Result<Option<CommandSpec>
 /// Runs the check of the roll's command after the reboot that it has caused, if there is such a check.
 pub(super) async fn check_after_reboot(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
     let Some(RollAction::Command(name)) = ctx.shared.plan.roll_action() else { return Ok(()) };
-    let Some(argv) = check_command(ctx, name, row)? else { return Ok(()) };
+    let Some(check) = check_command(ctx, name, row)? else { return Ok(()) };
     ctx.extend(CHECK_TIMEOUT);
-    let checked = run_post_check(ctx, name, &argv).await;
+    let checked = run_post_check(ctx, name, &check).await;
     checked.map_err(|failure| failure.with_hint("see the log for its output; a retry reruns only the check"))
 }
 
@@ -97,8 +97,8 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let finish = async {
         let row = Box::pin(wait_until_back(ctx, &before)).await?;
         let changed = record_node_changes(ctx, &row)?.unwrap_or_default();
-        if let Some(argv) = check_command(ctx, &name, &before)? {
-            run_post_check(ctx, &name, &argv).await?;
+        if let Some(check) = check_command(ctx, &name, &before)? {
+            run_post_check(ctx, &name, &check).await?;
         }
         Ok(Outcome::Done(format!("{name} succeeded {when}; {node} is Ready; {changed}")))
     };
@@ -117,7 +117,7 @@ async fn execute(
     ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
     // Rerun the guard, whose result may have changed during the drain.
     run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone()).await?;
-    let argv = expand(ctx, &command.argv, row)?;
+    let program = expand(ctx, &command.argv, row)?;
     // A check that cannot be expanded must stop the command.
     check_command(ctx, name, row)?;
     let change = Change::Command { node: row.name.clone(), name: name.to_owned() };
@@ -132,7 +132,7 @@ async fn execute(
         checkpoint.serviced = Some(name.to_owned());
         checkpoint.awaits_return = status == 0;
     };
-    let status = run_journaled(ctx, &change, Some(checked), &argv, command.timeout, on_exit).await?;
+    let status = run_journaled(ctx, &change, Some(checked), &program, command.timeout, on_exit).await?;
     if status != 0 {
         return Err(failure!(Refused, "{name} exited with status {status}")
             .with_hint("see the log for its output; a retry reruns it"));
@@ -140,15 +140,10 @@ async fn execute(
     Ok(started.elapsed())
 }
 
-fn expand(ctx: &StepContext, argv: &[String], row: &NodeRow) -> Result<Vec<String>, Failure> {
-    Ok(local::expand_template(
-        &fill_position(argv, position(ctx)),
-        row.name.as_str(),
-        row.address.as_deref(),
-    )?)
+fn expand(ctx: &StepContext, argv: &[String], row: &NodeRow) -> Result<LocalCommand, Failure> {
+    Ok(ctx.backends().command(&fill_position(argv, position(ctx)), &row.name, row.address.as_deref())?)
 }
-
-fn check_command(ctx: &StepContext, name: &str, row: &NodeRow) -> Result<Option<Vec<String>>, Failure> {
+fn check_command(ctx: &StepContext, name: &str, row: &NodeRow) -> Result<Option<LocalCommand>, Failure> {
     ctx.settings().service.checks.get(name).map(|check| expand(ctx, check, row)).transpose()
 }
 
@@ -176,11 +171,12 @@ pub async fn run_guard(
             continue;
         }
         let argv = fill_position(guard, position.as_ref().or(roll.place.as_ref()));
-        let argv = local::expand_template(&argv, node.as_str(), address(node).as_deref())?;
+        let guard = backends.command(&argv, node, address(node).as_deref())?;
+        let argv = guard.argv().to_vec();
         if outputs.contains_key(&argv) {
             continue;
         }
-        let (status, lines) = local::run_check(&argv, command.timeout).await?;
+        let (status, lines) = local::run_check(&guard, command.timeout).await?;
         let (command_line, lines) = (redact(&shell::join(&argv)), excerpt(&lines, " | "));
         if status != 0 {
             return Err(failure!(
@@ -197,8 +193,8 @@ pub async fn run_guard(
 }
 
 /// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to the log.
-async fn run_post_check(ctx: &StepContext, name: &str, argv: &[String]) -> Result<(), Failure> {
-    let (status, last_line) = run_logged(ctx, argv, || CHECK_TIMEOUT).await?;
+async fn run_post_check(ctx: &StepContext, name: &str, check: &LocalCommand) -> Result<(), Failure> {
+    let (status, last_line) = run_logged(ctx, check, || CHECK_TIMEOUT).await?;
     if status == 0 {
         return Ok(());
     }
@@ -237,7 +233,7 @@ pub(super) async fn run_journaled(
     ctx: &StepContext,
     change: &Change,
     checked: Option<Checked<'_>>,
-    argv: &[String],
+    command: &LocalCommand,
     timeout: Duration,
     on_exit: impl FnOnce(&mut Checkpoint, i32),
 ) -> Result<i32, Failure> {
@@ -250,9 +246,7 @@ pub(super) async fn run_journaled(
             return Err(failure);
         }
     }
-    let (sender, receiver) = mpsc::channel(64);
-    let (result, _) =
-        futures::join!(local::run(argv, || timeout + ctx.extra_time(), sender), log_output(ctx, receiver));
+    let result = run_logged(ctx, command, || timeout + ctx.extra_time()).await.map(|(status, _)| status);
     ctx.record_result(change, &result);
     match &result {
         Ok(status) => ctx.save(|checkpoint| {

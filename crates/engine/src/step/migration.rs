@@ -11,6 +11,7 @@ pub(crate) use probes::measure_probes;
 use super::patch::run_logged;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
+use pitstop_backend::local::{LocalCommand, Subject};
 use pitstop_domain::secret::redact;
 use pitstop_domain::shell::{self, split};
 use pitstop_domain::text::prefixed;
@@ -87,7 +88,9 @@ pub(crate) async fn record_manual_step(ctx: &StepContext) -> StepResult {
     let is_last = ctx.index + 1 == ctx.shared.plan.steps.len();
     let mut message = format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder);
     if let Some(check) = ctx.settings().service.move_check.as_ref().filter(|_| is_last) {
-        let (status, last_line) = run_logged(ctx, &check.argv, || check.timeout + ctx.extra_time()).await?;
+        let subject = Subject { context: &ctx.settings().context, node: None, address: None };
+        let program = LocalCommand::new(&check.argv, subject, ctx.cluster().command_target().clone())?;
+        let (status, last_line) = run_logged(ctx, &program, || check.timeout + ctx.extra_time()).await?;
         let command = redact(&shell::join(&check.argv));
         let output = prefixed(": ", Some(last_line).filter(|line| !line.is_empty()));
         if status != 0 {
@@ -121,7 +124,7 @@ async fn run_pitstop(ctx: &StepContext, command: &str) -> Result<(bool, String),
     argv.extend(
         ctx.backends().probes.manual_addresses().into_iter().flat_map(|probe| ["--probe".to_owned(), probe]),
     );
-    match run_logged(ctx, &argv, || INSPECT_TIMEOUT).await? {
+    match run_logged(ctx, &LocalCommand::plain(&argv), || INSPECT_TIMEOUT).await? {
         (status @ (0 | 2), last_line) => Ok((status == 0, last_line)),
         (status, last_line) => {
             Err(failure!(Refused, "{command} exited with status {status}").with_cause(last_line))

@@ -35,29 +35,25 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
     })
 }
 
-/// Streams a program's output to the log with secrets redacted. Returns the line count and an excerpt of the last line.
-pub(super) async fn log_output(ctx: &StepContext, mut receiver: mpsc::Receiver<String>) -> (usize, String) {
-    let (mut lines, mut last_line) = (0, String::new());
-    while let Some(line) = receiver.recv().await {
-        lines += 1;
-        ctx.log_output("", &line).await;
-        last_line = line;
-    }
-    (lines, excerpt(&[last_line], ""))
-}
-
-/// Runs a local program with its output in the log. Returns its exit status and its last line.
-pub(crate) async fn run_logged<'a>(
+/// Runs a local program with its output in the log. Returns its exit status and an excerpt of its last line.
+pub(crate) async fn run_logged(
     ctx: &StepContext,
-    invocation: impl Into<local::Invocation<'a>>,
+    command: &local::LocalCommand,
     timeout: impl Fn() -> Duration + Send + Sync,
 ) -> Result<(i32, String), Error> {
-    let (sender, receiver) = mpsc::channel(64);
-    let (status, (_, last_line)) =
-        futures::join!(local::run(invocation, timeout, sender), log_output(ctx, receiver));
+    let (sender, mut receiver) = mpsc::channel::<String>(64);
+    let log_output = async {
+        let (mut log, mut last_line) = (ctx.output_log(""), String::new());
+        while let Some(line) = receiver.recv().await {
+            log.push(&line).await;
+            last_line = line;
+        }
+        log.finish().await;
+        excerpt(&[last_line], "")
+    };
+    let (status, last_line) = futures::join!(Box::pin(local::run(command, timeout, sender)), log_output);
     Ok((status?, last_line))
 }
-
 /// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs it again.
 pub(crate) async fn run_patch(ctx: &StepContext) -> StepResult {
     if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {

@@ -10,7 +10,7 @@ use crate::setup::service::RebootMethod;
 use crate::setup::settings::Settings;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::RebootResponse;
-use pitstop_backend::{Clearance, Error, Hosts, local};
+use pitstop_backend::{Clearance, Error, Hosts};
 use pitstop_domain::guard::{OUTAGE_IMPACT, causes_outage};
 use pitstop_domain::host::suggest_host_pod;
 use pitstop_domain::plan::SHORT_TIMEOUT;
@@ -220,7 +220,7 @@ async fn send_reboot_request(
         }
         RebootMethod::Command(template) => {
             ctx.permit().check(&Change::Reboot(row.name.clone()))?;
-            let argv = local::expand_template(template, row.name.as_str(), row.address.as_deref())?;
+            let program = ctx.backends().command(template, &row.name, row.address.as_deref())?;
             let of_roll = command::rebooting_command(ctx)?;
             let timeout =
                 of_roll.as_ref().map_or(ctx.settings().service.command_timeout, |command| command.timeout);
@@ -232,7 +232,7 @@ async fn send_reboot_request(
                 ctx.save(|checkpoint| checkpoint.command_started = Some(now()))?;
             }
             let (status, last_line) =
-                run_logged(ctx, &argv, || timeout + ctx.extra_time().saturating_sub(granted)).await?;
+                run_logged(ctx, &program, || timeout + ctx.extra_time().saturating_sub(granted)).await?;
             if of_roll.is_some() {
                 ctx.save(|checkpoint| {
                     checkpoint.command_started = None;
@@ -242,7 +242,7 @@ async fn send_reboot_request(
             if status == 0 {
                 return Ok(RebootResponse::Requested { status: Some(0) });
             }
-            let message = format!("{} exited with status {status}", argv[0]);
+            let message = format!("{} exited with status {status}", program.program());
             Err(Error::new(FailureKind::Refused, "reboot", row.name.as_str(), message).because(last_line))
         }
     }

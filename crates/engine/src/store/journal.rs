@@ -11,21 +11,26 @@
 mod commands;
 mod copy;
 mod crash;
+mod entry;
+mod history;
 mod import;
 mod legacy;
 mod node_runs;
 mod origin;
 mod packer;
 mod record;
+mod settled;
 #[cfg(test)]
 mod tests;
 
 pub use copy::JournalCopy;
+pub use entry::Entry;
+pub use history::{History, find, list};
 pub(crate) use import::{Allowance, MAX_COPY_MEMORY};
 pub use node_runs::{read_node_run, read_node_runs};
 pub use origin::Origin;
 pub use packer::JournalPacker;
-pub use record::{AnnouncedChange, Record, find, list, list_all, list_remedies, list_without_rolls, read};
+pub use record::{AnnouncedChange, Record, read};
 
 use crate::store::checkpoint::Checkpoint;
 use crate::store::spec::RunSpec;
@@ -257,7 +262,10 @@ impl Journal {
         let file = file.map_err(io_failure(&path, "created"))?;
         file.try_lock().map_err(io_failure(&path, "locked"))?;
         let journal = Self { path, writer: Mutex::new(LineWriter::new(file)) };
-        journal.write(&JournalLine::Header(header), true)?;
+        // On a full disk, an empty file would stay behind as an unreadable run.
+        journal
+            .write(&JournalLine::Header(header), true)
+            .inspect_err(|_| drop(std::fs::remove_file(&journal.path)))?;
         if let Ok(directory) = File::open(directory) {
             // Sync the directory entry too. Not all file systems support this, so ignore errors.
             drop(directory.sync_all());

@@ -10,13 +10,11 @@ use std::time::Duration;
 /// Describes the outage caused by rebooting a node that the control plane depends on, including how long the last one
 /// took.
 pub fn describe_outage(settings: &Settings, node: &NodeName) -> String {
-    let records = journal::list_all(&settings.state_dir).into_iter().flatten();
-    let reboots = records.filter(|record| {
-        record.header.kind == Kind::Reboot
-            && record.header.context == settings.context
-            && record.header.nodes.first() == Some(node)
+    let history = journal::History::open(&settings.state_dir);
+    let reboots = history.recent_in(&settings.context).filter(|entry| {
+        entry.is(Kind::Reboot) && entry.heading().is_some_and(|heading| heading.nodes.first() == Some(node))
     });
-    let last = reboots.filter_map(|record| record.view).find_map(|view| downtime(&view));
+    let last = reboots.filter_map(|entry| entry.skim()?.view).find_map(|view| downtime(&view));
     let estimate = match last {
         Some(duration) => format!("the last outage lasted {}", format_duration(duration)),
         None => "no previous reboot to estimate from".to_owned(),

@@ -276,6 +276,16 @@ async fn wait_until_idle(
     Ok(last)
 }
 
+/// Like [`merge_runs`], but reads only the local runs that are unsettled or also among `remote`.
+pub fn merge_open_runs(state_dir: &std::path::Path, remote: Vec<Result<Record, Failure>>) -> Vec<Record> {
+    let history = super::journal::History::open(state_dir);
+    let mut local = history.unsettled();
+    let copied = remote.iter().flatten().map(|record| &record.header.run);
+    let missing: Vec<_> = copied.filter(|run| local.iter().all(|own| own.header.run != **run)).collect();
+    local.extend(history.read_named(&missing));
+    merge_runs(local.into_iter().map(Ok).collect(), remote).into_iter().flatten().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

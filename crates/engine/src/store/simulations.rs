@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Number of recent reboots used to estimate the reboot time.
 const MAX_REBOOT_SAMPLES: usize = 50;
+/// How many of the newest rolls are searched for upgrades.
+const MAX_ROLLS: usize = 100;
 
 fn result_path(state_dir: &Path, context: &str, kind: &str, nodes: &[NodeName]) -> PathBuf {
     let mut nodes: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
@@ -34,7 +36,11 @@ fn operation_key(kind: Kind, action: &RollAction) -> String {
 
 /// Lists the upgrades in this machine's journals, newest first.
 pub fn past_upgrades(state_dir: &Path) -> Vec<PastUpgrade> {
-    let records = journal::list(state_dir).into_iter().flatten().filter(|record| !record.is_alive);
+    let history = journal::History::open(state_dir);
+    let is_upgrade = |plan: Plan| matches!(plan.roll_action(), Some(RollAction::Upgrade(_)));
+    let rolls = history.all().filter(|entry| entry.is(Kind::Roll)).take(MAX_ROLLS);
+    let upgrades = rolls.filter(|entry| entry.plan().is_some_and(is_upgrade));
+    let records = upgrades.filter_map(journal::Entry::skim).filter(|record| !record.is_alive);
     let upgrade = |record: Record| {
         let view = record.view.as_ref()?;
         let RollAction::Upgrade(upgrade) = &view.roll.as_ref()?.options.action else { return None };
@@ -61,8 +67,8 @@ pub fn save(state_dir: &Path, simulation: &Rehearsal) -> std::io::Result<()> {
 /// Returns the median time from going down to being Ready again over the recorded reboots in `context`, or `None` if
 /// there are none.
 pub fn median_reboot_time(state_dir: &Path, context: &str) -> Option<Duration> {
-    let records = journal::list_all(state_dir).into_iter().flatten();
-    let views = records.filter(|record| record.header.context == context).filter_map(|record| record.view);
+    let history = journal::History::open(state_dir);
+    let views = history.recent_in(context).filter_map(|entry| entry.skim()?.view);
     let return_time = |step: &StepView| match step.state {
         StepState::Ended(_, took) if step.step.kind == StepKind::Back && step.state.is_done() => Some(took),
         _ => None,

@@ -48,11 +48,8 @@ impl Happened {
             Fact::Skipped { .. } | Fact::Edited { .. } => self.has_other_causes = true,
             Fact::Pod { name, node: Some(node) } => drop(self.pods.insert(name, node)),
             Fact::Pod { name, node: None } => {
-                if self
-                    .pods
-                    .remove(&name)
-                    .is_some_and(|node| self.nodes.is_empty() || self.nodes.contains(&node))
-                {
+                let node = self.pods.remove(&name);
+                if node.is_some_and(|node| self.nodes.is_empty() || self.nodes.contains(&node)) {
                     self.left.push(name);
                 }
             }
@@ -63,7 +60,7 @@ impl Happened {
             Fact::Application { name, .. } => self.end_outage(name, at),
             Fact::Machine { name, state } if state.reboots > 0 => drop(self.rebooted.insert(name)),
             Fact::Machine { name, state } => {
-                self.has_other_causes |= !state.is_serving && !self.nodes.contains(&name)
+                self.has_other_causes |= !state.is_serving && !self.nodes.contains(&name);
             }
             Fact::Node { name, state } if state.is_cordoned => drop(self.cordoned.insert(name)),
             Fact::Node { name, .. } => drop(self.cordoned.remove(&name)),

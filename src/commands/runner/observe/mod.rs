@@ -52,7 +52,8 @@ impl Observer {
                 .ok()
         });
         let notices = match runner {
-            Some(runner) => Notices::new(runner.notifier.clone(), runner.policy.context.clone()),
+            Some(runner) => Notices::new(runner.notifier.clone(), runner.policy.context.clone())
+                .with_warnings(&runner.backends.settings.service.warnings),
             None => {
                 let context = variable("PITSTOP_CLUSTER_NAME").unwrap_or_else(|| "in-cluster".to_owned());
                 Notices::new(fallback_notifier(global), context)

@@ -28,6 +28,8 @@ pub(super) struct Notices {
     postponements: BTreeSet<String>,
     /// Whether a run has been reported as started. The Job may since have gone on to one with nothing to do.
     has_announced: bool,
+    /// The warnings about the configuration, as sentences for the start and the result.
+    warnings: String,
 }
 
 impl Notices {
@@ -38,7 +40,12 @@ impl Notices {
             stop: None,
             postponements: BTreeSet::new(),
             has_announced: false,
+            warnings: String::new(),
         }
+    }
+
+    pub(super) fn with_warnings(self, warnings: &[String]) -> Self {
+        Self { warnings: warnings.iter().map(|warning| format!(". Warning: {warning}")).collect(), ..self }
     }
 
     /// Reports the start of the run, and each postponed node and each stop once. `tracker` must already include `event`.
@@ -51,7 +58,8 @@ impl Notices {
         };
         if let Some(verb) = verb.filter(|_| tracker.planned_run().is_some()) {
             let (operation, nodes) = (run.operation_name(), abbreviate(&run.nodes, MAX_LISTED_NODES));
-            let text = format!("{operation} {verb} on {nodes}. No action needed. {}", attach_hint(&run.id));
+            let remark = if self.warnings.is_empty() { ". No action needed" } else { &self.warnings };
+            let text = format!("{operation} {verb} on {nodes}{remark}. {}", attach_hint(&run.id));
             self.send(Cause::Started, &text, Duration::ZERO);
             self.has_announced = true;
         }
@@ -103,7 +111,8 @@ impl Notices {
             _ => Some(Cause::Failed),
         };
         if let Some(cause) = cause {
-            self.send(cause, &join(text.lines().map(shorten), ". "), Duration::ZERO);
+            let text = join(text.lines().map(shorten), ". ") + &self.warnings;
+            self.send(cause, &text, Duration::ZERO);
         }
         self.sender.finish().await;
     }

@@ -2,6 +2,7 @@
 //! wins. An invalid entry is an error only if it is selected.
 
 use super::token_store::{KUBECONFIG_PATH_KEY, USER_NAME_KEY};
+use crate::input_file;
 use ::kube::config::{Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext};
 use pitstop_domain::decode::{decode, diagnose_paste_artifact};
 use serde::de::DeserializeOwned;
@@ -22,7 +23,7 @@ pub(super) fn check_entry(fields: &BTreeMap<String, Value>) -> Result<(), (Strin
 
 /// Loads a kubeconfig file, resolving relative paths against its directory. Returns `None` if the file does not exist.
 pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
-    let bytes = match std::fs::read(path) {
+    let bytes = match input_file::read(path, input_file::KUBECONFIG) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.to_string()),

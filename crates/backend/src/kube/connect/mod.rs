@@ -8,12 +8,14 @@ mod login;
 mod oidc;
 mod overrides;
 mod plugin;
+mod selection;
 mod target;
 mod token_store;
 
 pub use files::{KubeconfigNames, kubeconfig_names};
 pub use login::{LoginEvent, capture_plugin_output, observe_logins};
 pub use overrides::KubeconfigOverrides;
+pub(crate) use selection::CommandKubeconfig;
 pub use target::command_target;
 
 use super::api_error::{self, ClientIdentity};

@@ -36,6 +36,7 @@ pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
         known_contexts,
         config: options.config_file.as_deref().map(|path| absolute(path).display().to_string()),
         overrides: overrides.collect(),
+        state_dir: options.state_dir.clone(),
     })
 }
 

@@ -148,8 +148,8 @@ fn inconclusive_failure(row: &NodeRow, detail: &str) -> Failure {
 
 async fn run_check(backends: &Backends, row: &NodeRow) -> Option<Result<(i32, Vec<String>), Failure>> {
     let check = backends.settings.service.replace.check.as_ref()?;
-    let result = match local::expand_template(&check.argv, row.name.as_str(), row.address.as_deref()) {
-        Ok(argv) => local::run_check(&argv, check.timeout).await,
+    let result = match backends.command(&check.argv, &row.name, row.address.as_deref()) {
+        Ok(command) => local::run_check(&command, check.timeout).await,
         Err(error) => Err(error),
     };
     let masked = |lines: Vec<String>| lines.iter().map(|line| excerpt(&[line], "")).collect();

@@ -8,12 +8,14 @@ use crate::setup::settings::Backends;
 use crate::step;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
+use pitstop_domain::Stamp;
 use pitstop_domain::guard::required_level;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     Failure, FailureKind, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Step, StepKind,
     WindowState, access, cmd,
 };
+use std::time::Duration;
 
 /// Builds the plan and records every reason to refuse it that needs no health check.
 pub(super) async fn admit(
@@ -52,13 +54,19 @@ pub(super) async fn admit(
         selection: Vec::new(),
     };
     let service = &backends.settings.service;
+    let mut clocks = vec![now()];
     // A broken configuration must not keep anyone from uncordoning a node or taking a snapshot.
     if prepared.request.kind.rules().respects_windows {
         prepared.refusals.extend(service.defects.iter().cloned());
-        prepared.warnings.extend(service.not_inherited.clone());
+        prepared.warnings.extend(service.warnings.iter().cloned());
+        if let Some(cluster_time) = Box::pin(differing_cluster_time(backends)).await {
+            prepared.warnings.push(describe_clock_offset(cluster_time));
+            clocks.push(cluster_time);
+        }
     }
     if !caller.has_operator()
-        && let Err(failure) = check_window(backends, prepared.request.kind, is_detached)
+        && let Err(failure) =
+            clocks.iter().try_for_each(|at| check_window(backends, prepared.request.kind, is_detached, *at))
     {
         prepared.refuse_caller(failure);
     }
@@ -145,15 +153,34 @@ fn check_destination(backends: &Backends, to: &str) -> Result<(), Failure> {
     Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
 }
 
+/// Returns the API server's time if this machine's differs, and the configuration has something that depends on it.
+async fn differing_cluster_time(backends: &Backends) -> Option<Stamp> {
+    const TOLERANCE: Duration = Duration::from_mins(1);
+    let settings = &backends.settings;
+    if settings.timing.windows.0.is_empty() && !settings.service.health.monitoring.silence {
+        return None;
+    }
+    let time = backends.cluster.server_time().await.ok()?;
+    (time.since(now()).max(now().since(time)) > TOLERANCE).then_some(time)
+}
+
+fn describe_clock_offset(cluster_time: Stamp) -> String {
+    let offset = format_duration(cluster_time.since(now()).max(now().since(cluster_time)));
+    let direction = if cluster_time < now() { "ahead of" } else { "behind" };
+    format!(
+        "this machine's clock is {offset} {direction} the API server's, which shifts windows and silences; correct the clock"
+    )
+}
+
 /// An unattended run starts only within a maintenance window.
-fn check_window(backends: &Backends, kind: Kind, is_detached: bool) -> Result<(), Failure> {
-    let opening = backends.settings.timing.windows.state_at(now());
+fn check_window(backends: &Backends, kind: Kind, is_detached: bool, at: Stamp) -> Result<(), Failure> {
+    let opening = backends.settings.timing.windows.state_at(at);
     if !kind.rules().respects_windows || opening.is_open() {
         return Ok(());
     }
     let opens = match &opening {
         WindowState::Closed { opens: Some(opens), .. } => {
-            format!("it opens at {} (in {}); ", opens.clock, format_duration(opens.at.since(now())))
+            format!("it opens at {} (in {}); ", opens.clock, format_duration(opens.at.since(at)))
         }
         _ => String::new(),
     };

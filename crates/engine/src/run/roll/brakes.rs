@@ -105,10 +105,10 @@ impl Roll<'_> {
     /// Ends the step of a node that has received the exclude label since the roll was planned.
     pub(super) async fn skip_excluded(&mut self, step: usize, node: &NodeName) {
         let events = &self.shared.events;
-        events.warn(step, format!("skipping {node}: it has the label {EXCLUDE_LABEL}")).await;
+        events.warn(step, format!("skipping {node}: it is marked {EXCLUDE_LABEL}")).await;
         let by = format!("label {EXCLUDE_LABEL}");
         events.emit(RunChange::Decided { step, command: RunCommand::Skip, by }).await;
-        self.driver.skip_step(step, Outcome::not_needed(format!("it has the label {EXCLUDE_LABEL}"))).await;
+        self.driver.skip_step(step, Outcome::not_needed(format!("it is marked {EXCLUDE_LABEL}"))).await;
     }
 
     /// Approves the node whose approval the roll is showing, if that is what `command` does.

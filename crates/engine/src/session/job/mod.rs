@@ -6,6 +6,7 @@ pub(crate) mod admission;
 mod begin;
 mod ending;
 mod follow;
+mod incidents;
 mod postponed;
 mod refusal;
 mod rescue;

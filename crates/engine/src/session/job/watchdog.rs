@@ -4,10 +4,12 @@
 //! that Job start a successor instead, and returns the run's nodes to service if none starts. A wrong verdict is harmless, because
 //! the lock fences a runner that is still alive.
 
+use super::incidents::{OVERDUE_AFTER, Receipt, RunJob};
 use super::rescue::{Rescue, rescue};
 use crate::setup::settings::Backends;
 use crate::store::lock::watch_idle;
 use pitstop_backend::clock::now;
+use pitstop_backend::kube::JobKey;
 use pitstop_domain::guard::grant_for;
 use pitstop_domain::node::Readiness;
 use pitstop_domain::notice::Cause;
@@ -24,8 +26,6 @@ use tokio_util::sync::CancellationToken;
 const WATCHDOG_LABEL: &str = "pitstop.dev/watchdog";
 /// How long the Ready condition of a runner's node must have been Unknown.
 const LOST_AFTER: Duration = Duration::from_mins(1);
-/// How long a Job may take to replace its runner before the watchdog reports it.
-const OVERDUE_AFTER: Duration = Duration::from_mins(5);
 
 /// Watches the Jobs of one namespace.
 pub struct Watchdog<'a> {
@@ -40,17 +40,19 @@ pub struct Alarm {
     pub notice: Notice,
     /// The lock that stays abandoned, and would be found again by the next inspection.
     lock: Option<LeaseRow>,
+    receipt: Option<Receipt>,
 }
 
 /// The pod of an unfinished Job, on a node that does not respond.
 struct LostRunner {
     pod: PodKey,
     job: String,
+    job_uid: String,
     node: NodeName,
 }
 
 impl Watchdog<'_> {
-    /// Replaces the runners that were lost with their nodes. If there are none, reports a lock that no runner has taken up.
+    /// Replaces the runners that were lost with their nodes. If there are none, reports the runs and Jobs without a runner.
     pub async fn inspect(&self) -> Result<Vec<Alarm>, Failure> {
         let cluster = &self.backends.cluster;
         let _ = cluster.discover_endpoints().await;
@@ -69,8 +71,16 @@ impl Watchdog<'_> {
                 Err(failure) => obstacle = Some(failure),
             }
         }
-        if let Some(lock) = lock.filter(|_| alarms.is_empty()) {
+        if !alarms.is_empty() {
+            return Ok(alarms);
+        }
+        let incidents = Box::pin(self.find_incidents(lock.as_ref().and_then(|lock| self.job_of(lock)))).await;
+        if let Some(lock) = lock {
             alarms.extend(self.find_overdue(lock, obstacle.as_ref()).await?);
+        }
+        match incidents {
+            Ok(found) => alarms.extend(found),
+            Err(failure) => obstacle = obstacle.or(Some(failure)),
         }
         match obstacle {
             Some(failure) if alarms.is_empty() => Err(failure),
@@ -80,8 +90,28 @@ impl Watchdog<'_> {
 
     /// Records that `alarm` was delivered, so that it is not raised again.
     pub async fn acknowledge(&self, alarm: &Alarm) -> Result<(), Failure> {
+        if let Some(Receipt { job, job_uid, incident }) = &alarm.receipt {
+            self.backends.cluster.mark_reported(job, job_uid, incident, &self.permit()?).await?;
+        }
         let Some(lock) = &alarm.lock else { return Ok(()) };
         Ok(self.backends.cluster.mark_lock_reported(lock, &self.permit()?).await?)
+    }
+
+    /// Finds the incidents that have not been reported. The stall of the Job `with_lock` is reported through its run.
+    async fn find_incidents(&self, with_lock: Option<&str>) -> Result<Vec<Alarm>, Failure> {
+        let (cluster, mut alarms) = (&self.backends.cluster, Vec::new());
+        for job in RunJob::list(cluster, self.namespace).await? {
+            let mut incidents = job.lost_runners();
+            if with_lock != Some(job.key.name.as_str()) {
+                incidents.extend(job.stall(cluster).await);
+            }
+            for (notice, receipt) in incidents {
+                if !cluster.is_reported(&job.key, &receipt.incident).await.unwrap_or(false) {
+                    alarms.push(Alarm { notice, lock: None, receipt: Some(receipt) });
+                }
+            }
+        }
+        Ok(alarms)
     }
 
     /// Returns the name of the Job that holds `lock`, if it is one of this namespace.
@@ -102,7 +132,12 @@ impl Watchdog<'_> {
                 row => is_silent(&row?),
             };
             if is_lost && cluster.is_job_finished(self.namespace, &job.name).await? == Some(false) {
-                lost.push(LostRunner { pod: pod.key.clone(), job: job.name.to_string(), node: node.clone() });
+                lost.push(LostRunner {
+                    pod: pod.key.clone(),
+                    job: job.name.to_string(),
+                    job_uid: job.uid.to_string(),
+                    node: node.clone(),
+                });
             }
         }
         Ok(lost)
@@ -123,7 +158,7 @@ impl Watchdog<'_> {
     }
 
     async fn replace(&self, runner: &LostRunner, lock: Option<&LeaseRow>) -> Result<Alarm, Failure> {
-        let LostRunner { pod, job, node } = runner;
+        let LostRunner { pod, job, job_uid, node } = runner;
         let reason = format!("{node} stopped responding while it ran the runner of Job {job}");
         self.backends.cluster.fail_runner_pod(pod, &reason, &self.permit()?).await?;
         let follow = match lock.and_then(|lock| lock.run.as_ref()) {
@@ -133,7 +168,9 @@ impl Watchdog<'_> {
         let text = format!(
             "{reason}. A new runner takes over automatically. Check {node}, and follow the run with {follow}"
         );
-        Ok(Alarm { notice: Notice { cause: Cause::Failed, text }, lock: None })
+        let job = JobKey { namespace: self.namespace.to_owned(), name: job.clone() };
+        let receipt = Receipt { job, job_uid: job_uid.clone(), incident: pod.uid.to_string() };
+        Ok(Alarm { notice: Notice { cause: Cause::Failed, text }, lock: None, receipt: Some(receipt) })
     }
 
     /// Reports the lock of a Job whose runner has been gone for too long. `obstacle` is why it could not be replaced.
@@ -186,7 +223,7 @@ impl Watchdog<'_> {
         let text = format!("run {run} has had no runner for {age}, and {state}. {advice}");
         // A rescue has changed the lock.
         let lock = if has_acted { self.fetch_own_lock().await } else { Some(lock) };
-        Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock }))
+        Ok(Some(Alarm { notice: Notice { cause: Cause::NeedsYou, text }, lock, receipt: None }))
     }
 
     async fn fetch_own_lock(&self) -> Option<LeaseRow> {

@@ -124,7 +124,7 @@ pub(super) fn apply_overrides(gate: Gate, accepted: &Overrides, kind: StepKind, 
 }
 
 async fn read_check(backends: &Backends, check: &HealthCheck, targets: &[Target]) -> Result<Gate, Failure> {
-    let is_per_node = check.args.iter().any(|arg| arg.contains("{node}") || arg.contains("{address}"));
+    let is_per_node = ["node", "address"].iter().any(|name| shell::placeholder::is_used(&check.args, name));
     let used = &targets[..targets.len().min(if is_per_node { MAX_TARGETS } else { 1 })];
     let results: Vec<_> = if let Some(bounds) = check.bounds {
         run_queries(backends, check, bounds, used).boxed().await?
@@ -156,33 +156,13 @@ async fn read_check(backends: &Backends, check: &HealthCheck, targets: &[Target]
     Ok(id.gate(Verdict::Passed, evidence, now()))
 }
 
-/// The command of a check or hook, with its placeholders filled in.
-pub(super) struct LocalCommand {
-    argv: Vec<String>,
-    /// Points the command at the kubeconfig that pitstop uses.
-    variables: Vec<(&'static str, String)>,
-}
-
-impl LocalCommand {
-    pub(super) fn new(backends: &Backends, template: &[String], target: &Target) -> Result<Self, Failure> {
-        let argv = local::expand_template(template, target.node.as_str(), target.address.as_deref())?;
-        let argv = argv.iter().map(|arg| arg.replace("{context}", &backends.settings.context)).collect();
-        let kubeconfig = backends.cluster.command_target().kubeconfig.clone();
-        Ok(Self { argv, variables: Vec::from_iter(kubeconfig.map(|path| ("KUBECONFIG", path))) })
-    }
-
-    pub(super) fn invocation(&self) -> local::Invocation<'_> {
-        local::Invocation { argv: &self.argv, variables: &self.variables }
-    }
-}
-
 async fn run_command(
     backends: &Backends,
     check: &HealthCheck,
     target: &Target,
 ) -> Result<Observation, Failure> {
-    let command = LocalCommand::new(backends, &check.args, target)?;
-    let (status, lines) = local::run_check(command.invocation(), check.command_timeout).await?;
+    let command = backends.command(&check.args, &target.node, target.address.as_deref())?;
+    let (status, lines) = local::run_check(&command, check.command_timeout).await?;
     let output = crate::context::output::excerpt(&lines, "; ");
     let result = format!("exited {status}{}{output}", if output.is_empty() { "" } else { ": " });
     match status {
@@ -208,9 +188,7 @@ async fn run_queries(
     };
     let mut queries = Vec::new();
     for target in targets {
-        queries.push(
-            local::expand_template(&check.args, target.node.as_str(), target.address.as_deref())?.concat(),
-        );
+        queries.push(backends.subject(&target.node, target.address.as_deref()).fill(&check.args)?.concat());
     }
     let results = prometheus.query(&queries, |samples| matches!(judge(samples, bounds), Ok(Ok(_)))).await?;
     Ok(results.into_iter().map(|samples| judge(&samples?, bounds)).collect())

@@ -1,15 +1,12 @@
 //! Runs user-defined local commands before a node is drained and after it has returned to service.
 
-use super::evaluate::{LocalCommand, Target};
 use crate::context::{StepContext, StepResult};
 use crate::setup::health_options::HealthOptions;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::CommandSpec;
-use crate::setup::service::format_command_line;
-use crate::step::patch::run_logged;
 use futures::FutureExt;
 use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::{Change, Outcome, Plan, Step, StepKind};
+use pitstop_domain::{Outcome, Plan, Step, StepKind};
 
 fn configured(options: &HealthOptions, kind: StepKind) -> Option<&CommandSpec> {
     if kind == StepKind::BeforeNode { options.before_node.as_ref() } else { options.after_node.as_ref() }
@@ -43,17 +40,7 @@ pub(crate) async fn run_hook(ctx: &StepContext) -> StepResult {
         return crate::step::hooks::report_missing(ctx).await;
     };
     let node = ctx.node()?;
-    let needs_address = hook.argv.iter().any(|arg| arg.contains("{address}"));
-    let address = if needs_address { ctx.fetch_node(node).await?.address } else { None };
-    let change = Change::Around(format_command_line(&hook.argv, node, address.as_deref()));
-    let command = LocalCommand::new(ctx.backends(), &hook.argv, &Target { node: node.clone(), address })?;
-    ctx.permit().check(&change)?;
-    let work = run_logged(ctx, command.invocation(), || hook.timeout + ctx.extra_time()).boxed();
-    let (status, _) = if ctx.step.kind == StepKind::AfterNode {
-        ctx.revert_change(&change, work).boxed().await?
-    } else {
-        ctx.apply_change(&change, work).boxed().await?
-    };
+    let status = crate::step::hooks::execute(ctx, hook, node).await?;
     if status == 0 {
         return Ok(Outcome::Done(format!("{} for {node} succeeded", ctx.step.kind.label())));
     }

@@ -84,7 +84,8 @@ impl<'a> PatchExecution<'a> {
             return Err(failure!(Local, "the patch command is no longer configured")
                 .with_hint("stop the run and resume it to approve its patch command, or skip this step"));
         };
-        let argv: Vec<&str> = patch.argv.iter().map(String::as_str).collect();
+        let filled = ctx.backends().subject(node, self.row.address.as_deref()).fill(&patch.argv)?;
+        let argv: Vec<&str> = filled.iter().map(String::as_str).collect();
         let change = Change::Patch { node: node.clone(), command: redact(&argv.join(" ")) };
         let checked = clearance::check(ctx, Disruption::Patch).await?;
         let was_in_flight = history(ctx).is_in_flight();
@@ -133,11 +134,12 @@ impl<'a> PatchExecution<'a> {
         let (ctx, began) = (self.ctx, Instant::now());
         let (mut splitter, mut tail, mut lines) = (PolledOutput::default(), Vec::new(), 0);
         let (mut offset, mut was_missing) = (0, false);
+        let mut log = ctx.output_log("");
         let process = loop {
             let status = self.poll(offset).await?;
             offset = status.offset;
             for line in splitter.push(&status.output, status.process != PatchProcess::Running) {
-                ctx.log_output("", &line).await;
+                log.push(&line).await;
                 // a line that was shown while unfinished is quoted only once
                 tail.pop_if(|unfinished: &mut String| line.starts_with(unfinished.as_str()));
                 tail.push(line);
@@ -149,11 +151,13 @@ impl<'a> PatchExecution<'a> {
             if matches!(status.process, PatchProcess::Exited(_))
                 || is_missing && was_missing && !self.is_package_manager_active().await?
             {
+                log.finish().await;
                 break status.process;
             }
             was_missing = is_missing;
             // the step's own deadline is later, so that this error is the one reported
             if began.elapsed() >= ctx.step.timeout.saturating_sub(SHORT_TIMEOUT) + ctx.extra_time() {
+                log.finish().await;
                 return Err(self.with_output(self.timed_out(began), &tail));
             }
             ctx.sleep_poll_interval().await;

@@ -7,7 +7,6 @@ use crate::setup::plan_input::PlanInput;
 use crate::setup::text::join;
 use crate::step::command::{ensure_no_interrupted_command, run_journaled};
 use crate::store::checkpoint::{Checkpoint, LostNode};
-use pitstop_backend::local;
 use pitstop_domain::etcd::discovery::Distribution;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::restore::{join_commands, join_credential_commands};
@@ -85,15 +84,15 @@ pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
         // Once a command may have created the new machine, a response could come from that machine.
         verify_still_lost(ctx.backends(), &lost.row).await?;
     }
-    let argv = local::expand_template(&command.argv, node.as_str(), lost.row.address.as_deref())?;
-    let program = argv.first().cloned().unwrap_or_default();
+    let provision = ctx.backends().command(&command.argv, node, lost.row.address.as_deref())?;
+    let program = provision.program();
     let started = Instant::now();
     let change = Change::Provision { node: node.clone(), program: program.clone() };
     ctx.permit().check(&change)?;
     let on_exit = |checkpoint: &mut Checkpoint, status| {
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_made = status == 0);
     };
-    let status = run_journaled(ctx, &change, None, &argv, command.timeout, on_exit).await?;
+    let status = run_journaled(ctx, &change, None, &provision, command.timeout, on_exit).await?;
     if status != 0 {
         ctx.save(|checkpoint| checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true))?;
         return Err(failure!(Refused, "{program} exited with status {status}")

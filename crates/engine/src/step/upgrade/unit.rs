@@ -93,16 +93,17 @@ async fn start_and_follow(
     }
     // In a step that covers several hosts, prefix each line with its host.
     let prefix = if ctx.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
-    let mut logged = 0;
+    let (mut log, mut logged) = (ctx.output_log(&prefix), 0);
     loop {
         let unit =
             ctx.retry("querying the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
         let lines = ctx.retry("reading command output", || hosts.fetch_unit_log(row, &unit)).await?;
         for line in lines.iter().skip(logged) {
-            ctx.log_output(&prefix, line).await;
+            log.push(line).await;
         }
         logged = logged.max(lines.len());
         if let Some(status) = unit.exit_code {
+            log.finish().await;
             let removed = ctx.retry("cleaning up", || hosts.remove_unit(row, &unit, &name)).await;
             // An attempt whose response was lost may have removed it already.
             if removed.is_err() && ctx.retry("querying the host", fetch_unit).await?.is_some() {

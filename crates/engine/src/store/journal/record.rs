@@ -1,15 +1,12 @@
 //! Reads journals to determine what a run did, whether it finished and what it left behind.
 
-use super::{
-    JournalCopy, JournalHeader, JournalLine, Origin, VERSION, directory, io_failure, legacy, node_runs,
-};
+use super::{JournalCopy, JournalHeader, JournalLine, Origin, VERSION, io_failure, legacy, node_runs};
 use crate::store::checkpoint::Checkpoint;
 use pitstop_domain::resume::{OnResume, is_upgrading, repeat_presumed_reboot, resume_actions};
 use pitstop_domain::{
     Change, Failure, Kind, LeaseRow, Leftover, NodeName, NodeRow, NodeRunView, Plan, Progress, Request,
-    RunChange, RunEvent, RunState, RunView, Stamp, StepKind, cmd, undo,
+    RunChange, RunEvent, RunState, RunView, Stamp, StepKind, undo,
 };
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -123,6 +120,16 @@ impl Record {
         !self.is_alive
             && !matches!(self.state(), RunState::Done | RunState::Aborted)
             && !self.describe_leftovers().is_empty()
+    }
+
+    /// Drops what the run left, because a later run took over its lock and cordon and ended cleanly.
+    pub(super) fn mark_inherited(&mut self) {
+        if let Some(view) = &mut self.view {
+            view.ended.get_or_insert(self.header.at);
+            view.left.clear();
+            view.open.clear();
+            self.unanswered.clear();
+        }
     }
 
     /// Describes the changes that the run left behind.
@@ -401,95 +408,7 @@ fn count_moved(record: &mut Record, step: usize, uid: String) {
     view.progress.get_or_insert_with(Progress::default).moved = count;
 }
 
-fn is_locked(path: &Path) -> bool {
+pub(super) fn is_locked(path: &Path) -> bool {
     File::open(path)
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock)))
-}
-
-fn journal_paths(state_dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(directory(state_dir)).into_iter().flatten().flatten();
-    entries
-        .map(|entry| entry.path())
-        .filter(|path| path.extension().is_some_and(|end| end == "jsonl"))
-        .collect()
-}
-
-/// Lists the journals, newest first. An unreadable journal yields an error entry.
-///
-/// A run has no leftovers if a later run took over its lock and cordon and ended cleanly. Node runs are part of their
-/// roll and are not listed separately.
-pub fn list(state_dir: &Path) -> Vec<Result<Record, Failure>> {
-    let mut records = list_all(state_dir);
-    let rolls: BTreeSet<String> =
-        records.iter().flatten().map(|record| record.header.run.0.clone()).collect();
-    records.retain(|record| {
-        let roll = record.as_ref().ok().and_then(|record| record.header.parent.as_ref());
-        roll.is_none_or(|roll| !rolls.contains(roll.as_str()))
-    });
-    records
-}
-
-/// Lists all journals, including those of node runs, newest first.
-pub fn list_all(state_dir: &Path) -> Vec<Result<Record, Failure>> {
-    read_all(&journal_paths(state_dir))
-}
-
-/// Like `list_all`, but does not read the journals of rolls, which can be very large.
-pub fn list_without_rolls(state_dir: &Path) -> Vec<Result<Record, Failure>> {
-    let mut paths = journal_paths(state_dir);
-    paths.retain(|path| !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"roll-")));
-    read_all(&paths)
-}
-
-/// Lists the readable journals of remedies, newest first.
-pub fn list_remedies(state_dir: &Path) -> Vec<Record> {
-    let mut paths = journal_paths(state_dir);
-    paths
-        .retain(|path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"resolve-")));
-    read_all(&paths).into_iter().flatten().collect()
-}
-
-fn read_all(paths: &[PathBuf]) -> Vec<Result<Record, Failure>> {
-    let mut records: Vec<Result<Record, Failure>> = paths.iter().map(|path| read(path)).collect();
-    let inherited: BTreeSet<String> = records
-        .iter()
-        .flatten()
-        .filter(|record| matches!(record.state(), RunState::Done | RunState::Aborted))
-        .filter_map(|record| Some(record.checkpoint.took_over.as_ref()?.0.clone()))
-        .collect();
-    for record in records.iter_mut().flatten() {
-        if inherited.contains(record.header.run.as_str())
-            && let Some(view) = &mut record.view
-        {
-            view.ended.get_or_insert(record.header.at);
-            view.left.clear();
-            view.open.clear();
-            record.unanswered.clear();
-        }
-    }
-    records.sort_by_key(|record| std::cmp::Reverse(record.as_ref().map_or(0, |record| record.header.at.0)));
-    records
-}
-
-/// Reads the journal of the run whose ID starts with `id`, or the newest one if `id` is `None`.
-pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
-    let Some(id) = id else {
-        let newest = list(state_dir).into_iter().flatten().next();
-        return newest
-            .ok_or_else(|| failure!(NotFound, "no runs found in {}", directory(state_dir).display()));
-    };
-    let stem = |path: &Path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
-    let mut found = journal_paths(state_dir);
-    found.retain(|path| stem(path).is_some_and(|stem| stem.starts_with(id)));
-    if let Some(exact) = found.iter().position(|path| stem(path).as_deref() == Some(id)) {
-        found = vec![found.swap_remove(exact)];
-    }
-    match found.as_slice() {
-        [one] => read(one),
-        [] => Err(failure!(NotFound, "run {id:?} not found on this machine").with_hint(format!(
-            "list runs with {}; journals are stored on the machine that started the run",
-            cmd!("pitstop runs list")
-        ))),
-        many => Err(failure!(Local, "{} runs match {id:?}; specify a longer ID prefix", many.len())),
-    }
 }

@@ -1,26 +1,20 @@
 //! Reads the runs and watched updates in the state directory, for their reports and for the ranking of PDBs.
 
-use super::remedies::{Occasion, unblocked_run};
+use super::remedies::Occasion;
 use super::{RunReport, UpdateReport};
 use crate::setup::rolling_updates;
 use crate::store::journal::{self, Record};
 use pitstop_domain::block_log::{BlockLog, BlockTotal};
 use pitstop_domain::rolling_update::UPDATE_ID_PREFIX;
-use pitstop_domain::{Failure, Kind, RollingUpdate, RunId, cmd};
+use pitstop_domain::{Failure, RollingUpdate, cmd};
 use std::path::Path;
 
 /// Builds the report of a run, with the remedies that were applied on this machine.
 pub fn run_report(state_dir: &Path, record: &Record) -> RunReport {
-    let remedies =
-        Occasion::of_run(record).map(|occasion| occasion.remedies(&journal::list_remedies(state_dir)));
+    let remedies = Occasion::of_run(record).map(|occasion| {
+        occasion.remedies(&journal::History::open(state_dir).remedies(occasion.from, occasion.to))
+    });
     RunReport::with_remedies(record, remedies.unwrap_or_default())
-}
-
-/// Returns the ID of the run that the newest run on this machine unblocked, if the newest is such a remedy.
-pub fn run_behind_newest_remedy(state_dir: &Path) -> Option<RunId> {
-    let records: Vec<Record> = journal::list(state_dir).into_iter().flatten().collect();
-    let newest = records.first().filter(|record| record.header.kind == Kind::Resolve)?;
-    Some(unblocked_run(newest, &records)?.header.run.clone())
 }
 
 /// Returns whether `id` refers to a watched update rather than a run.
@@ -34,7 +28,9 @@ pub fn update_report(state_dir: &Path, id: &str) -> Result<UpdateReport, Failure
         |(_, update): &(String, RollingUpdate)| update.id().is_some_and(|own| own.as_str().starts_with(id));
     let found = rolling_updates::list(state_dir).into_iter().find(is_match);
     let report = found.and_then(|(context, update)| {
-        UpdateReport::new(&update, &context, &journal::list_remedies(state_dir))
+        let remedies =
+            journal::History::open(state_dir).remedies(update.began()?, pitstop_domain::Stamp(i64::MAX));
+        UpdateReport::new(&update, &context, &remedies)
     });
     report.ok_or_else(|| {
         failure!(NotFound, "watched update {id:?} not found on this machine").with_hint(format!(
@@ -44,13 +40,13 @@ pub fn update_report(state_dir: &Path, id: &str) -> Result<UpdateReport, Failure
     })
 }
 
-/// Ranks the PDBs that have blocked the runs among `records` and the watched `updates`.
+/// Ranks the PDBs that have blocked runs and watched `updates`.
 pub fn rank_blocks<'a>(
-    records: impl Iterator<Item = &'a Record>,
+    of_runs: impl Iterator<Item = &'a BlockLog>,
     updates: impl Iterator<Item = &'a RollingUpdate>,
 ) -> Vec<BlockTotal> {
     let mut all = BlockLog::default();
-    for log in records.map(|record| &record.checkpoint.blocks).chain(updates.map(|update| &update.blocks)) {
+    for log in of_runs.chain(updates.map(|update| &update.blocks)) {
         all.merge(log);
     }
     all.totals()

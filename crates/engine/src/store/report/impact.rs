@@ -172,12 +172,12 @@ fn absence(run: &Record) -> Option<Absence> {
     for event in &run.events {
         match &event.change {
             RunChange::RequestSent { step, is_withdrawn } if kind(step) == Some(StepKind::Reboot) => {
-                from = (!is_withdrawn).then_some(event.at)
+                from = (!is_withdrawn).then_some(event.at);
             }
             RunChange::StepStarted { step, .. }
                 if matches!(kind(step), Some(StepKind::Down | StepKind::Back | StepKind::Join)) =>
             {
-                from = from.or(Some(event.at))
+                from = from.or(Some(event.at));
             }
             RunChange::StepEnded { step, outcome, .. }
                 if matches!(kind(step), Some(StepKind::Back | StepKind::Join)) =>

@@ -17,7 +17,7 @@ mod summary;
 mod tests;
 mod update;
 
-pub use history::{is_update_id, rank_blocks, run_behind_newest_remedy, run_report, update_report};
+pub use history::{is_update_id, rank_blocks, run_report, update_report};
 pub use impact::{Departure, ObservedImpact, PodDeparture};
 pub use markdown::{render_markdown, render_report};
 pub use remedies::{RemedyReport, unblocked_run};

@@ -1,0 +1,43 @@
+//! Reads the files that a user names, and refuses an oversized one before it can exhaust the memory.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+/// The largest size of a kind of file.
+#[derive(Debug, Clone, Copy)]
+pub struct Limit {
+    kind: &'static str,
+    mebibytes: u64,
+}
+
+pub const CONFIGURATION: Limit = Limit { kind: "configuration", mebibytes: 8 };
+pub const KUBECONFIG: Limit = Limit { kind: "kubeconfig", mebibytes: 32 };
+const SCENARIO: Limit = Limit { kind: "scenario", mebibytes: 8 };
+const CAPTURE: Limit = Limit { kind: "capture", mebibytes: 256 };
+
+/// Reads a whole file.
+pub fn read(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
+    read_rest(BufReader::new(File::open(path)?), limit)
+}
+
+/// Reads a scenario or a capture, each with its own limit.
+pub fn read_cluster(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = BufReader::new(File::open(path)?);
+    // This skips a byte order mark in any encoding.
+    let is_json = file.fill_buf()?.iter().find(|byte| byte.is_ascii_graphic()) == Some(&b'{');
+    read_rest(file, if is_json { CAPTURE } else { SCENARIO })
+}
+
+fn read_rest(file: BufReader<File>, Limit { kind, mebibytes }: Limit) -> io::Result<Vec<u8>> {
+    let (limit, mut bytes) = (mebibytes << 20, Vec::new());
+    // A pipe or a device has no size, so the read is limited too.
+    if file.get_ref().metadata()?.len() > limit
+        || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit
+    {
+        let message =
+            format!("it exceeds the limit of {mebibytes} MiB for a {kind}; check that it is the right file");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,149 @@
+//! Finds the journals that a command needs by their names, so that years of runs do not slow it down.
+
+use super::settled::SettledRuns;
+use super::{Entry, Record, directory};
+use pitstop_domain::{Failure, Kind, RunId, RunState, Stamp, cmd};
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
+
+/// How many of the newest runs estimates and completions are based on.
+const RECENT: usize = 1000;
+/// How many later runs in a context are searched for the one that took over a run's lock. It is the next that needs the lock.
+const MAX_HEIRS: usize = 50;
+
+/// The runs of one machine, newest first.
+pub struct History {
+    state_dir: PathBuf,
+    entries: Vec<Entry>,
+}
+
+impl History {
+    /// Lists the journals without reading them.
+    pub fn open(state_dir: &Path) -> Self {
+        let files = std::fs::read_dir(directory(state_dir)).into_iter().flatten().flatten();
+        let mut entries: Vec<Entry> = files.filter_map(|file| Entry::new(file.path())).collect();
+        entries.sort_unstable_by(|a, b| (b.started, &b.id).cmp(&(a.started, &a.id)));
+        // Only the headers order the runs that started within one second.
+        let recent = entries.len().min(RECENT);
+        for tied in entries[..recent].chunk_by_mut(|a, b| a.started == b.started) {
+            tied.sort_by_key(|entry| Reverse(entry.heading().map(|heading| heading.at)));
+        }
+        Self { state_dir: state_dir.to_owned(), entries }
+    }
+
+    /// Iterates over all runs, including the node runs of rolls.
+    pub fn all(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
+    /// Iterates over the newest runs, including the node runs of rolls.
+    pub fn recent(&self) -> impl Iterator<Item = &Entry> {
+        self.all().take(RECENT)
+    }
+
+    /// Iterates over the newest runs in `context`. It omits rolls, whose nodes have runs of their own.
+    pub fn recent_in<'a>(&'a self, context: &'a str) -> impl Iterator<Item = &'a Entry> {
+        self.recent().filter(move |entry| !entry.is(Kind::Roll) && entry.is_in(context))
+    }
+
+    /// Iterates over the runs that may have started at `time` or later, oldest first.
+    fn since(&self, time: Stamp) -> impl Iterator<Item = &Entry> {
+        // A run gets its ID just before it starts.
+        let count = self.entries.partition_point(|entry| entry.started.0 >= time.0 - 2000);
+        self.entries[..count].iter().rev()
+    }
+
+    /// Reads the remedies that may have started between `from` and `to`.
+    pub fn remedies(&self, from: Stamp, to: Stamp) -> Vec<Record> {
+        let during = self.since(from).take_while(|entry| entry.started <= to);
+        during.filter(|entry| entry.is(Kind::Resolve)).flat_map(Entry::read).collect()
+    }
+
+    /// Returns whether `entry` is a run of its own, and not part of a roll whose journal exists.
+    pub fn is_top_level(&self, entry: &Entry) -> bool {
+        let parent = entry.heading().and_then(|heading| heading.parent.as_ref());
+        let roll =
+            parent.and_then(|roll| Entry::new(directory(&self.state_dir).join(format!("{roll}.jsonl"))));
+        roll.is_none_or(|roll| roll.heading().is_none())
+    }
+
+    /// Reads a run. It has no leftovers if a later run took over its lock and cordon and ended cleanly.
+    fn read(&self, entry: &Entry) -> Result<Record, Failure> {
+        let mut record = entry.read()?;
+        if !record.is_alive && !matches!(record.state(), RunState::Done | RunState::Aborted) {
+            let later = self.since(record.last_header().at).take(RECENT);
+            let later = later.filter(|other| other.is_in(&record.header.context) && self.is_top_level(other));
+            if later.take(MAX_HEIRS).any(|other| other.has_inherited(&record.header.run)) {
+                record.mark_inherited();
+            }
+        }
+        Ok(record)
+    }
+
+    /// Reads every journal, including those of node runs.
+    pub fn read_all(&self) -> Vec<Result<Record, Failure>> {
+        self.all().map(|entry| self.read(entry)).collect()
+    }
+
+    /// Reads the runs with these IDs, as far as they exist on this machine.
+    pub fn read_named(&self, runs: &[&RunId]) -> Vec<Record> {
+        let named = self.all().filter(|entry| runs.iter().any(|run| run.as_str() == entry.id));
+        named.flat_map(|entry| self.read(entry)).collect()
+    }
+
+    /// Reads every run that failed or was interrupted and has left changes behind, however old it is.
+    pub fn unsettled(&self) -> Vec<Record> {
+        let (mut settled, mut found) = (SettledRuns::load(&self.state_dir), Vec::new());
+        for entry in self.all() {
+            let Ok(length) = entry.path.metadata().map(|file| file.len()) else { continue };
+            if settled.confirm(&entry.id, length) {
+                continue;
+            }
+            if entry.has_ended_cleanly(length) {
+                settled.add(&entry.id, length);
+            } else if self.is_top_level(entry)
+                && let Ok(record) = self.read(entry)
+            {
+                if record.is_unsettled() {
+                    found.push(record);
+                } else if !record.is_alive {
+                    settled.add(&entry.id, length);
+                }
+            }
+        }
+        settled.save();
+        found
+    }
+}
+
+/// Reads all runs, newest first. An unreadable journal yields an error. Node runs are part of their roll.
+pub fn list(state_dir: &Path) -> Vec<Result<Record, Failure>> {
+    let history = History::open(state_dir);
+    let top_level = history.all().filter(|entry| history.is_top_level(entry));
+    let mut records: Vec<_> = top_level.map(|entry| history.read(entry)).collect();
+    records.sort_by_key(|record| Reverse(record.as_ref().map_or(0, |record| record.header.at.0)));
+    records
+}
+
+/// Reads the journal of the run whose ID starts with `id`, or the newest one if `id` is `None`.
+pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
+    let history = History::open(state_dir);
+    let Some(id) = id else {
+        let newest =
+            history.all().filter(|entry| history.is_top_level(entry)).find_map(|entry| entry.read().ok());
+        return newest
+            .ok_or_else(|| failure!(NotFound, "no runs found in {}", directory(state_dir).display()));
+    };
+    let found: Vec<&Entry> = history.all().filter(|entry| entry.id.starts_with(id)).collect();
+    if let Some(exact) = found.iter().find(|entry| entry.id == id) {
+        return exact.read();
+    }
+    match found.as_slice() {
+        [one] => one.read(),
+        [] => Err(failure!(NotFound, "run {id:?} not found on this machine").with_hint(format!(
+            "list runs with {}; journals are stored on the machine that started the run",
+            cmd!("pitstop runs list")
+        ))),
+        many => Err(failure!(Local, "{} runs match {id:?}; specify a longer ID prefix", many.len())),
+    }
+}
