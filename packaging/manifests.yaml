@@ -235,7 +235,7 @@ metadata:
     app.kubernetes.io/name: pitstop
     app.kubernetes.io/version: 0.4.0
 rules:
-  # the copy of the configuration that all pods of one Job use
+  # the copy of the configuration that all pods of one Job use, and the record of an alarm about a Job
   - apiGroups: [""]
     resources: ["configmaps"]
     verbs: ["get", "create"]
@@ -561,6 +561,16 @@ spec:
           terminationGracePeriodSeconds: 120
           nodeSelector:
             kubernetes.io/os: linux
+          affinity:
+            podAntiAffinity:
+              preferredDuringSchedulingIgnoredDuringExecution:
+              - podAffinityTerm:
+                  labelSelector:
+                    matchLabels:
+                      app.kubernetes.io/component: runner
+                      app.kubernetes.io/name: pitstop
+                  topologyKey: kubernetes.io/hostname
+                weight: 100
           securityContext:
             fsGroup: 65532
             fsGroupChangePolicy: OnRootMismatch
@@ -575,6 +585,10 @@ spec:
               operator: Exists
             - effect: NoSchedule
               key: node-role.kubernetes.io/master
+              operator: Exists
+            - key: node.kubernetes.io/unschedulable
+              operator: Exists
+            - key: pitstop.dev/scheduled
               operator: Exists
           containers:
             - name: watchdog

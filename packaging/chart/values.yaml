@@ -33,14 +33,13 @@ extraArgs: []
 # The context name inside the Job. It appears in notifications and selects [cluster.NAME] in config. Default: in-cluster.
 clusterName: ""
 # pitstop's configuration, as YAML or as TOML text (--set-file config=config.toml). Unless it sets them, hosts are
-# reached through host pods in the release's namespace, with the image above. A safeguard that does not apply to
-# clusterName is an error, unless other_contexts lists its context.
+# reached through host pods in the release's namespace, with the image above.
 #
 # config:
+#   window:
+#     - {days: [mon-thu], from: "01:00", to: "05:00", zone: Europe/Berlin}
 #   cluster:
 #     "*":
-#       window:
-#         - {days: [mon-thu], from: "01:00", to: "05:00", zone: Europe/Berlin}
 #       snapshot:
 #         upload: s3://backups/etcd
 config: null
@@ -92,8 +91,11 @@ ttlSecondsAfterFinished: 259200
 terminationGracePeriodSeconds: 120
 
 watchdog:
-  # A second CronJob that replaces a runner whose node has failed. suspend does not affect it.
+  # A second CronJob that replaces a runner whose node has failed, and reports a Job without one. suspend does not affect it.
   enabled: true
+  # The watchdog has the runner's service account. Set this if nodeSelector or affinity must keep that account off some
+  # nodes. Otherwise they are only preferences, so that the watchdog can report a Job that no node matches.
+  strictPlacement: false
 
 resources:
   requests:

@@ -117,8 +117,8 @@ def check_null(path: KeyPath) -> None:
     elif path[0] in REMOVABLE and path in DEFAULT_AT and name_of(path) == path[-1]:
         key = "securityContext" if path[-1] == "podSecurityContext" else "annotations" if path[-1] == "podAnnotations" else path[-1]
         count = lambda rendering: rendering.text.count(f" {key}:")
-        # The watchdog's pod has the same settings as the runner's.
-        copies = 1 if path[0] in ("timeZone", "ttlSecondsAfterFinished") else 2
+        # The watchdog's pod has the runner's settings, and tolerations of its own.
+        copies = 1 if path[0] in ("timeZone", "ttlSecondsAfterFinished", "tolerations") else 2
         assert count(result) == count(render(yaml.safe_dump(VALUES))) - copies, "not removed"
     elif path[0] in ("affinity", "extraEnvVars") and path not in DEFAULT_AT:
         assert len(path) == 2 or path[-1] == "value", "accepted, although it removes a constraint"
@@ -134,8 +134,7 @@ def check_number(path: KeyPath, number: float) -> None:
         return
     original = dict(walk(VALUES))[path]
     if isinstance(original, (int, float)) and not isinstance(original, bool) and path[0] not in ("extraArgs", "image") or path[0] == "resources":
-        is_dropped = path[:3] == ("config", "cluster", "staging")
-        assert is_dropped or re.search(rf"[ :]{number}\b", result.text), "the number is lost"
+        assert re.search(rf"[ :]{number}\b", result.text), "the number is lost"
     else:
         assert number == NUMBER, "accepted, although 1.1 may have been written as 1.10"
         assert result.objects() == render_with(path, str(number)).objects(), "differs from the quoted number"
@@ -183,8 +182,11 @@ def yaml_cases() -> Iterator[Case]:
     """Values that YAML 1.1 or Helm reads differently from how they look."""
     image = lambda rendering: rendering.pod()["containers"][0]["image"]
     digest = "sha256:" + "a" * 64
-    for tag in ["1.0", "1.10", "0123456", "1234e56", "1234e05"]:
+    yield renders("image: {tag: 42}", image, "pitstop:42")
+    for tag in ["1.10", "1234e56"]:
         yield refused(f"image: {{tag: {tag}}}", "tag")
+    for tag in ["1.0", "0123456", "1234e05"]:
+        yield renders(f"image: {{tag: {tag}}}", lambda rendering: "WARNING: image.tag" in rendering.text, True)
         yield renders(f"image: {{tag: '{tag}'}}", image, f"pitstop:{tag}")
     for repository in ["host/pitstop:0.3.0", f"host/pitstop@{digest}", "https://host/pitstop", "host/pitstop/"]:
         yield refused(f"image: {{repository: '{repository}'}}", "image.repository")
@@ -196,6 +198,7 @@ def yaml_cases() -> Iterator[Case]:
         yield refused(args, args.split(":")[0])
     last_args = lambda rendering: rendering.pod()["containers"][0]["args"][-2:]
     yield renders("extraArgs: [--selector, worker=]", last_args, ["--selector", "worker="])
+    yield renders("extraArgs: [--patch-command=]", last_args, ["--if-needed", "--patch-command="])
     secret = lambda rendering: rendering.pod()["containers"][0]["env"][-1]["valueFrom"]["secretKeyRef"]["name"]
     yield renders("webhook: {existingSecret: '123'}", secret, "123")
     yield renders("config: {notify: {on: [failed], desktop: off}}", lambda it: it.config()["notify"], {"on": ["failed"], "desktop": "off"})
@@ -227,44 +230,20 @@ SAFEGUARDS = [
 
 
 def context_cases() -> Iterator[Case]:
-    """A safeguard applies to the Job, is declared to be for another cluster, or is refused."""
-    has_window = lambda rendering: "window" in rendering.config()["cluster"]["*"]
-    table, fallback = f"[cluster.prod-eu]\n{WINDOW}\n", "[cluster.'*']\n"
-    yield renders("clusterName: prod-eu", has_window, True, table + fallback)
+    """The runner decides what applies, which tests/processes/safeguards/contexts.rs covers."""
+    warns = lambda rendering: "WARNING" in rendering.text
     for safeguard in SAFEGUARDS:
-        yield refused("clusterName: staging", "prod-eu", "other_contexts", config=f"[cluster.prod-eu]\n{safeguard}\n{fallback}")
-    for name in ["prod_eu", "Prod-EU", "prod", "prod-eu-1", "prod-ue", "prd-eu"]:
-        yield refused(f"clusterName: {name}", "prod-eu", name, config=table)
-        yield refused(f"clusterName: {name}", "prod-eu", name, config=f"{table}[cluster.{name}]\n")
-    for name in ["staging", "prod-us"]:
-        yield renders(f"clusterName: {name}", has_window, False, f"{table}[cluster.{name}]\n")
-    yield renders("clusterName: prod-1", has_window, False, f"[cluster.prod-2]\n{WINDOW}\n[cluster.prod-1]")
-    elsewhere = "other_contexts = ['PROD-*']\n"
-    for name in ["staging", "prod-ue", "''"]:
-        yield renders(f"clusterName: {name}", has_window, False, elsewhere + table + fallback)
-    yield refused("clusterName: Prod_EU", "prod-eu", config=elsewhere + table + fallback)
-    yield refused("clusterName: staging", "prod-eu", "clusterName", config=elsewhere + table)
-    yield refused("clusterName: staging", "prod-eu", "clusterName", config="[cluster.prod-eu.ssh]\nuser = 'ops'")
-    yield renders("clusterName: staging", has_window, False, f"[cluster.prod-eu.ssh]\nuser = 'ops'\n{fallback}")
+        yield refused("clusterName: staging", "prod-eu", "clusterName", config=f"[cluster.prod-eu]\n{safeguard}")
+        yield renders("clusterName: staging", warns, True, f"[cluster.staging]\n[cluster.'*']\n{safeguard}")
+        yield renders("clusterName: staging", warns, False, f"[cluster.staging]\n{safeguard}\n[cluster.'*']\n{safeguard}")
+    yield renders("", warns, True, f"[cluster.'*']\n[cluster.prod-eu]\n{WINDOW}")
+    yield renders("clusterName: staging", lambda it: set(it.config()["cluster"]), {"*", "prod-eu"}, "[cluster.prod-eu.ssh]\nuser = 'ops'")
     yield refused("clusterName: staging", "windows", config="[[cluster.prod-eu.windows]]\n[cluster.staging]")
 
-    entries = {
-        "health_check": "name = 'db'\ncommand = ['false']",
-        "probe": "name = 'db'\nurl = 'tcp://db:5432'",
-        "component": "name = 'db'\nselector = 'a=b'\nexpected = 1",
-    }
-    for kind, keys in entries.items():
-        for prefix in ["", "cluster.'*'."]:
-            yield refused("", "db", "in-cluster", "clusterName", config=f"[[{prefix}{kind}]]\n{keys}\ncontexts = ['*prod*']")
-    check = lambda glob: f"[[health_check]]\n{entries['health_check']}\ncontexts = ['{glob}']"
-    count = lambda rendering: len(rendering.config()["health_check"])
-    yield renders("clusterName: Prod-EU", count, 1, check("*pro?-e*"))
-    yield refused("clusterName: prod-eu", "db", config=check("pro..eu"))
-    for other, glob in [("prod-eu", "*prod*"), ("prod-*", "prod-eu")]:
-        yield renders("clusterName: staging", count, 1, f"other_contexts = ['{other}']\n{check(glob)}")
-    yield refused("clusterName: prod_eu", "db", config=elsewhere + check("prod-eu"))
-    in_own_table = check("prod-eu").replace("[[", "[[cluster.staging.")
-    yield refused("clusterName: staging", "db", config=elsewhere + in_own_table)
+    names = ["prod-eu", "PROD-e?", "prod-e*", "prod-*", "*-eu", "*"]
+    tables = [f"[cluster.'{name}']\nmaintenance_namespace = 'lock{rank}'\n" for rank, name in enumerate(names)]
+    for rank in range(len(names)):
+        yield renders("clusterName: prod-eu", lambda it: it.find("Role")["metadata"]["namespace"], f"lock{rank}", "".join(tables[rank:]))
 
 
 def file_cases() -> Iterator[Case]:

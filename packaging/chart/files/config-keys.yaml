@@ -1,5 +1,5 @@
-# The keys of pitstop's configuration and their types. The runner never sees the tables of other contexts, so the chart
-# checks the keys itself. packaging/tests/values.py compares them with the binary's.
+# The keys of pitstop's configuration and their types. The chart checks them, so that a mistake fails the upgrade and
+# not the next Job. packaging/tests/values.py compares them with the binary's.
 #
 # A map is a table, and a list is an array of tables. NAME stands for any key.
 protected: strings
@@ -8,7 +8,7 @@ confirm: string
 theme: string
 keys: string
 ascii: boolean
-read_only: boolean
+read_only: boolean or strings
 no_mouse: boolean
 notify: {"on": strings, after: string, bell: boolean, title: boolean, desktop: string, webhook: string, webhook_file: string}
 runner: {wait: string}
@@ -37,14 +37,15 @@ health_check: &health_check
     command_timeout: string
     after_drain: boolean
     contexts: strings
+window: &window
+  - {days: strings, from: string, to: string, zone: string, contexts: strings}
 cluster:
   NAME:
     maintenance_namespace: string
     probe: *probe
     component: *component
     health_check: *health_check
-    window:
-      - {days: strings, from: string, to: string, zone: string}
+    window: *window
     etcd:
       access: string
       ca: string

@@ -62,18 +62,18 @@
 {{- .Values.clusterName | default "in-cluster" -}}
 {{- end }}
 
-{{/* The runner's configuration, as JSON: only the cluster table that applies, with defaults, and without the webhook URL. */}}
+{{/* The runner's configuration, as JSON: with defaults for the hosts, and without the webhook URL. */}}
 {{- define "pitstop.config" -}}
 {{- $config := include "pitstop.userConfig" . | fromJson -}}
 {{- $tables := $config.cluster | default dict -}}
-{{- $name := include "pitstop.context" . -}}
-{{- $table := get $tables (ternary $name "*" (hasKey $tables $name)) | default dict -}}
+{{- $name := include "pitstop.tableName" . -}}
+{{- $table := get $tables $name | default dict -}}
 {{- $defaults := dict "access" "pod" "image" (include "pitstop.image" .) "namespace" .Release.Namespace -}}
 {{- $hosts := merge ($table.hosts | default dict) $defaults -}}
 {{- if hasSuffix ":latest" $hosts.image -}}
 {{- fail "host pods run as root on the nodes, so their image cannot have the tag latest; set image.tag or image.digest" -}}
 {{- end -}}
-{{- $_ := set $config "cluster" (dict "*" (set $table "hosts" $hosts)) -}}
+{{- $_ := set $config "cluster" (set $tables $name (set $table "hosts" $hosts)) -}}
 {{- with $config.notify }}{{ $_ := unset . "webhook" }}{{ end -}}
 {{- toJson $config -}}
 {{- end }}
@@ -90,11 +90,11 @@
 {{- end }}
 
 {{- define "pitstop.lockNamespace" -}}
-{{- include "pitstop.config" . | fromJson | dig "cluster" "*" "maintenance_namespace" "kube-system" -}}
+{{- include "pitstop.config" . | fromJson | dig "cluster" (include "pitstop.tableName" .) "maintenance_namespace" "kube-system" -}}
 {{- end }}
 
 {{/* The namespace of host pods, or nothing if hosts are reached over SSH. */}}
 {{- define "pitstop.hostNamespace" -}}
-{{- $hosts := include "pitstop.config" . | fromJson | dig "cluster" "*" "hosts" dict -}}
+{{- $hosts := include "pitstop.config" . | fromJson | dig "cluster" (include "pitstop.tableName" .) "hosts" dict -}}
 {{- if eq $hosts.access "pod" }}{{ $hosts.namespace }}{{ end -}}
 {{- end }}

@@ -9,9 +9,10 @@
 {{- include "pitstop.fullname" . | trunc 43 | trimSuffix "-" }}-watchdog
 {{- end }}
 
-{{/* Prints "true" unless the watchdog is disabled. With --reuse-values, the values of an older release have no such key. */}}
+{{/* Prints "true" unless the watchdog is disabled or the image predates it. With --reuse-values, the values of an older release have no such key. */}}
 {{- define "pitstop.hasWatchdog" -}}
-{{- if ne (.Values.watchdog | default dict | dig "enabled" true | toString) "false" }}true{{ end -}}
+{{- $isTooOld := and (not .Values.image.digest) (regexMatch `^v?0\.[0-3]\.\d+($|-)` (include "pitstop.tag" .)) -}}
+{{- if and (not $isTooOld) (ne (.Values.watchdog | default dict | dig "enabled" true | toString) "false") }}true{{ end -}}
 {{- end }}
 
 {{- define "pitstop.serviceAccountName" -}}
@@ -31,22 +32,9 @@
 {{- $image -}}
 {{- end }}
 
-{{/*
-Helm reads the unquoted tags 1.0 and 0123456 as 1 and 42798, so a number is accepted only if it is a date. --set keeps a
-number intact, but --reuse-values passes it on as a float, so the tag that the release already uses is accepted too.
-*/}}
+{{/* Helm reads the unquoted tags 1.0 and 0123456 as 1 and 42798, which the chart cannot detect. It warns about any number. */}}
 {{- define "pitstop.tag" -}}
-{{- $tag := .Values.image.tag -}}
-{{- if kindIs "float64" $tag -}}
-  {{- $tag = printf "%.0f" $tag -}}
-  {{- if not (or .Values.image.digest (regexMatch `^20\d\d[01]\d[0-3]\d{1,7}$` $tag)) -}}
-    {{- $installed := lookup "batch/v1" "CronJob" .Release.Namespace (include "pitstop.fullname" .) | toJson -}}
-    {{- if not (contains (printf `:%s",` $tag) (regexFind `"image":"[^"]*",` $installed)) -}}
-      {{- fail "image.tag is a number, which may differ from what you wrote; quote it" -}}
-    {{- end -}}
-  {{- end -}}
-{{- end -}}
-{{- $tag | default .Chart.AppVersion -}}
+{{- include "pitstop.text" (list "image.tag" (.Values.image.tag | default .Chart.AppVersion)) -}}
 {{- end }}
 
 {{/* Takes a description and a scalar, and prints the scalar. Refuses a number that may have lost digits, such as 1.10. */}}
@@ -83,8 +71,9 @@ number intact, but --reuse-values passes it on as a float, so the tag that the r
   {{- range $index, $arg := get $.Values $key -}}
     {{- $path := printf "%s[%d]" $key $index -}}
     {{- $text := include "pitstop.text" (list $path $arg) -}}
-    {{- /* An empty selector, for example, would select every node. */ -}}
-    {{- if regexMatch `^(--[a-z-]+=)?\s*$` $text }}{{ fail (printf "%s has no value; set one or remove the argument" $path) }}{{ end -}}
+    {{- /* An empty selector, for example, would select every node. An empty patch command turns patching off. */ -}}
+    {{- $isPatch := or (hasPrefix "--patch-command=" $text) (eq (last $args | default "") "--patch-command") -}}
+    {{- if and (not $isPatch) (regexMatch `^(--[a-z-]+=)?\s*$` $text) }}{{ fail (printf "%s has no value; set one or remove the argument" $path) }}{{ end -}}
     {{- $args = append $args $text -}}
   {{- end -}}
 {{- end -}}

@@ -1,6 +1,7 @@
 {{/*
 The pod template of a runner, or with isWatchdog that of the watchdog. The watchdog has a runner's labels, so that drains and
-checks ignore it. It mounts no claim, because a lost runner may still hold that volume.
+checks ignore it. It mounts no claim, because a lost runner may still hold that volume, and it starts without
+a Secret or a ConfigMap whose absence stops the runner.
 */}}
 {{- define "pitstop.pod" -}}
 {{- $isWatchdog := .isWatchdog -}}
@@ -15,8 +16,18 @@ checks ignore it. It mounts no claim, because a lost runner may still hold that 
   {{- if and $isWatchdog (or .persistentVolumeClaim .ephemeral) -}}
     {{- $omitted = append $omitted .name -}}
   {{- else -}}
-    {{- $volumes = append $volumes . -}}
+    {{- $volumes = append $volumes (deepCopy .) -}}
   {{- end -}}
+{{- end -}}
+{{- $envFrom := deepCopy (.Values.extraEnvFrom | default list) -}}
+{{- $placement := pick .Values "nodeSelector" "affinity" "tolerations" -}}
+{{- $pullPolicy := .Values.image.pullPolicy | default "IfNotPresent" -}}
+{{- if $isWatchdog -}}
+  {{- range concat $volumes $envFrom -}}
+    {{- with coalesce .secret .configMap .secretRef .configMapRef }}{{ $_ := set . "optional" true }}{{ end -}}
+  {{- end -}}
+  {{- $placement = include "pitstop.watchdogPlacement" . | fromJson -}}
+  {{- $pullPolicy = replace "Always" "IfNotPresent" $pullPolicy -}}
 {{- end -}}
 {{- $mounts := list -}}
 {{- range .Values.volumeMounts }}{{ if not (has .name $omitted) }}{{ $mounts = append $mounts . }}{{ end }}{{ end -}}
@@ -42,11 +53,11 @@ spec:
     - name: {{ if kindIs "string" . }}{{ quote . }}{{ else }}{{ quote .name }}{{ end }}
     {{- end }}
   {{- end }}
-  {{- with .Values.nodeSelector }}
+  {{- with $placement.nodeSelector }}
   nodeSelector:
     {{- include "pitstop.strings" . | nindent 4 }}
   {{- end }}
-  {{- range $key, $value := dict "affinity" .Values.affinity "securityContext" .Values.podSecurityContext "tolerations" .Values.tolerations }}
+  {{- range $key, $value := dict "affinity" $placement.affinity "securityContext" .Values.podSecurityContext "tolerations" $placement.tolerations }}
   {{- with $value }}
   {{ $key }}:
     {{- toYaml . | nindent 4 }}
@@ -55,7 +66,7 @@ spec:
   containers:
     - name: {{ ternary "watchdog" "runner" $isWatchdog }}
       image: {{ include "pitstop.image" . | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy | default "IfNotPresent" }}
+      imagePullPolicy: {{ $pullPolicy }}
       args: {{ ternary `["runner","watchdog"]` (include "pitstop.args" .) $isWatchdog }}
       terminationMessagePolicy: FallbackToLogsOnError
       env:
@@ -97,7 +108,7 @@ spec:
       ports:
         - {name: metrics, containerPort: {{ int64 .Values.metrics.port }}}
       {{- end }}
-      {{- range $key, $value := dict "envFrom" .Values.extraEnvFrom "resources" .Values.resources "securityContext" .Values.securityContext }}
+      {{- range $key, $value := dict "envFrom" $envFrom "resources" .Values.resources "securityContext" .Values.securityContext }}
       {{- with $value }}
       {{ $key }}:
         {{- toYaml . | nindent 8 }}

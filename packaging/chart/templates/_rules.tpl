@@ -143,7 +143,7 @@
 {{- end }}
 
 {{- define "pitstop.rules.jobConfig" }}
-  # the copy of the configuration that all pods of one Job use
+  # the copy of the configuration that all pods of one Job use, and the record of an alarm about a Job
   - apiGroups: [""]
     resources: ["configmaps"]
     verbs: ["get", "create"]

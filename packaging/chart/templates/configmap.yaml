@@ -1,6 +1,10 @@
-{{- include "pitstop.checkContexts" . }}
+{{- include "pitstop.checkClusterName" . }}
 {{- $config := include "pitstop.config" . | fromJson }}
 {{- include "pitstop.restoreIntegers" $config }}
+{{- /* helm template does not print the notes. */}}
+{{- range include "pitstop.warnings" . | fromJsonArray }}
+# WARNING: {{ . }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
