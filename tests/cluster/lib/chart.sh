@@ -34,7 +34,7 @@ install_chart() {
   await 30 pod_reaches "$webhook"
   await 30 pod_reaches "https://$(kube get service kubernetes -o 'jsonpath={.spec.clusterIP}')/livez"
   trap 'code=$?; [ "$code" = 0 ] || describe_runners; kill $(jobs -p) 2>/dev/null || :; exit "$code"' EXIT
-  helm install pitstop "$HERE/../../packaging/chart" --create-namespace \
+  helm install pitstop "${CHART:-$HERE/../../packaging/chart}" --create-namespace \
     --set image.repository=registry.k8s.io/pitstop --set image.tag="$image_tag" --set webhook.url="$webhook" "$@"
 }
 
