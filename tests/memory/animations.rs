@@ -62,7 +62,7 @@ async fn surge(driver: &mut ConsoleDriver, film: &mut Film) {
     driver.type_text("B").await;
     film.shoot(driver, "surge +1", 2).await;
     driver.type_text("2").await;
-    film.shoot(driver, "kubectl", 2).await;
+    film.shoot(driver, "payments: surge?", 2).await;
     driver.type_text("y").await;
     film.shoot(driver, "payments", 4).await;
 }

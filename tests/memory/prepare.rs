@@ -246,7 +246,7 @@ fn dialog_shows_the_preflight_result() {
 #[tokio::test(start_paused = true)]
 async fn window_must_also_be_open_by_the_clock_of_the_cluster() {
     const HOUR: i64 = 3_600_000;
-    let env = TestEnv::new("size = { control_planes = 1, workers = 2 }");
+    let env = TestEnv::new("size = { control_planes = 1, workers = 2 }\n");
     let (mut backends, now) = (env.backends.clone(), pitstop::backend::clock::now().0);
     let [from, to] = [now - HOUR, now + HOUR].map(pitstop::domain::Stamp);
     backends.settings.timing.windows = crate::window::daily_window(from, to);

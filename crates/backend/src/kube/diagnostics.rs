@@ -44,13 +44,12 @@ impl Cluster {
             let owner = event.involved_object.name.as_str();
             apps.contains(&owner) || owner.rsplit_once('-').is_some_and(|(app, _)| apps.contains(&app))
         };
-        let rows = self
-            .fetch_items::<EventWire>(&request)
-            .await?
-            .into_iter()
-            .filter(is_relevant)
-            .filter_map(EventWire::into_row);
-        Ok(rows.max_by_key(|row| row.line.at).map(|row| redact_and_truncate(&row.line.text)))
+        let events = self.fetch_items::<EventWire>(&request).await?;
+        let Some(event) = events.into_iter().filter(is_relevant).max_by_key(EventWire::last_seen) else {
+            return Ok(None);
+        };
+        let text = format!("{} {}{}", event.reason, event.involved_object.name, event.message_suffix());
+        Ok(Some(redact_and_truncate(&text)))
     }
 
     /// Fetches the last log line of a pod's current container, falling back to its previous one. Secrets are redacted.

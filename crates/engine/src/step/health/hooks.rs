@@ -4,7 +4,7 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::health_options::HealthOptions;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::CommandSpec;
-use futures::FutureExt;
+
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Outcome, Plan, Step, StepKind};
 
