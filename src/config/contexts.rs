@@ -5,6 +5,7 @@
 use super::probe::matches_context;
 use super::{ClusterConfig, Config};
 use crate::domain::text::{matches_glob, sanitize};
+use crate::domain::typo::is_equivalent;
 use crate::domain::{Failure, FailureKind};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -247,6 +248,12 @@ impl Review<'_> {
                 self.missed.defects.push(self.contexts.typo_failure(place, &safeguards.join(", ")));
             }
             Meaning::Unknown => {
+                if is_equivalent(name, self.contexts.current) && !is_glob(name) {
+                    // A difference in punctuation is suspicious, but not evidently a typo.
+                    self.missed
+                        .warnings
+                        .push(self.contexts.typo_failure(place, &safeguards.join(", ")).to_line());
+                }
                 for safeguard in safeguards {
                     self.unknown.entry(safeguard).or_default().insert(name.to_owned());
                 }
@@ -307,6 +314,10 @@ impl Review<'_> {
         }
         if let Some(glob) = globs.iter().find(|glob| self.contexts.meaning(glob) == Meaning::Typo) {
             self.missed.defects.push(self.contexts.typo_failure(&format!("{glob:?}"), key));
+        } else if let Some(glob) = globs.iter().find(|glob| is_equivalent(glob, self.contexts.current))
+            && self.contexts.meaning(glob) == Meaning::Unknown
+        {
+            self.missed.warnings.push(self.contexts.typo_failure(&format!("{glob:?}"), key).to_line());
         }
     }
 

@@ -26,8 +26,8 @@ const SAFEGUARDS: [&str; 14] = [
     "[cluster.'prod-eu'.command.swap]\nargv = ['apply']\nbefore = ['plan']\ncheck = ['plan']\n",
 ];
 
-const CONTEXT_TYPOS: [&str; 7] =
-    ["admin@prod-eu", "Prod-EU", "prodeu", "prod-eu ", "prdo-eu", "prod-ue", "prod-e"];
+const CONTEXT_TYPOS: [&str; 9] =
+    ["prod_eu", "prod.eu", "admin@prod-eu", "Prod-EU", "prodeu", "prod-eu ", "prdo-eu", "prod-ue", "prod-e"];
 
 fn config(text: &str) -> Config {
     parse(text, Path::new("c.toml")).unwrap_or_else(|failure| panic!("{text}: {failure}"))
@@ -45,7 +45,8 @@ fn effect(text: &str) -> Option<String> {
     let mut service = table.service_options();
     service.health.checks = config.health_checks(CONTEXT).ok()?;
     service.review_commands();
-    if !config.missed_safeguards(CONTEXT, &[]).defects.is_empty() || !service.warnings.is_empty() {
+    let missed = config.missed_safeguards(CONTEXT, &[]);
+    if !missed.defects.is_empty() || !missed.warnings.is_empty() || !service.warnings.is_empty() {
         return None;
     }
     let read_only = config.read_only.is_everywhere() || config.read_only_glob(CONTEXT, &[]).is_some();

@@ -24,7 +24,7 @@ fn messages_name_what_the_user_specified() {
     for (args, expected) in [
         ("info", "component gateway matches no kubeconfig context; did you mean pitstop-sim?"),
         ("info", "bmc] matches no node in pitstop-sim; did you mean worker-1?"),
-        ("check", "component gateway does not apply"),
+        ("check", "which lacks: component gateway"),
         ("upgrade --to v1.35.1 --if-needed", "only valid for roll, not upgrade"),
         ("capture --anonymous --to copy.json", "copy.json"),
         ("rehearse drain worker-1 --scenario copy.json", "in an anonymized capture as of"),

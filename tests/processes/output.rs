@@ -132,7 +132,7 @@ fn plan_leads_with_the_result_and_fits_the_terminal() {
             .find(|line| line.chars().count() > 80 && (line.contains("$ ") || !is_unbreakable(line)));
         assert_eq!(long, None, "{args}");
     }
-    let mut terminal = open(&served, 60, "plan reboot cp-2");
+    let mut terminal = open(&served, 60, "plan reboot cp-2 --verbose");
     terminal.wait_for_exit();
     let output = String::from_utf8_lossy(&terminal.raw_output()).into_owned();
     let steps = output.lines().filter(|line| line.get(2..4) == Some(". "));

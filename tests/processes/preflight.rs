@@ -50,7 +50,7 @@ fn roll_plan_lists_lost_data_and_downtime() {
     );
     let (code, output) = run(&served, "plan roll worker-1 worker-2 --delete-emptydir-data");
     assert!(
-        code == 0 && unwrapped(&output).contains("local data will be lost") && output.contains("! lab/db-"),
+        code == 0 && unwrapped(&output).contains("emptyDir of 2 pods") && output.contains("lab/db-"),
         "{output}"
     );
 }
@@ -86,9 +86,9 @@ fn resolve_dry_run_predicts_the_chosen_remedy() {
 fn plan_repeats_identity_and_configuration_flags() {
     let served = ServedCluster::start("default");
     let (_, output) = run(&served, "plan power-off worker-1 --as operator --as-group ops");
-    let undo = output.lines().find(|line| line.contains("run power-cycle")).expect("an undo command");
+    let undo = output.lines().find(|line| line.contains("power-cycle worker-1")).expect("an undo command");
     assert!(
-        undo.contains("pitstop --as operator --as-group ops run power-cycle worker-1 --kubeconfig "),
+        undo.contains("pitstop --as operator --as-group ops power-cycle worker-1 --kubeconfig "),
         "{output}"
     );
     assert!(

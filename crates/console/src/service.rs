@@ -74,7 +74,7 @@ fn of_other_tool(model: &Model, node: &NodeName) -> Option<Service> {
         NodePhase::Cordoned | NodePhase::Draining => {
             !model.known.cluster.pods().on_node(node).iter().any(|pod| pod.needs_eviction())
         }
-        NodePhase::Down | NodePhase::Back | NodePhase::Ready => true,
+        NodePhase::Down | NodePhase::Back | NodePhase::Ready => track.is_claimed_by_tool(),
         NodePhase::Waiting | NodePhase::Done | NodePhase::Failed => false,
     };
     (may_be_down && model.now.since(track.since) < OTHER_TOOL_TIME)

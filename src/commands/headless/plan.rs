@@ -252,7 +252,9 @@ fn print_plan_text(
     }
     result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
     // The steps around a drain are always the same, and would push its impact off the screen.
-    let lists_steps = is_verbose || prepared.forecast.is_none() || prepared.estimate.is_some();
+    let is_routine =
+        prepared.forecast.is_some() && prepared.estimate.is_none() && !prepared.plan.kind.rules().cuts_power;
+    let lists_steps = is_verbose || !is_routine;
     let steps = prepared
         .plan
         .steps

@@ -154,7 +154,7 @@ async fn label_excludes_nodes_before_and_during_a_roll() {
     let (view, watch) = roll.finish().await;
     assert_eq!((view.state, reboots(&env, nodes)), (RunState::Done, [0, 1, 0, 1]), "{}", describe_run(&view));
     let skipped = view.steps.iter().find(|it| it.step.node == Some("worker-2".into())).unwrap();
-    let by_label = Outcome::not_needed("it has the label pitstop.dev/exclude");
+    let by_label = Outcome::not_needed("it is marked pitstop.dev/exclude");
     assert!(matches!(&skipped.state, StepState::Ended(outcome, _) if *outcome == by_label), "{skipped:?}");
     assert!(view.roll.unwrap().left_alone[0].is_labeled() && watch.unrestored_nodes().is_empty());
 

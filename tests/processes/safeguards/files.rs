@@ -12,9 +12,12 @@ fn oversized_file_is_refused() {
     for start in ["#", "{"] {
         let mut file = File::create(home.path().join("large.json")).expect("a file");
         file.write_all(start.as_bytes()).and_then(|()| file.set_len(300_000_000)).expect("a sparse file");
-        for args in
-            ["check --config", "check --kubeconfig", "sim --dir sim --scenario", "compare ./large.json"]
-        {
+        for args in [
+            "check --config",
+            "check --kubeconfig",
+            "sim --dir sim --scenario",
+            "compare --with ./large.json --file",
+        ] {
             let ended = Ended::of(
                 pitstop(home.path()).current_dir(home.path()).args(args.split(' ')).arg("./large.json"),
             );

@@ -74,18 +74,23 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
 
 /// Returns why the final check would hold the step, as far as the watches show it.
 fn find_obstacle(model: &Model, view: &StepView) -> Option<String> {
+    let cluster = &model.known.cluster;
     let disrupts = match view.step.kind {
         // If the request may have left, a retry only finds out what has become of it.
         StepKind::Reboot | StepKind::Patch | StepKind::Command | StepKind::RemoveMember => !view.request_sent,
         StepKind::Kubeadm => view.attempts == 0,
+        StepKind::NodeRun => {
+            view.attempts == 0
+                && view.step.node.as_ref().is_some_and(|node| cluster.hosts_control_plane_or_etcd(node))
+        }
         _ => false,
     };
     let node = view.step.node.as_ref().filter(|_| disrupts && !view.is_undo)?;
-    let cluster = &model.known.cluster;
     if let Some(obstacle) = crate::alarm::with_observations(model, |seen| seen.obstacle_to_disrupting(node)) {
         return Some(obstacle);
     }
-    if view.step.kind != StepKind::RemoveMember && cluster.nodes.get(node).is_some_and(|row| !row.cordoned) {
+    let needs_cordon = !matches!(view.step.kind, StepKind::RemoveMember | StepKind::NodeRun);
+    if needs_cordon && cluster.nodes.get(node).is_some_and(|row| !row.cordoned) {
         return Some(format!("{node} is no longer cordoned"));
     }
     None

@@ -140,6 +140,13 @@ fn missing_etcd(seen: &Observations<'_>) -> Option<Problem> {
             return None;
         }
         SourceState::Connecting => Urgency::Pending,
+        // Without client certificates, as with host pods, the members report their health but not the membership.
+        _ if seen
+            .current_etcd()
+            .is_some_and(|etcd| etcd.all_members().all(|member| member.health.is_healthy())) =>
+        {
+            Urgency::Pending
+        }
         _ if seen.cluster.control_planes().count() == 1 && serviced_control_plane(seen).is_some() => {
             Urgency::Expected
         }

@@ -124,6 +124,11 @@ pub struct NodeTracker {
 }
 
 impl NodeTracker {
+    /// Returns whether a tool has cordoned, marked or created the node. Any other node that goes down has failed.
+    pub fn is_claimed_by_tool(&self) -> bool {
+        self.had_cordon || self.marks.at_work.is_some() || self.replaces.is_some() || self.is_extra
+    }
+
     /// Starts tracking a node.
     pub(super) fn new(row: &NodeRow, now: Stamp) -> Self {
         let mut track = Self { name: row.name.clone(), since: now, moved: now, ..Self::default() };

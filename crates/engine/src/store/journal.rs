@@ -27,7 +27,7 @@ pub use copy::JournalCopy;
 pub use entry::Entry;
 pub use history::{History, find, list};
 pub(crate) use import::{Allowance, MAX_COPY_MEMORY};
-pub use node_runs::{read_node_run, read_node_runs};
+pub use node_runs::{read_node_run, read_node_runs, read_postponed_runs};
 pub use origin::Origin;
 pub use packer::JournalPacker;
 pub use record::{AnnouncedChange, Record, read};

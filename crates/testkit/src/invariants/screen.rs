@@ -44,7 +44,11 @@ impl Checker {
         let banner = screen.banner.as_deref().unwrap_or_default();
         let names_cause =
             self.machines.iter().any(|(name, machine)| !machine.0.is_up && banner.contains(name.as_str()));
-        if !names_cause && !["no quorum", "unknown", "unreachable"].iter().any(|word| banner.contains(word)) {
+        if !names_cause
+            && !["no quorum", "unknown", "unreachable", "No response"]
+                .iter()
+                .any(|word| banner.contains(word))
+        {
             self.violate("screen/banner", format!("{node} is down, but the banner is {banner:?}"));
         }
     }

@@ -58,9 +58,12 @@ impl Happened {
             }
             Fact::Application { name, ready: 0, .. } => drop(self.down_since.entry(name).or_insert(at)),
             Fact::Application { name, .. } => self.end_outage(name, at),
-            Fact::Machine { name, state } if state.reboots > 0 => drop(self.rebooted.insert(name)),
             Fact::Machine { name, state } => {
-                self.has_other_causes |= !state.is_serving && !self.nodes.contains(&name);
+                let is_serviced = self.nodes.contains(&name) && self.cordoned.contains(&name);
+                self.has_other_causes |= !state.is_serving && !is_serviced;
+                if state.reboots > 0 {
+                    self.rebooted.insert(name);
+                }
             }
             Fact::Node { name, state } if state.is_cordoned => drop(self.cordoned.insert(name)),
             Fact::Node { name, .. } => drop(self.cordoned.remove(&name)),

@@ -19,6 +19,14 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
     }
 }
 
+fn ensure_not_ready(row: &pitstop_domain::NodeRow) -> Result<(), pitstop_domain::Failure> {
+    if row.is_ready() {
+        return Err(failure!(Identity, "{} is Ready again, so it is not lost", row.name)
+            .with_hint("abort; its etcd member may need to rejoin"));
+    }
+    Ok(())
+}
+
 /// Deletes the Node object unless it is already gone or has been replaced. Fails if the node is Ready again.
 pub(crate) async fn delete_node_object(ctx: &StepContext) -> StepResult {
     let (node, lost) = (ctx.node()?, lost_node(ctx)?.row);
@@ -27,17 +35,17 @@ pub(crate) async fn delete_node_object(ctx: &StepContext) -> StepResult {
     let Some(row) = current.filter(|row| is_lost_uid(&row.uid)) else {
         return Ok(Outcome::Done(format!("Node {node} (UID {}) was already deleted", lost.uid)));
     };
-    if row.is_ready() {
-        return Err(failure!(Identity, "{node} is Ready again, so it is not lost")
-            .with_hint("abort; its etcd member may need to rejoin"));
-    }
+    ensure_not_ready(&row)?;
     crate::step::recheck::recheck_if_stale(ctx).await?;
-    verify_still_lost(ctx.backends(), &lost).await?;
+
     let change = Change::DeleteNode(node.clone());
     let cluster = ctx.cluster();
     let attempt = || async {
         match cluster.fetch_node_object(node).await {
             Ok(row) if is_lost_uid(&row.uid) => {
+                // The machine can return while the API server is being retried.
+                ensure_not_ready(&row)?;
+                verify_still_lost(ctx.backends(), &lost).await?;
                 ctx.begin_irreversible(&change, |_| {}).await?;
                 let answer = cluster.delete_node(node, &lost.uid, ctx.permit()).await;
                 ctx.record_result(&change, &answer);

@@ -85,3 +85,18 @@ pub fn read_node_runs(record: &Record) -> Vec<Record> {
     runs.filter_map(|run| read_from_same_source(&record.path, record.copy.as_ref(), run).ok().flatten())
         .collect()
 }
+
+/// Reads the node runs that ended with a postponement. The roll's view has forgotten them, but they may have evicted pods.
+pub fn read_postponed_runs(record: &Record) -> Vec<Record> {
+    let mut seen: BTreeSet<&RunId> = record.node_runs().filter_map(|node| node.run.as_ref()).collect();
+    seen.insert(&record.header.run);
+    let mut runs = Vec::new();
+    for event in &record.events {
+        if let pitstop_domain::RunChange::NodeRunStarted { run, .. } = &event.change
+            && seen.insert(run)
+        {
+            runs.extend(read_from_same_source(&record.path, record.copy.as_ref(), run).ok().flatten());
+        }
+    }
+    runs
+}

@@ -60,15 +60,22 @@ pub struct ObservedImpact {
 impl ObservedImpact {
     pub(super) fn new(record: &Record, node_runs: &[Record], remedies: &[RemedyReport]) -> Self {
         let mut observed = Self::default();
+        let mut counted = std::collections::BTreeSet::new();
         let mut outages: Vec<AppOutage> = remedies.iter().flat_map(|remedy| remedy.outages.clone()).collect();
         let remedies: Vec<RemedyReport> = remedies.iter().cloned().chain(RemedyReport::new(record)).collect();
-        for run in std::iter::once(record).chain(node_runs) {
+        let postponed = crate::store::journal::read_postponed_runs(record);
+        for run in std::iter::once(record).chain(&postponed).chain(node_runs) {
             let impact = &run.checkpoint.impact;
             let pods = departures(run, &remedies);
             // Earlier releases observed nothing, and a killed process has not stored what it saw last.
             observed.has_gap |=
                 impact.has_gap || !pods.is_empty() && (impact.is_empty() || run.is_unfinished());
-            observed.pods.extend(pods.into_iter().map(|(pod, how)| PodDeparture { pod, how }));
+            // A pod that one attempt has evicted may still be leaving during the next.
+            for (pod, how) in pods {
+                if counted.insert(pod.clone()) {
+                    observed.pods.push(PodDeparture { pod, how });
+                }
+            }
             outages.extend(impact.outages.iter().cloned());
             observed.nodes.extend(impact.nodes.clone());
             observed.absences.extend(run.header.nodes.first().cloned().zip(absence(run)));
