@@ -242,8 +242,9 @@ def context_cases() -> Iterator[Case]:
 
     names = ["prod-eu", "PROD-e?", "prod-e*", "prod-*", "*-eu", "*"]
     tables = [f"[cluster.'{name}']\nmaintenance_namespace = 'lock{rank}'\n" for rank, name in enumerate(names)]
+    locks = lambda rendering: set(re.findall(r"namespace: (lock\d)", rendering.text))
     for rank in range(len(names)):
-        yield renders("clusterName: prod-eu", lambda it: it.find("Role")["metadata"]["namespace"], f"lock{rank}", "".join(tables[rank:]))
+        yield renders("clusterName: prod-eu", locks, {f"lock{rank}"}, "".join(tables[rank:]))
 
 
 def file_cases() -> Iterator[Case]:

@@ -274,7 +274,7 @@ async fn step_timeout_can_be_extended() {
     for part in [
         "the API server reports the node as",
         "the BMC power query failed",
-        "run power-cycle worker-1",
+        "pitstop power-cycle worker-1",
         "run replace worker-1",
         "stays cordoned",
     ] {

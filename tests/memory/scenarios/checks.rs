@@ -114,9 +114,10 @@ fn clock_skew_is_reported_only_for_affected_node() {
 fn reports_corrupt_stopped_lagging_and_learner_members() {
     let scenario_with =
         |faults: &str| format!("[[node]]\nname = \"cp-3\"\ncontrol_plane = true\netcd = {{ {faults} }}");
-    for faults in ["corrupt = true", "stopped = true", "lag = 6000"] {
+    for faults in ["corrupt = true", "lag = 6000"] {
         assert_findings(&scenario_with(faults), 60, &["EtcdMember cp-3"]);
     }
+    assert_findings(&scenario_with("stopped = true"), 60, &["EtcdMember cp-3", "Pod kube-system/etcd-cp-3"]);
     // Only two voters remain, so the cluster tolerates no failure.
     assert_findings(&scenario_with("learner = true"), 60, &["EtcdCluster etcd", "EtcdMember cp-3"]);
 }
