@@ -8,7 +8,8 @@ use std::cell::OnceCell;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The fields of a journal's first line by which runs are selected.
 #[derive(Debug, Deserialize)]
@@ -23,20 +24,28 @@ pub struct Heading {
 #[derive(Debug)]
 pub struct Entry {
     pub(super) id: String,
-    pub(super) path: PathBuf,
+    /// Shared, because there can be tens of thousands of entries.
+    directory: Arc<Path>,
     /// The start of the run, to the second.
     pub(super) started: Stamp,
     heading: OnceCell<Option<Box<Heading>>>,
 }
 
 impl Entry {
-    /// Returns `None` if `path` is not that of a journal.
-    pub(super) fn new(path: PathBuf) -> Option<Self> {
-        let id = path.file_name()?.to_str()?.strip_suffix(".jsonl")?.to_owned();
-        let mut entry = Self { id, path, started: Stamp(0), heading: OnceCell::new() };
+    pub(super) fn new(directory: &Arc<Path>, id: &str) -> Self {
+        let mut entry = Self {
+            id: id.to_owned(),
+            directory: directory.clone(),
+            started: Stamp(0),
+            heading: OnceCell::new(),
+        };
         let from_heading = || Some(Stamp(entry.heading()?.at.0 / 1000 * 1000));
         entry.started = time_in_id(&entry.id).or_else(from_heading).unwrap_or(Stamp(0));
-        Some(entry)
+        entry
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        self.directory.join(format!("{}.jsonl", self.id))
     }
 
     /// Returns whether the run is of `kind`, without reading the file.
@@ -63,17 +72,17 @@ impl Entry {
     }
 
     fn lines(&self) -> Option<impl Iterator<Item = String>> {
-        Some(BufReader::new(File::open(&self.path).ok()?).lines().map_while(Result::ok))
+        Some(BufReader::new(File::open(self.path()).ok()?).lines().map_while(Result::ok))
     }
 
     /// Reads the whole journal, with those of its node runs.
     pub fn read(&self) -> Result<Record, Failure> {
-        record::read(&self.path)
+        record::read(&self.path())
     }
 
     /// Reads the run for statistics. This omits node runs, checks, the log and all checkpoints but the last.
     pub fn skim(&self) -> Option<Record> {
-        let bytes = std::fs::read(&self.path).ok()?;
+        let bytes = std::fs::read(self.path()).ok()?;
         let text = String::from_utf8_lossy(&bytes);
         // Quotes within a JSON string are escaped, so only the structure can match.
         let is_checkpoint = |line: &str| line.starts_with(r#"{"line":"memory""#);
@@ -87,7 +96,7 @@ impl Entry {
                 kept.push_str(line);
             }
         }
-        record::parse(&self.path, kept.as_bytes(), record::is_locked(&self.path)).ok()
+        record::parse(&self.path(), kept.as_bytes(), record::is_locked(&self.path())).ok()
     }
 
     /// Returns whether the last line shows that the run is done or aborted. `false` proves nothing.
@@ -105,7 +114,7 @@ impl Entry {
 
         let mut buffer = [0; 2048];
         let start = length.saturating_sub(buffer.len() as u64);
-        let Ok(count) = File::open(&self.path).and_then(|file| file.read_at(&mut buffer, start)) else {
+        let Ok(count) = File::open(self.path()).and_then(|file| file.read_at(&mut buffer, start)) else {
             return false;
         };
         let last =
@@ -116,7 +125,7 @@ impl Entry {
 
     /// Returns whether this run took over the lock of `run`, and then ended cleanly.
     pub(super) fn has_inherited(&self, run: &RunId) -> bool {
-        let mentions_run = std::fs::read_to_string(&self.path).is_ok_and(|text| text.contains(run.as_str()));
+        let mentions_run = std::fs::read_to_string(self.path()).is_ok_and(|text| text.contains(run.as_str()));
         mentions_run
             && self.skim().is_some_and(|record| {
                 record.checkpoint.took_over.as_ref() == Some(run)

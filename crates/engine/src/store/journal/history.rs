@@ -20,8 +20,11 @@ pub struct History {
 impl History {
     /// Lists the journals without reading them.
     pub fn open(state_dir: &Path) -> Self {
+        let runs = directory(state_dir).into();
         let files = std::fs::read_dir(directory(state_dir)).into_iter().flatten().flatten();
-        let mut entries: Vec<Entry> = files.filter_map(|file| Entry::new(file.path())).collect();
+        let mut entries: Vec<Entry> = files
+            .filter_map(|file| Some(Entry::new(&runs, file.file_name().to_str()?.strip_suffix(".jsonl")?)))
+            .collect();
         entries.sort_unstable_by(|a, b| (b.started, &b.id).cmp(&(a.started, &a.id)));
         // Only the headers order the runs that started within one second.
         let recent = entries.len().min(RECENT);
@@ -62,8 +65,7 @@ impl History {
     /// Returns whether `entry` is a run of its own, and not part of a roll whose journal exists.
     pub fn is_top_level(&self, entry: &Entry) -> bool {
         let parent = entry.heading().and_then(|heading| heading.parent.as_ref());
-        let roll =
-            parent.and_then(|roll| Entry::new(directory(&self.state_dir).join(format!("{roll}.jsonl"))));
+        let roll = parent.map(|roll| Entry::new(&directory(&self.state_dir).into(), roll.as_str()));
         roll.is_none_or(|roll| roll.heading().is_none())
     }
 
@@ -95,7 +97,7 @@ impl History {
     pub fn unsettled(&self) -> Vec<Record> {
         let (mut settled, mut found) = (SettledRuns::load(&self.state_dir), Vec::new());
         for entry in self.all() {
-            let Ok(length) = entry.path.metadata().map(|file| file.len()) else { continue };
+            let Ok(length) = entry.path().metadata().map(|file| file.len()) else { continue };
             if settled.confirm(&entry.id, length) {
                 continue;
             }
