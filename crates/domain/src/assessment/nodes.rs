@@ -17,7 +17,9 @@ const DISTRUST_PERIOD: Duration = Duration::from_mins(1);
 pub(super) fn problems(seen: &Observations<'_>, findings: &[&Finding]) -> Vec<Problem> {
     let mut nodes: BTreeSet<NodeName> = findings.iter().filter_map(|finding| seen.node_of(finding)).collect();
     nodes.extend(seen.chains.keys().cloned());
-    nodes.extend(seen.cluster.control_planes().map(|row| row.name.clone()));
+    // This runs for every frame, so it must not search the pods. The findings cover a node without the label.
+    nodes
+        .extend(seen.cluster.nodes.values().filter(|row| row.is_control_plane()).map(|row| row.name.clone()));
     nodes.extend(members(seen).filter_map(|member| member.node.clone()));
     nodes.iter().filter_map(|node| problem_of(seen, node, findings)).collect()
 }
