@@ -275,7 +275,7 @@ async fn step_timeout_can_be_extended() {
         "the API server reports the node as",
         "the BMC power query failed",
         "pitstop power-cycle worker-1",
-        "run replace worker-1",
+        "pitstop replace worker-1",
         "stays cordoned",
     ] {
         assert!(message.contains(part), "{part}: {message}");
