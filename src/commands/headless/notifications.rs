@@ -49,7 +49,7 @@ impl RunNotifier {
         if is_urgent(&notice, run) {
             self.send(notice, Duration::ZERO);
         } else if is_attended {
-            // With --yes, nobody has to answer a prompt.
+            // A run with --yes confirms its own prompts.
             self.send(notice, self.notifier.after);
         }
     }

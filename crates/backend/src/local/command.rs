@@ -69,7 +69,7 @@ impl LocalCommand {
         &self.argv
     }
 
-    /// Returns the program for messages. It is redacted, because a whole command line may stand in its place.
+    /// Returns the program for messages. It is redacted, because it may be a whole command line.
     pub fn program(&self) -> String {
         redact(self.argv.first().map_or("", String::as_str))
     }

@@ -39,7 +39,7 @@ struct Resident<'a> {
     violates: Option<&'a BudgetKey>,
 }
 
-/// A node that has room after a preemption.
+/// A node on which the pod fits after a preemption.
 pub(super) struct Candidate<'a> {
     node_index: usize,
     victims: Vec<Resident<'a>>,

@@ -6,7 +6,7 @@ const MAX_LINES: usize = 3;
 /// What Go programs print when they exit because of their flags, their configuration or a bug.
 const FATAL_PHRASES: [&str; 5] =
     ["flag provided but not defined", "unknown flag", "invalid value", "\"command failed\"", "level=fatal"];
-const ERROR_WORDS: [&str; 5] = ["error", "failed", "denied", "invalid", "cannot"];
+const ERROR_TERMS: [&str; 5] = ["error", "failed", "denied", "invalid", "cannot"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Weight {
@@ -51,7 +51,7 @@ fn weigh(line: &str) -> Option<(Weight, String)> {
         _ if is_fatal => Weight::Fatal,
         Some('W') => Weight::Warning,
 
-        None if text.contains("level=info") || !ERROR_WORDS.iter().any(|word| lowercase.contains(word)) => {
+        None if text.contains("level=info") || !ERROR_TERMS.iter().any(|word| lowercase.contains(word)) => {
             return None;
         }
         None if text.contains(".service") && !text.contains("Failed at step") => Weight::Supervisor,
