@@ -268,7 +268,18 @@ impl Change {
                 node.as_ref().is_some_and(|node| nodes.contains(node))
             }
             // A tidy-up may concern any node, because it removes only marks that no run needs.
-            _ => true,
+Self::Tidy(_)
+            // The rules of the run's kind limit the others, which target no single node.
+            | Self::Defragment(_)
+            | Self::Around(_)
+            | Self::TakeLock
+            | Self::ReturnLock
+            | Self::ClearLock
+            | Self::Borrow(_)
+            | Self::Return(_)
+            | Self::Restart(_)
+            | Self::File(_)
+            | Self::Earlier(_) => true,
         }
     }
 

@@ -67,28 +67,39 @@ pub fn budgets(model: &Model, node: &NodeName) -> Vec<BudgetKey> {
 /// Describes the state of the node, its host and its pods.
 pub fn facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     let known = &model.known;
-    let row = known.cluster.nodes.get(node);
-    if row.is_none_or(|row| row.is_ready()) {
-        let state = if row.is_some() { "is Ready again" } else { "was removed from the cluster" };
-        return vec![Fact::with_tone(FactTone::Attention, VERDICT, format!("{node} {state}"))];
+    let Some(row) = known.cluster.nodes.get(node) else {
+        return vec![Fact::with_tone(
+            FactTone::Attention,
+            VERDICT,
+            format!("{node} was removed from the cluster"),
+        )];
+    };
+    if row.is_ready() {
+        return vec![Fact::with_tone(FactTone::Attention, VERDICT, format!("{node} is Ready again"))];
     }
-    let since = row.and_then(|row| row.ready_since).map(|since| format_rounded(model.now.since(since)));
-    let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
-    let mut facts = vec![Fact::with_tone(FactTone::Bad, VERDICT, format!("{node} has been down{since}"))];
-    facts.extend(known.unreachable.get(node).map(|host| Fact::plain("ssh", host.report.message.as_str())));
+
+    let verdict = match row.ready_since {
+        Some(since) => format!("{node} has been down for {}", format_rounded(model.now.since(since))),
+        None => format!("{node} has been down"),
+    };
+    let mut facts = vec![Fact::with_tone(FactTone::Bad, VERDICT, verdict)];
+    if let Some(host) = known.unreachable.get(node) {
+        facts.push(Fact::plain("ssh", host.report.message.as_str()));
+    }
     if let Some(link) = known.startups.broken(node) {
-        facts.push(Fact::with_tone(
-            FactTone::Bad,
-            "cause",
-            format!("the host responds, but {}; Esc, then v shows its log", link.text),
-        ));
+        let cause = format!("the host responds, but {}; Esc, then v shows its log", link.text);
+        facts.push(Fact::with_tone(FactTone::Bad, "cause", cause));
     }
-    let state = known.power.get(node).and_then(|reading| reading.state.as_ref().ok());
-    facts.extend(state.map(|state| Fact::plain("power", state.to_string())));
-    if panes::pod_count(model, node).is_some() {
-        let stranded = known.cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()).count();
+    if let Some(reading) = known.power.get(node)
+        && let Ok(state) = &reading.state
+    {
+        facts.push(Fact::plain("power", state.to_string()));
+    }
+    let are_pods_known = panes::pod_count(model, node).is_some();
+    let stranded = known.cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()).count();
+    if are_pods_known && stranded > 0 {
         let text = format!("{} cannot be drained until the node is back", pluralize(stranded, "pod"));
-        facts.extend((stranded > 0).then(|| Fact::plain("pods", text)));
+        facts.push(Fact::plain("pods", text));
     }
     facts
 }

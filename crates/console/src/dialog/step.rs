@@ -16,42 +16,16 @@ const UNDO: &str = "undo";
 
 /// Builds the dialog that confirms `command` for the run's current step.
 pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
-    let step = run.current();
-    let (target, index) = run.decision_target();
-    let view = step.and_then(|step| run.steps.get(step));
-    let name = view.map_or("the next step", |view| view.step.kind.label());
-    let prompt = ActionPrompt::new(run);
-    let action = prompt.as_ref().map_or(name, |prompt| prompt.action.as_str());
     let starts_step = matches!(command, Command::Confirm | Command::Retry);
-    let is_irreversible = starts_step && prompt.as_ref().is_some_and(|prompt| prompt.is_irreversible);
-    let start_facts =
-        || index.map(|index| action_facts(model, run, target, index, is_irreversible)).unwrap_or_default();
-    let (title, verb, mut facts) = match (command, &prompt) {
-        (Command::Automatic, _) => {
-            ("Run the remaining steps automatically?".to_owned(), "run", automatic_facts(run, name))
-        }
-        (Command::Skip, _)
-            if run.id != target.id || view.is_some_and(|view| view.step.kind == StepKind::NodeRun) =>
-        {
-            (format!("Skip {}?", node_label(view)), "skip", skip_facts(view))
-        }
-        (Command::Skip, _) => (format!("Skip \"{action}\"?"), "skip", skip_facts(view)),
-        (Command::Last, _) => {
-            (format!("Move {} to the end of the roll?", node_label(view)), "move", step_facts(view))
-        }
-        (Command::Abort, _) => {
-            let object = run.single_node().map(|node| format!(" of {node}")).unwrap_or_default();
-            (format!("Abort the {}{object}?", run.operation_name()), "abort", abort_facts(model, run, name))
-        }
-        (Command::Retry, _) if !is_irreversible => (format!("Retry \"{action}\"?"), "retry", start_facts()),
-        (_, Some(prompt)) if index.is_some_and(|index| moves_leader(model, target, index)) => {
-            (format!("{action} and move the etcd leader?"), prompt.verb, start_facts())
-        }
-        (_, Some(prompt)) => (prompt.question(), prompt.verb, start_facts()),
-        (_, None) => ("Continue?".to_owned(), "continue", Vec::new()),
+    let is_irreversible = starts_step && ActionPrompt::new(run).is_some_and(|prompt| prompt.is_irreversible);
+    let Wording { title, verb, mut facts } = match command {
+        Command::Automatic => Wording::automatic(run),
+        Command::Skip => Wording::skip(run),
+        Command::Last => Wording::postpone(run),
+        Command::Abort => Wording::abort(model, run),
+        _ => Wording::start(model, run, command, is_irreversible),
     };
-    let obstacle =
-        index.filter(|_| starts_step).and_then(|index| find_obstacle(model, target.steps.get(index)?));
+    let obstacle = if starts_step { find_obstacle(model, run) } else { None };
     if let Some(obstacle) = &obstacle {
         // What has passed earlier no longer counts.
         facts.retain(|fact| fact.tone != FactTone::Good && fact.label != VERDICT);
@@ -60,7 +34,7 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
     StepDialog {
         is_withdrawn: obstacle.is_some(),
         op: run.op,
-        step,
+        step: run.current(),
         command,
         title,
         verb: verb.to_owned(),
@@ -72,8 +46,88 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
     }
 }
 
+/// The text of the dialog for one command.
+struct Wording {
+    title: String,
+    /// The label of the confirming key.
+    verb: &'static str,
+    facts: Vec<Fact>,
+}
+
+impl Wording {
+    fn automatic(run: &RunView) -> Self {
+        let title = "Run the remaining steps automatically?".to_owned();
+        Self { title, verb: "run", facts: automatic_facts(run, step_name(run)) }
+    }
+
+    fn skip(run: &RunView) -> Self {
+        let view = current_step(run);
+        let (target, _) = run.decision_target();
+        // In a roll, a skip always concerns the whole node.
+        let skips_node = run.id != target.id || view.is_some_and(|view| view.step.kind == StepKind::NodeRun);
+        let title = if skips_node {
+            format!("Skip {}?", node_label(view))
+        } else {
+            format!("Skip \"{}\"?", action_name(run))
+        };
+        Self { title, verb: "skip", facts: skip_facts(view) }
+    }
+
+    fn postpone(run: &RunView) -> Self {
+        let view = current_step(run);
+        let title = format!("Move {} to the end of the roll?", node_label(view));
+        Self { title, verb: "move", facts: step_facts(view) }
+    }
+
+    fn abort(model: &Model, run: &RunView) -> Self {
+        let title = match run.single_node() {
+            Some(node) => format!("Abort the {} of {node}?", run.operation_name()),
+            None => format!("Abort the {}?", run.operation_name()),
+        };
+        Self { title, verb: "abort", facts: abort_facts(model, run, step_name(run)) }
+    }
+
+    fn start(model: &Model, run: &RunView, command: Command, is_irreversible: bool) -> Self {
+        let (target, index) = run.decision_target();
+        let facts = match index {
+            Some(index) => action_facts(model, run, target, index, is_irreversible),
+            None => Vec::new(),
+        };
+        // The retry of an irreversible step is confirmed like its first attempt.
+        if command == Command::Retry && !is_irreversible {
+            return Self { title: format!("Retry \"{}\"?", action_name(run)), verb: "retry", facts };
+        }
+        let Some(prompt) = ActionPrompt::new(run) else {
+            return Self { title: "Continue?".to_owned(), verb: "continue", facts: Vec::new() };
+        };
+        let title = if index.is_some_and(|index| moves_leader(model, target, index)) {
+            format!("{} and move the etcd leader?", prompt.action)
+        } else {
+            prompt.question()
+        };
+        Self { title, verb: prompt.verb, facts }
+    }
+}
+
+fn current_step(run: &RunView) -> Option<&StepView> {
+    run.steps.get(run.current()?)
+}
+
+fn step_name(run: &RunView) -> &'static str {
+    current_step(run).map_or("the next step", |view| view.step.kind.label())
+}
+
+fn action_name(run: &RunView) -> String {
+    match ActionPrompt::new(run) {
+        Some(prompt) => prompt.action,
+        None => step_name(run).to_owned(),
+    }
+}
+
 /// Returns why the final check would hold the step, as far as the watches show it.
-fn find_obstacle(model: &Model, view: &StepView) -> Option<String> {
+fn find_obstacle(model: &Model, run: &RunView) -> Option<String> {
+    let (target, index) = run.decision_target();
+    let view = target.steps.get(index?)?;
     let cluster = &model.known.cluster;
     let disrupts = match view.step.kind {
         // If the request may have left, a retry only finds out what has become of it.

@@ -2,7 +2,7 @@
 
 use super::{actions, flash};
 use crate::blocks;
-use crate::dialog::blocks::{RemedyPlan as Found, build as build_all, safest_remedy};
+use crate::dialog::blocks::{RemedyPlan, build as build_all, safest_remedy};
 use crate::dialog::confirm::build;
 use crate::dialog::resolve::shortcut_key as remedy_key;
 use crate::dialog::{Page, RemedyMenu, StepDialog, step};
@@ -93,36 +93,57 @@ pub(super) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, F
         return Err(denied(format!("{} still being checked", budget_count_phrase(pending)))
             .with_hint("press a again in a moment"));
     }
-    let mut node: Option<NodeName> = None;
-    let mut request_on_node = |budget: &BudgetKey, remedy: Option<Remedy>| {
-        let candidate = remedy.and_then(|remedy| build_request(model, budget, remedy).ok())?;
-        let [target] = candidate.nodes.as_slice() else { return None };
-        (*node.get_or_insert_with(|| target.clone()) == *target).then_some(candidate)
+
+    let mut batch = SingleNodeBatch::default();
+    let mut plan = RemedyPlan {
+        remedies: Vec::new(),
+        skip_requests: Vec::new(),
+        skip_pods: skips,
+        unresolved: Vec::new(),
     };
-    let (mut requests, mut unresolved) = (Vec::new(), Vec::new());
+    // The safe remedies come first, so that they select the node.
+    let mut without_remedy = Vec::new();
     for budget in budgets {
-        match request_on_node(&budget, safest_remedy(model, &budget)) {
-            Some(candidate) => requests.push(candidate),
-            None => unresolved.push(budget),
+        if let Some(remedy) = safest_remedy(model, &budget)
+            && let Some(request) = batch.request(model, &budget, remedy)
+        {
+            plan.remedies.push(request);
+        } else {
+            without_remedy.push(budget);
         }
     }
-    let (skipped, unresolved): (Vec<_>, Vec<_>) = unresolved
-        .into_iter()
-        .map(|budget| request_on_node(&budget, Some(Remedy::SkipPod)).ok_or(budget))
-        .partition(Result::is_ok);
-    let unresolved: Vec<BudgetKey> = unresolved.into_iter().filter_map(Result::err).collect();
-    let skipped: Vec<Request> = skipped.into_iter().flatten().collect();
-    match node {
-        Some(_) if requests.len() == 1 && skipped.is_empty() => build(model, requests.remove(0)),
-        Some(node) if !requests.is_empty() || skips => build_all(
-            model,
-            &node,
-            Found { remedies: requests, skip_requests: skipped, skip_pods: skips, unresolved },
-        ),
+    for budget in without_remedy {
+        match batch.request(model, &budget, Remedy::SkipPod) {
+            Some(request) => plan.skip_requests.push(request),
+            None => plan.unresolved.push(budget),
+        }
+    }
+
+    if plan.remedies.len() == 1 && plan.skip_requests.is_empty() {
+        return build(model, plan.remedies.remove(0));
+    }
+    match batch.node {
+        Some(node) if !plan.remedies.is_empty() || skips => build_all(model, &node, plan),
         _ => {
             Err(denied("no blocking PDB has a safe remedy".to_owned())
                 .with_hint("press Tab to review each PDB"))
         }
+    }
+}
+
+/// Keeps the remedies of one confirmation on one node, which is that of the first request.
+#[derive(Default)]
+struct SingleNodeBatch {
+    node: Option<NodeName>,
+}
+
+impl SingleNodeBatch {
+    /// Returns `None` if the remedy is unavailable or concerns another node.
+    fn request(&mut self, model: &Model, budget: &BudgetKey, remedy: Remedy) -> Option<Request> {
+        let request = build_request(model, budget, remedy).ok()?;
+        let [target] = request.nodes.as_slice() else { return None };
+        let node = self.node.get_or_insert_with(|| target.clone());
+        if node == target { Some(request) } else { None }
     }
 }
 

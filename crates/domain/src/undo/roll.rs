@@ -35,43 +35,57 @@ pub(super) fn plan_roll_undo(roll: &RollView, view: &RunView, plan: &mut UndoPla
         }
         plan.remaining.extend(child_plan.remaining);
     }
-    plan.steps.extend(drained_nodes(roll, view).map(|node_run| uncordon_step(&node_run.node)));
-    let is_done =
-        |node_run: &&NodeRunView| view.steps.get(node_run.step).is_some_and(|step| step.state.is_done());
-    if let RollAction::Upgrade(upgrade) = &roll.options.action {
-        plan.remaining.extend(half_upgraded_nodes(roll));
-        let has_kubelet = |node_run: &NodeRunView| {
-            let steps = node_run.child.iter().flat_map(|child| &child.steps);
-            steps.filter(|step| step.step.kind == StepKind::Kubelet).any(has_succeeded)
-        };
-        let is_upgraded = |node_run: &&NodeRunView| is_done(node_run) || has_kubelet(node_run);
-        let names: Vec<&str> =
-            roll.node_runs.iter().filter(is_upgraded).map(|node_run| node_run.node.as_str()).collect();
-        if !names.is_empty() {
-            let (verb, to) = (if names.len() == 1 { "runs" } else { "run" }, upgrade.to);
-            let names = names.join(", ");
-            plan.remaining.push(format!(
-                "{names} {verb} {to} and will not be downgraded; to continue, run {}",
-                crate::cmd!("pitstop upgrade --to {}", to)
-            ));
-        }
-        return;
+    for node_run in drained_nodes(roll, view) {
+        plan.steps.push(uncordon_step(&node_run.node));
     }
-    let done = roll.node_runs.iter().filter(is_done).count();
-    if done > 0 && roll.options.action != RollAction::DrainOnly {
-        let nodes = crate::text::pluralize(done, "node");
-        plan.remaining.push(match &roll.options.action {
-            RollAction::Command(name) => {
-                let again: Vec<&str> =
-                    roll.node_runs.iter().filter(is_done).map(|node_run| node_run.node.as_str()).collect();
-                format!(
-                    "changes made by command {name} on {nodes} remain; to revert them, edit the command to restore \
-                     the old state, then run {}",
-                    crate::cmd!("pitstop roll {} --action command:{}", ..again, name)
-                )
-            }
-            _ => format!("{nodes} rebooted; a reboot cannot be undone"),
-        });
+    if matches!(roll.options.action, RollAction::Upgrade(_)) {
+        plan.remaining.extend(half_upgraded_nodes(roll));
+    }
+    plan.remaining.extend(describe_lasting_effect(&roll.options.action, &updated_nodes(roll, view)));
+}
+
+/// Returns the nodes to which the roll's action has been applied.
+fn updated_nodes<'a>(roll: &'a RollView, view: &RunView) -> Vec<&'a str> {
+    let is_upgrade = matches!(roll.options.action, RollAction::Upgrade(_));
+    let mut names = Vec::new();
+    for node_run in &roll.node_runs {
+        let is_done = view.steps.get(node_run.step).is_some_and(|step| step.state.is_done());
+        // A node runs the new version from its kubelet's restart on, even if a later step fails.
+        if is_done || (is_upgrade && has_new_kubelet(node_run)) {
+            names.push(node_run.node.as_str());
+        }
+    }
+    names
+}
+
+fn has_new_kubelet(node_run: &NodeRunView) -> bool {
+    let Some(child) = &node_run.child else { return false };
+    child.steps.iter().any(|step| step.step.kind == StepKind::Kubelet && has_succeeded(step))
+}
+
+/// Describes what an abort cannot undo on the `updated` nodes.
+fn describe_lasting_effect(action: &RollAction, updated: &[&str]) -> Option<String> {
+    if updated.is_empty() {
+        return None;
+    }
+    let nodes = crate::text::pluralize(updated.len(), "node");
+    match action {
+        RollAction::DrainOnly => None,
+        RollAction::Reboot => Some(format!("{nodes} rebooted; a reboot cannot be undone")),
+        RollAction::Upgrade(upgrade) => {
+            let verb = if updated.len() == 1 { "runs" } else { "run" };
+            Some(format!(
+                "{} {verb} {} and will not be downgraded; to continue, run {}",
+                updated.join(", "),
+                upgrade.to,
+                crate::cmd!("pitstop upgrade --to {}", upgrade.to)
+            ))
+        }
+        RollAction::Command(name) => Some(format!(
+            "changes made by command {name} on {nodes} remain; to revert them, edit the command to restore \
+             the old state, then run {}",
+            crate::cmd!("pitstop roll {} --action command:{}", ..updated, name)
+        )),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
 use pitstop_domain::boot::ContainerStarts;
 use pitstop_domain::time::format_duration;
-use pitstop_domain::{Failure, Kind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind};
+use pitstop_domain::{Failure, Kind, NodeName, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -104,17 +104,30 @@ pub(super) fn ensure_stable_peers(ctx: &StepContext, input: &GateInput) -> Resul
 /// max-unavailable quota.
 pub(super) fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
-    let is_worker_run = !input.is_control_plane && plan.parent.is_some();
-    let (Some(roll), Ok(nodes), true) = (&plan.roll, input.nodes(), is_worker_run) else { return Ok(()) };
-    let (node, concurrent, baseline) = (ctx.node()?, concurrent_nodes(ctx), ctx.checkpoint().baseline.nodes);
-    let workers = || nodes.values().filter(|row| !row.is_control_plane());
-    let is_known =
-        |row: &NodeRow| row.name == *node || concurrent.contains(&row.name) || baseline.contains(&row.name);
-    let mut unready = workers().filter(|row| !row.is_ready() && !is_known(row));
-    let in_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.workers.get().copied());
-    let max_unavailable = roll.options.max_unavailable.resolve(in_roll.unwrap_or(1));
-    let Some(first) = unready.next().map(|row| &row.name) else { return Ok(()) };
-    if concurrent.len() + 2 + unready.count() <= max_unavailable {
+    if input.is_control_plane || plan.parent.is_none() {
+        return Ok(());
+    }
+    let Some(roll) = &plan.roll else { return Ok(()) };
+    // An unreadable node list fails the other checks.
+    let Ok(nodes) = input.nodes() else { return Ok(()) };
+    let node = ctx.node()?;
+    let concurrent = concurrent_nodes(ctx);
+    let down_before = ctx.checkpoint().baseline.nodes;
+
+    let mut newly_down = Vec::new();
+    for row in nodes.values() {
+        let is_expected =
+            row.name == *node || concurrent.contains(&row.name) || down_before.contains(&row.name);
+        if !row.is_control_plane() && !row.is_ready() && !is_expected {
+            newly_down.push(&row.name);
+        }
+    }
+    let Some(first) = newly_down.first() else { return Ok(()) };
+
+    let workers_in_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.workers.get().copied());
+    let max_unavailable = roll.options.max_unavailable.resolve(workers_in_roll.unwrap_or(1));
+    let unavailable_with_this_node = concurrent.len() + newly_down.len() + 1;
+    if unavailable_with_this_node <= max_unavailable {
         return Ok(());
     }
     let impact = format!("servicing {node} would exceed the maximum of {max_unavailable} unavailable");

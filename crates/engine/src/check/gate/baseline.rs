@@ -5,7 +5,7 @@
 
 use super::GateInput;
 use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
-use pitstop_domain::{Baseline, NodeName, PodRow, Pods};
+use pitstop_domain::{Baseline, PodRow, Pods};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a node may become NotReady within the flap detection period and still count as stable. A reboot counts
@@ -26,25 +26,31 @@ fn is_failing_critical_pod(pod: &PodRow) -> bool {
 /// Builds the baseline from data gathered before any change. Data that could not be read excuses nothing.
 pub fn build_baseline(input: &GateInput) -> Baseline {
     // Problems on a node that is being replaced do not carry over to its replacement.
-    let replaced_node = input.lost_node().map(|row| &row.name);
-    let is_kept = |node: Option<&NodeName>| node.is_none() || node != replaced_node;
-    let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let failing = input.cluster.pods().all().filter(|pod| is_failing_critical_pod(pod));
-    for pod in failing.filter(|pod| is_kept(pod.node.as_ref())) {
-        pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
+    let replaced = input.lost_node().map(|row| &row.name);
+    let mut baseline = Baseline::default();
+    for pod in input.cluster.pods().all() {
+        let is_on_replaced = replaced.is_some() && pod.node.as_ref() == replaced;
+        if is_failing_critical_pod(pod) && !is_on_replaced {
+            baseline.pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
+        }
     }
-    let rows = || input.cluster.nodes.values();
-    let flaps = || input.flaps.iter().flatten().flatten();
-    let unready = rows().filter(|row| !row.is_ready() && is_kept(Some(&row.name)));
-    let unsteady = flaps().filter(|(_, stops)| stops.recent > MAX_FLAPS);
-    Baseline {
-        pods,
-        nodes: unready.map(|row| row.name.clone()).collect(),
-        unsteady: unsteady.map(|(node, _)| node.clone()).collect(),
-        cordoned: rows().filter(|row| row.cordoned).map(|row| row.name.clone()).collect(),
-        stops: flaps().map(|(node, stops)| (node.clone(), stops.total)).collect(),
-        owners: BTreeSet::new(),
+    for row in input.cluster.nodes.values() {
+        if !row.is_ready() && Some(&row.name) != replaced {
+            baseline.nodes.insert(row.name.clone());
+        }
+        if row.cordoned {
+            baseline.cordoned.insert(row.name.clone());
+        }
     }
+    if let Some(Ok(flaps)) = &input.flaps {
+        for (node, stops) in flaps {
+            baseline.stops.insert(node.clone(), stops.total);
+            if stops.recent > MAX_FLAPS {
+                baseline.unsteady.insert(node.clone());
+            }
+        }
+    }
+    baseline
 }
 
 /// Returns the pods in `failing` that the baseline does not excuse.

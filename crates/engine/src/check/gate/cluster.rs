@@ -1,5 +1,6 @@
 //! Checks the API servers, the control plane's leader leases and the user's RBAC permissions.
 
+use super::input::Endpoint;
 use super::input::{PermissionCheck, unavailable};
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::setup::text::join;
@@ -15,43 +16,30 @@ use pitstop_domain::{FailureKind, NodeRow, Offender, cmd};
 /// servers that only its provider can reach, so there the one responding address is sufficient.
 pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     let endpoints = input.endpoints.as_ref().map_err(Clone::clone)?;
-    let (mut ready, mut offenders, mut unreachable) = (Vec::new(), Vec::new(), Vec::new());
-    for (address, result) in endpoints.iter().filter(|(address, _)| !is_on_lost_node(input, address)) {
-        match result {
-            Ok(latency) => ready.push(format!("{address} in {}", format_duration(*latency))),
-            Err(_) if is_on_leaving_node(input, address) => {}
-            Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
-                unreachable.push(address.clone());
-            }
-            Err(failure) => offenders.push(
-                Offender::new("APIServer", address, format!("is not ready: {}", failure.to_line()))
-                    .on_node(node_by_address(input, address).map(|row| &row.name)),
-            ),
-        }
-    }
+    let listed = input.service_addresses.as_deref().unwrap_or_default();
+    let ApiServers { ready, offenders, unreachable } = ApiServers::classify(input, endpoints, listed);
     if ready.is_empty() && offenders.is_empty() {
         return Err(unavailable("no API server responds to /readyz"));
     }
-    let listed = input.service_addresses.as_ref().map(Vec::as_slice).unwrap_or_default();
-    let is_unprobed = |address: &&String| !endpoints.iter().any(|(probed, _)| probed == *address);
-    let unprobed = listed.iter().filter(is_unprobed).filter(|address| !is_on_leaving_node(input, address));
-    unreachable.extend(unprobed.cloned());
     let mut evidence = format!("ready: {}", ready.join(", "));
+    if unreachable.is_empty() {
+        return pass_if_empty(offenders, evidence);
+    }
+
     let is_managed = input.control_planes().is_some_and(|rows| rows.is_empty());
-    if is_managed && !unreachable.is_empty() {
+    if is_managed {
         evidence.push_str(&format!(
             "; externally managed, cannot be probed individually: {}",
             unreachable.join(", ")
         ));
-        unreachable.clear();
+        return pass_if_empty(offenders, evidence);
     }
     // If only one server is listed and the only probed address is ready, they are the same server.
-    if let ([_], [only]) = (listed, endpoints.as_slice())
-        && only.1.is_ok()
-    {
-        unreachable.clear();
+    if listed.len() == 1 && matches!(endpoints.as_slice(), [(_, Ok(_))]) {
+        return pass_if_empty(offenders, evidence);
     }
-    let (ready_per_kubelet, unreachable): (Vec<String>, Vec<String>) =
+
+    let (ready_per_kubelet, unknown): (Vec<String>, Vec<String>) =
         unreachable.into_iter().partition(|address| is_ready_per_kubelet(input, address));
     if !ready_per_kubelet.is_empty() {
         evidence.push_str(&format!(
@@ -59,12 +47,56 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
             ready_per_kubelet.join(", ")
         ));
     }
-    if offenders.is_empty() && !unreachable.is_empty() {
-        let (servers, are) = if unreachable.len() == 1 { ("server", "is") } else { ("servers", "are") };
-        let subject = format!("API {servers} {} {are}", unreachable.join(", "));
+    if offenders.is_empty() && !unknown.is_empty() {
+        let subject = match unknown.as_slice() {
+            [address] => format!("API server {address} is"),
+            addresses => format!("API servers {} are", addresses.join(", ")),
+        };
         bail!(Local, "{subject} unreachable and not reported Ready by a kubelet; {evidence}");
     }
     pass_if_empty(offenders, evidence)
+}
+
+/// The API servers, grouped by the result of their probe.
+#[derive(Default)]
+struct ApiServers {
+    /// The address and latency of each ready server.
+    ready: Vec<String>,
+    /// The servers that responded with an error.
+    offenders: Vec<Offender>,
+    /// The addresses that did not respond or were not probed.
+    unreachable: Vec<String>,
+}
+
+impl ApiServers {
+    /// The server of a node that is about to go down may fail.
+    fn classify(input: &GateInput, probed: &[Endpoint], listed: &[String]) -> Self {
+        let mut servers = Self::default();
+        for (address, result) in probed {
+            if is_on_lost_node(input, address) {
+                continue;
+            }
+            match result {
+                Ok(latency) => servers.ready.push(format!("{address} in {}", format_duration(*latency))),
+                Err(_) if is_on_leaving_node(input, address) => {}
+                Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
+                    servers.unreachable.push(address.clone());
+                }
+                Err(failure) => {
+                    let node = node_by_address(input, address).map(|row| &row.name);
+                    let problem = format!("is not ready: {}", failure.to_line());
+                    servers.offenders.push(Offender::new("APIServer", address, problem).on_node(node));
+                }
+            }
+        }
+        for address in listed {
+            let was_probed = probed.iter().any(|(other, _)| other == address);
+            if !was_probed && !is_on_leaving_node(input, address) {
+                servers.unreachable.push(address.clone());
+            }
+        }
+        servers
+    }
 }
 
 /// Returns whether `address` belongs to the node that is being replaced.
@@ -98,38 +130,29 @@ fn is_ready_per_kubelet(input: &GateInput, address: &str) -> bool {
 /// Checks that the `kubernetes` Service has exactly one address per control-plane node. A missing server receives no
 /// traffic, and a stale address drops it.
 pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
-    let control_planes = input.control_planes().ok_or_else(|| unavailable("node list is unavailable"))?;
+    let Some(mut control_planes) = input.control_planes() else {
+        return Err(unavailable("node list is unavailable"));
+    };
     if control_planes.is_empty() {
         return not_applicable("the control plane is externally managed");
     }
-    let listed = input.service_addresses.as_ref().map_err(Clone::clone)?;
-    let listed: Vec<&String> = listed.iter().filter(|address| !is_on_lost_node(input, address)).collect();
-    let lost = input.lost_node().map(|row| &row.name);
-    let control_planes: Vec<&NodeRow> =
-        control_planes.into_iter().filter(|row| Some(&row.name) != lost).collect();
+    let mut listed = input.service_addresses.clone()?;
+    listed.retain(|address| !is_on_lost_node(input, address));
+    if let Some(lost) = input.lost_node() {
+        control_planes.retain(|row| row.name != lost.name);
+    }
     if listed.len() == control_planes.len() {
-        return pass_if_empty(Vec::new(), join(listed, ", "));
+        return pass_if_empty(Vec::new(), listed.join(", "));
     }
-    let hosts: Vec<&NodeRow> = listed.iter().filter_map(|address| node_by_address(input, address)).collect();
-    let missing = control_planes.iter().filter(|row| !hosts.iter().any(|host| host.name == row.name));
-    let stale = listed.iter().filter(|address| node_by_address(input, address).is_none());
-    let mut offenders = Vec::new();
-    for row in missing {
-        let problem = "is not an endpoint of the kubernetes Service";
-        offenders.push(Offender::new("APIServer", row.name.as_str(), problem).on_node(Some(&row.name)));
-    }
-    for address in stale {
-        let problem = "is an endpoint of the kubernetes Service but matches no node";
-        let hint = "a removed API server may have left a stale endpoint lease in etcd";
-        offenders.push(Offender::new("APIServer", *address, problem).hint(hint));
-    }
-    if let ([only], Some(leaving)) = (&offenders[..], input.leaving_node())
+
+    let mut offenders = endpoint_mismatches(input, &control_planes, &listed);
+    // The reboot may be meant to repair the node's own API server.
+    if let [only] = offenders.as_slice()
+        && let Some(leaving) = input.leaving_node()
         && only.node.as_ref() == Some(&leaving.name)
     {
-        return pass_if_empty(
-            Vec::new(),
-            format!("{}; only {} is missing", join(listed, ", "), leaving.name),
-        );
+        let evidence = format!("{}; only {} is missing", listed.join(", "), leaving.name);
+        return pass_if_empty(Vec::new(), evidence);
     }
     if offenders.is_empty() {
         let address_count = pluralize(listed.len(), "address");
@@ -138,6 +161,31 @@ pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
         offenders.push(Offender::new("Service", "kubernetes", problem).in_namespace("default"));
     }
     pass_if_empty(offenders, String::new())
+}
+
+/// Returns the control-plane nodes without a listed address, followed by the listed addresses without a node.
+fn endpoint_mismatches(input: &GateInput, control_planes: &[&NodeRow], listed: &[String]) -> Vec<Offender> {
+    let mut serving = Vec::new();
+    let mut stale = Vec::new();
+    for address in listed {
+        match node_by_address(input, address) {
+            Some(row) => serving.push(&row.name),
+            None => stale.push(address),
+        }
+    }
+    let mut offenders = Vec::new();
+    for row in control_planes {
+        if !serving.contains(&&row.name) {
+            let problem = "is not an endpoint of the kubernetes Service";
+            offenders.push(Offender::new("APIServer", row.name.as_str(), problem).on_node(Some(&row.name)));
+        }
+    }
+    for address in stale {
+        let problem = "is an endpoint of the kubernetes Service but matches no node";
+        let hint = "a removed API server may have left a stale endpoint lease in etcd";
+        offenders.push(Offender::new("APIServer", address, problem).hint(hint));
+    }
+    offenders
 }
 
 /// Checks that the controller manager and the scheduler have leaders that renew their leases.

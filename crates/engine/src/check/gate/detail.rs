@@ -39,31 +39,43 @@ fn is_node_or_pod(offender: &Offender) -> bool {
 impl DetailCache {
     /// Fills in the Event and log line for offenders of checks that did not pass.
     pub async fn annotate(&mut self, cluster: &Cluster, gates: &mut [Gate]) {
-        let failing =
-            || gates.iter().filter(|gate| !gate.verdict.allows_progress()).flat_map(|gate| &gate.offenders);
-        let mut to_fetch: Vec<Offender> = Vec::new();
-        for offender in failing().filter(|other| is_node_or_pod(other)) {
-            let key = cache_key(offender);
-            let is_fresh = self.entries.get(&key).is_some_and(|(at, _)| at.elapsed() < CACHE_TTL);
-            if !is_fresh
-                && to_fetch.len() < MAX_LOOKUPS
-                && !to_fetch.iter().any(|other| cache_key(other) == key)
-            {
-                to_fetch.push(offender.clone());
+        let mut offenders: Vec<&mut Offender> = Vec::new();
+        for gate in gates {
+            if !gate.verdict.allows_progress() {
+                offenders.extend(&mut gate.offenders);
             }
         }
-        let results = join_all(to_fetch.iter().map(|offender| fetch_evidence(cluster, offender)));
-        if let Ok(results) = tokio::time::timeout(FETCH_TIMEOUT, results).await {
-            let entries = results.into_iter().map(|evidence| (Instant::now(), evidence));
-            self.entries.extend(to_fetch.iter().map(cache_key).zip(entries));
+        let outdated = self.select_outdated(&offenders);
+        let lookups = join_all(outdated.iter().map(|offender| fetch_evidence(cluster, offender)));
+        // The evidence is optional, so a slow API server must not delay the result of the check.
+        if let Ok(results) = tokio::time::timeout(FETCH_TIMEOUT, lookups).await {
+            for (offender, evidence) in outdated.iter().zip(results) {
+                self.entries.insert(cache_key(offender), (Instant::now(), evidence));
+            }
         }
-        let failed_gates = gates.iter_mut().filter(|gate| !gate.verdict.allows_progress());
-        for offender in failed_gates.flat_map(|gate| &mut gate.offenders) {
+        for offender in offenders {
             if let Some((_, evidence)) = self.entries.get(&cache_key(offender)) {
                 offender.event.clone_from(&evidence.event);
                 offender.log.clone_from(&evidence.log);
             }
         }
+    }
+
+    /// Returns the first distinct nodes and pods whose evidence is missing or too old.
+    fn select_outdated(&self, offenders: &[&mut Offender]) -> Vec<Offender> {
+        let mut outdated: Vec<Offender> = Vec::new();
+        for offender in offenders {
+            if outdated.len() == MAX_LOOKUPS {
+                break;
+            }
+            let key = cache_key(offender);
+            let is_fresh = self.entries.get(&key).is_some_and(|(at, _)| at.elapsed() < CACHE_TTL);
+            let is_selected = outdated.iter().any(|other| cache_key(other) == key);
+            if is_node_or_pod(offender) && !is_fresh && !is_selected {
+                outdated.push(Offender::clone(offender));
+            }
+        }
+        outdated
     }
 }
 

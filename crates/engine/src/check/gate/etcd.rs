@@ -6,6 +6,7 @@ use super::input::{Samples, unavailable};
 use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, nospace, not_applicable, pass_if_empty};
 use crate::setup::text::join;
 use crate::store::checkpoint::MemberBefore;
+use pitstop_domain::NodeName;
 use pitstop_domain::command::LazyText;
 use pitstop_domain::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
 use pitstop_domain::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
@@ -359,25 +360,35 @@ pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
 
 fn evaluate_return(input: &GateInput, view: &EtcdView, before: &MemberBefore) -> (Vec<Offender>, String) {
     let Some(row) = input.node.as_ref().and_then(|node| view.member_on(node)) else {
-        let name = input.node.as_ref().map_or("", |node| node.as_str());
+        let name = input.node.as_ref().map_or("", NodeName::as_str);
         let problem = "is missing: no member on this node responds";
         return (vec![Offender::new("EtcdMember", name, problem)], String::new());
     };
-    let mut offenders = data_loss_signs(view, row, before);
-    offenders.extend(row.concerns());
+    let mut problems = data_loss_signs(view, row, before);
+    problems.extend(row.concerns());
+
+    // The member must have every entry from before the reboot, and every entry that the others had in the first sample.
+    let mut required = before.index;
+    if let Some(first) = first_sample(input, &before.cluster) {
+        if let Some(lag) = member_lag(first, row.id)
+            && lag >= LAG_LIMIT
+        {
+            problems.push(format!("was {lag} entries behind in the previous sample"));
+        }
+        required = required.max(highest_index(first).unwrap_or(0));
+    }
     let applied = row.status.as_ref().map_or(0, |status| status.applied);
-    let sample = input.etcd.as_ref().and_then(|samples| samples.first.as_ref().ok());
-    let first = sample.and_then(|view| view.clusters().find(|cluster| cluster.name == before.cluster));
-    if let Some(behind) = first.and_then(|view| member_lag(view, row.id)).filter(|lag| *lag >= LAG_LIMIT) {
-        offenders.push(format!("was {behind} entries behind in the previous sample"));
+    if applied < required {
+        problems.push(format!("has applied only {applied} of {required} entries"));
     }
-    // It must have every entry from before the reboot and every entry that the others had in the first sample.
-    let head = first.and_then(highest_index).map_or(before.index, |head| head.max(before.index));
-    if applied < head {
-        offenders.push(format!("has applied only {applied} of {head} entries"));
-    }
-    let offenders = offenders.into_iter().map(|problem| member_offender(row, problem)).collect();
+    let offenders = problems.into_iter().map(|problem| member_offender(row, problem)).collect();
     (offenders, format!("{}{:x}, applied {applied}", cluster_prefix(view), row.id))
+}
+
+/// Returns the earlier sample of the etcd cluster `name`, if it could be read.
+fn first_sample<'a>(input: &'a GateInput, name: &str) -> Option<&'a EtcdView> {
+    let sample = input.etcd.as_ref()?.first.as_ref().ok()?;
+    sample.clusters().find(|cluster| cluster.name == name)
 }
 
 /// Returns the signs that a member came back without its data. Waiting resolves none of them.

@@ -68,7 +68,9 @@ pub(crate) async fn check_hosts(
 ) -> Gate {
     let platform = nodes.iter().find_map(NodeRow::platform);
     nodes.retain(|row| row.platform().is_none());
-    if let Some(platform) = platform.filter(|_| nodes.is_empty()) {
+    if nodes.is_empty()
+        && let Some(platform) = platform
+    {
         return GateId::HostAccess.gate(Verdict::NotApplicable, platform.limit(), now());
     }
     if backends.host_pods().is_some() && run.is_none() {
@@ -82,28 +84,51 @@ pub(crate) async fn check_hosts(
             Ok(_) => gate(Verdict::NotApplicable, "nodes are rebooted without SSH".to_owned()),
         };
     };
-    let (total, started) = (nodes.len(), Instant::now());
-    let probes: Vec<_> =
-        nodes.into_iter().map(|row| probe_in(run.cloned(), hosts.clone(), row, patch.to_vec())).collect();
-    let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
-    let results: Vec<Probe> = futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await;
-    let (checked, mut offenders) = (results.len(), Vec::new());
+
+    let total = nodes.len();
+    let results = probe_all(hosts, nodes, patch, budget, run).await;
+    let checked = results.len();
+    let mut offenders = Vec::new();
     let mut warning = None;
     for (row, facts, readiness) in results {
-        warning = warning.or_else(|| patch_access::warning(readiness.as_ref()?.as_ref().ok()?));
-        (input.node, input.host, input.readiness) = (Some(row.name.clone()), Some(facts), readiness);
+        if warning.is_none()
+            && let Some(Ok(readiness)) = &readiness
+        {
+            warning = patch_access::warning(readiness);
+        }
+        // The rules for a single node are applied to each host in turn.
+        input.node = Some(row.name.clone());
+        input.host = Some(facts);
+        input.readiness = readiness;
         offenders.extend(problems(&input, &row));
     }
     if !offenders.is_empty() {
         offenders.sort_by(|a, b| a.name.cmp(&b.name));
         return GateId::HostAccess.failed(offenders, now());
     }
-    let rest = match total - checked {
-        0 => String::new(),
-        rest => format!("; {rest} more not checked yet (each is checked before its node is cordoned)"),
-    };
-    let warning = warning.map(|text| format!("; {text}")).unwrap_or_default();
-    gate(Verdict::Passed, format!("{} checked{rest}{warning}", pluralize(checked, "host")))
+
+    let mut evidence = vec![format!("{} checked", pluralize(checked, "host"))];
+    if checked < total {
+        let rest = total - checked;
+        evidence.push(format!("{rest} more not checked yet (each is checked before its node is cordoned)"));
+    }
+    evidence.extend(warning);
+    gate(Verdict::Passed, evidence.join("; "))
+}
+
+/// Probes the hosts concurrently. No probe starts after `budget`, but those in progress finish.
+async fn probe_all(
+    hosts: &Hosts,
+    nodes: Vec<NodeRow>,
+    patch: &[String],
+    budget: Duration,
+    run: Option<&StepContext>,
+) -> Vec<Probe> {
+    let started = Instant::now();
+    let probes: Vec<_> =
+        nodes.into_iter().map(|row| probe_in(run.cloned(), hosts.clone(), row, patch.to_vec())).collect();
+    let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
+    futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await
 }
 
 async fn probe_in(run: Option<StepContext>, hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {

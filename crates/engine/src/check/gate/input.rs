@@ -3,6 +3,7 @@
 
 use super::control_plane::Flaps;
 use super::etcd_samples::sample_etcd;
+use super::fetch_scope::FetchScope;
 use super::loss::LossEvidence;
 use crate::context::run_state::StabilitySnapshot;
 use crate::setup::plan_input::etcd_client_command;
@@ -10,11 +11,10 @@ use crate::setup::settings::{Backends, Settings};
 use crate::setup::system_pods;
 use crate::store::checkpoint::Checkpoint;
 use futures::FutureExt;
-use futures::future::OptionFuture;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::ReadVia;
 use pitstop_backend::kube::ServerReadiness;
-use pitstop_backend::{Error, Etcd};
 use pitstop_domain::actor::{DaemonRow, Leader};
 use pitstop_domain::apps::AppSize;
 use pitstop_domain::etcd::KeyspaceHash;
@@ -335,67 +335,74 @@ impl GateInput {
         if let Some(watched) = &watched {
             state.share_pods_and_budgets(watched);
         }
-        let target = node.and_then(|node| state.nodes.get(node)).cloned();
-        let has_control_plane =
-            !state.was_listed(TableKind::Nodes) || state.nodes.values().any(NodeRow::is_control_plane);
         // Read the clock right after the nodes, so that it matches the age of their timestamps.
         let clock = cluster.server_time().await.unwrap_or_else(|_| now());
         let mut input = Self::new(purpose.clone(), &backends.settings, state, clock);
-        let is_loss = matches!(purpose, CheckPurpose::Loss { .. });
-        let to_reboot = target.as_ref().filter(|_| matches!(purpose, CheckPurpose::Before { .. }));
-        let client = backends.etcd.as_ref();
-        let is_known_host = was_control_plane
-            || input.checkpoint().is_some_and(|checkpoint| checkpoint.member_before.is_some())
-            || client.zip(node).is_some_and(|(etcd, node)| etcd.may_host(node));
-        let worker = target.as_ref().filter(|row| !is_known_host && !row.is_control_plane());
-        let skips_etcd = worker.is_some() && input.checkpoint().is_some();
-        let samples =
-            async { if skips_etcd { None } else { sample_etcd(backends, has_control_plane, worker).await } };
-        // A run deletes its host pod once the node is back, and then relies on the kubelet's boot ID.
-        let hosts = if to_reboot.is_some() { backends.hosts.as_ref() } else { backends.ssh_hosts() };
-        let hosts = hosts.filter(|_| target.as_ref().and_then(NodeRow::platform).is_none());
-        let facts = async { Some(hosts?.fetch_facts(target.as_ref().filter(|_| !is_loss)?).await) };
-        let needs_all_pods = is_loss || matches!(purpose, CheckPurpose::Check);
-        let pods = OptionFuture::from(watched.is_none().then(|| fetch_pods(backends, needs_all_pods)));
+        input.node = node.cloned();
+
+        let scope = FetchScope::new(&input, backends, was_control_plane);
+        let pods = async {
+            if watched.is_some() {
+                return None;
+            }
+            Some(fetch_pods(backends, scope.needs_all_pods).await)
+        };
         let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
             pods.boxed(),
             cluster.probe_api_servers().boxed(),
             cluster.fetch_lease(&backends.settings.lease_namespace).boxed(),
             input.fetch_control_plane(cluster).boxed(),
-            samples.boxed(),
-            facts.boxed(),
-            fetch_host_readiness(backends, to_reboot).boxed(),
+            scope.sample_etcd(backends).boxed(),
+            scope.fetch_host_facts(backends).boxed(),
+            fetch_host_readiness(backends, scope.node_to_service()).boxed(),
             review_permissions(backends, &purpose).boxed(),
-            LossEvidence::gather(backends, target.as_ref().filter(|_| is_loss)).boxed(),
+            LossEvidence::gather(backends, scope.node_to_remove()).boxed(),
         );
-        (input.etcd, input.readiness, input.permissions, input.loss) = (etcd, readiness, permissions, loss);
-        input.host = host.map(|facts| facts.map_err(Failure::from));
-        let endpoint = |(address, result): ServerReadiness| (address, result.map_err(Failure::from));
-        input.endpoints = servers.map(|all| all.into_iter().map(endpoint).collect()).map_err(Failure::from);
+        input.etcd = etcd;
+        input.host = host;
+        input.readiness = readiness;
+        input.permissions = permissions;
+        input.loss = loss;
+        input.endpoints = to_endpoints(servers);
         input.service_addresses = addresses.map_err(Failure::from);
         if let Some(pods) = pods {
             input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
         }
         input.cluster.store_result(TableKind::Lock, lease, |state, lock| state.lock = lock);
-        // The pods can show that a node without a role label is not a worker.
-        if skips_etcd && node.is_some_and(|node| input.cluster.hosts_control_plane_or_etcd(node)) {
-            input.etcd = sample_etcd(backends, has_control_plane, None).boxed().await;
-        }
-        input.cluster.etcd = input.etcd_view().cloned();
-        input.transferred_terms = client.map(Etcd::transferred_terms).unwrap_or_default();
-        input.is_control_plane =
-            is_known_host || node.is_none_or(|node| input.cluster.hosts_control_plane_or_etcd(node));
-        // Runs after the samples, which match members to their nodes.
-        if let (Some(etcd), Some(node), Some(via), true) =
-            (client, node, read_via(&purpose), input.is_control_plane)
-        {
-            input.quorum_read = Some(etcd.linearizable_read(node, via).boxed().await.map_err(Failure::from));
-        }
-        let location = client.and_then(Etcd::location);
-        let etcdctl = location.and_then(|at| etcd_client_command(&at, &input.cluster.nodes, |_| true));
-        input.etcdctl = etcdctl.map(|command| backends.settings.service.hosts.adapt_hint(&command));
+
+        input.complete_etcd(backends, &scope).boxed().await;
         input.other_store = backends.datastore().other().map(str::to_owned);
-        Self { at: now(), node: node.cloned(), ..input }
+        input.at = now();
+        input
+    }
+
+    /// Adds the facts about etcd that depend on the pods and on the samples, which match members to their nodes.
+    async fn complete_etcd(&mut self, backends: &Backends, scope: &FetchScope) {
+        // The pods can show that a node without a role label is not a worker.
+        if scope.skips_etcd() && self.target_hosts_control_plane() {
+            self.etcd = sample_etcd(backends, scope.has_control_plane, None).boxed().await;
+        }
+        self.cluster.etcd = self.etcd_view().cloned();
+        self.is_control_plane =
+            scope.is_known_etcd_host || self.node.is_none() || self.target_hosts_control_plane();
+
+        let Some(etcd) = &backends.etcd else { return };
+        self.transferred_terms = etcd.transferred_terms();
+        if self.is_control_plane
+            && let Some(node) = &self.node
+            && let Some(via) = read_via(&self.purpose)
+        {
+            self.quorum_read = Some(etcd.linearizable_read(node, via).boxed().await.map_err(Failure::from));
+        }
+        if let Some(location) = etcd.location()
+            && let Some(command) = etcd_client_command(&location, &self.cluster.nodes, |_| true)
+        {
+            self.etcdctl = Some(backends.settings.service.hosts.adapt_hint(&command));
+        }
+    }
+
+    fn target_hosts_control_plane(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| self.cluster.hosts_control_plane_or_etcd(node))
     }
 }
 
@@ -410,6 +417,10 @@ pub(super) async fn fetch_nodes(backends: &Backends) -> ClusterState {
         state.store_result(TableKind::Heartbeats, heartbeats, |_, ()| ());
     });
     state
+}
+
+fn to_endpoints(servers: Result<Vec<ServerReadiness>, Error>) -> Result<Vec<Endpoint>, Failure> {
+    Ok(servers?.into_iter().map(|(address, result)| (address, result.map_err(Failure::from))).collect())
 }
 
 async fn fetch_pods(backends: &Backends, all_pods: bool) -> Result<Pods, Error> {

@@ -5,6 +5,7 @@ use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::mark::NodeMark;
 use pitstop_domain::text::abbreviate;
 use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeName, NodeRow, Offender, RunId, TableKind, cmd};
+use pitstop_domain::{Failure, Table};
 
 /// The current run's relationship to the maintenance lock.
 #[derive(Debug, Clone, Copy, Default)]
@@ -35,45 +36,87 @@ pub(super) fn check_locks(input: &GateInput) -> RuleResult {
         return Err(failure.clone());
     }
     let lease = input.cluster.lock.as_ref();
-    let nodes = input.nodes()?;
-    let mut offenders: Vec<Offender> = lease_offender(input, lease, own).into_iter().collect();
-    let is_relevant = |row: &&NodeRow| {
-        input.node.as_ref().is_none_or(|node| *node == row.name)
-            || row.is_control_plane()
-            || input.run_nodes.contains(&row.name)
-    };
-    let relevant = nodes.values().filter(is_relevant);
-    let marks = relevant.flat_map(|row| row.foreign_locks.iter().map(move |mark| (row, mark)));
-    let (active, inactive): (Vec<_>, Vec<_>) = marks.partition(|(_, mark)| mark.meaning.is_in_use());
-    offenders.extend(active.into_iter().map(|(row, mark)| marked_node_offender(row, mark)));
-    let actors = input.actors.iter().filter_map(|result| result.as_ref().ok()).flatten();
-    let has_node = |actor: &&Actor| actor.node.as_ref().is_none_or(|node| nodes.contains_key(node));
-    let (working, orphaned): (Vec<&Actor>, Vec<&Actor>) = actors.partition(has_node);
-    offenders.extend(working.into_iter().map(actor_offender));
-    let read_failure = input.actors.iter().find_map(|result| result.as_ref().err());
-    if let Some(failure) = read_failure.filter(|_| offenders.is_empty()) {
-        return Err(failure.clone());
+    let others = OtherTools::find(input)?;
+    let mut offenders = Vec::from_iter(lease_offender(input, lease, own));
+    offenders.extend(others.active);
+    // A conflict that was found is more useful than the failure to search for more.
+    if offenders.is_empty()
+        && let Some(failure) = others.read_failure
+    {
+        return Err(failure);
     }
-    let evidence = match (lease, own.choice) {
+
+    let mut evidence = match (lease, own.choice) {
         (Some(row), LockChoice::Adopt) if !own.is_locked => {
             format!("will take over the maintenance lock from {}", row.describe(input.at))
         }
         (_, LockChoice::Without) => "running without the lock; no other maintenance in progress".to_owned(),
         _ => "no lock held; no other maintenance in progress".to_owned(),
     };
-    let inactive = inactive.into_iter().map(|(row, mark)| {
-        with_clear_command(&format!("{}: {mark}", row.name), mark.clear_command(row.name.as_str()))
-    });
-    let orphaned = orphaned.into_iter().map(|actor| {
-        let node = actor.node.as_ref().map_or("", |node| node.as_str());
-        let description = format!(
-            "{} {} was left behind by {}; node {node} does not exist",
-            actor.kind, actor.name, actor.tool
-        );
-        with_clear_command(&description, actor.clear.clone())
-    });
-    let evidence = inactive.chain(orphaned).fold(evidence, |description, note| description + "; " + &note);
+    for note in others.inactive {
+        evidence.push_str(&format!("; {note}"));
+    }
     pass_if_empty(offenders, evidence)
+}
+
+/// What other maintenance tools are doing, according to their markers and objects.
+#[derive(Default)]
+struct OtherTools {
+    /// Work in progress.
+    active: Vec<Offender>,
+    /// Descriptions of planned work and stale markers.
+    inactive: Vec<String>,
+    /// The first failure to read a tool's objects.
+    read_failure: Option<Failure>,
+}
+
+impl OtherTools {
+    fn find(input: &GateInput) -> Result<Self, Failure> {
+        let nodes = input.nodes()?;
+        let mut found = Self::default();
+        for row in nodes.values() {
+            let is_target = input.node.as_ref().is_none_or(|node| *node == row.name);
+            if is_target || row.is_control_plane() || input.run_nodes.contains(&row.name) {
+                found.add_marks(row);
+            }
+        }
+        for result in &input.actors {
+            match result {
+                Ok(actors) => found.add_actors(actors, nodes),
+                Err(failure) => {
+                    found.read_failure.get_or_insert_with(|| failure.clone());
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn add_marks(&mut self, row: &NodeRow) {
+        for mark in &row.foreign_locks {
+            if mark.meaning.is_in_use() {
+                self.active.push(marked_node_offender(row, mark));
+            } else {
+                let description = format!("{}: {mark}", row.name);
+                self.inactive.push(with_clear_command(&description, mark.clear_command(row.name.as_str())));
+            }
+        }
+    }
+
+    fn add_actors(&mut self, actors: &[Actor], nodes: &Table<NodeRow>) {
+        for actor in actors {
+            if let Some(node) = &actor.node
+                && !nodes.contains_key(node)
+            {
+                let description = format!(
+                    "{} {} was left behind by {}; node {node} does not exist",
+                    actor.kind, actor.name, actor.tool
+                );
+                self.inactive.push(with_clear_command(&description, actor.clear.clone()));
+            } else {
+                self.active.push(actor_offender(actor));
+            }
+        }
+    }
 }
 
 fn with_clear_command(description: &str, clear: Option<String>) -> String {

@@ -162,7 +162,8 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
     let (Some(row), Some(evidence)) = (input.target(), &input.loss) else {
         return Err(unavailable("node not found"));
     };
-    let (mut problems, mut observations) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut observations = Vec::new();
     match kubelet_down_evidence(input, row) {
         Ok(down) => observations.push(down),
         Err(alive) => problems.push(alive),
@@ -174,20 +175,40 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
         observations.push("it is powered off".to_owned());
     }
     problems.extend(evidence.signs_of_life(&row.name));
-    let served =
-        input.endpoints.iter().flatten().find(|(at, result)| result.is_ok() && is_on_lost_node(input, at));
-    problems.extend(served.map(|(address, _)| format!("its API server responds at {address}")));
-    let inconclusive = input.heartbeat_failure().cloned().or_else(|| evidence.inconclusive_reason());
-    if let Some(reason) = inconclusive.filter(|_| problems.is_empty()) {
-        return Err(reason);
+    if let Some(address) = responding_api_server(input) {
+        problems.push(format!("its API server responds at {address}"));
     }
+
+    // One sign of life decides the check. Their absence counts only if every source could be read.
+    if problems.is_empty() {
+        if let Some(failure) = input.heartbeat_failure() {
+            return Err(failure.clone());
+        }
+        if let Some(reason) = evidence.inconclusive_reason() {
+            return Err(reason);
+        }
+    }
+
     let hint = format!(
         "if the node just failed, retry in a minute; if it still responds, it is not lost, so reboot or drain {}",
         row.name
     );
-    let offender = |detail| Offender::new("Node", row.name.as_str(), format!("({detail})"));
-    let offenders = problems.into_iter().map(|detail| offender(detail).on_node(Some(&row.name)).hint(&hint));
-    pass_if_empty(offenders.collect(), observations.join("; "))
+    let mut offenders = Vec::new();
+    for problem in problems {
+        let offender = Offender::new("Node", row.name.as_str(), format!("({problem})"));
+        offenders.push(offender.on_node(Some(&row.name)).hint(&hint));
+    }
+    pass_if_empty(offenders, observations.join("; "))
+}
+
+/// Returns the address at which the API server of the supposedly lost node is ready.
+fn responding_api_server(input: &GateInput) -> Option<&str> {
+    for (address, result) in input.endpoints.as_ref().ok()? {
+        if result.is_ok() && is_on_lost_node(input, address) {
+            return Some(address);
+        }
+    }
+    None
 }
 
 /// Returns `Ok` with the evidence that the kubelet is down, or `Err` with the evidence that it is alive.

@@ -14,6 +14,7 @@ mod detail;
 mod elsewhere;
 mod etcd;
 pub(crate) mod etcd_samples;
+mod fetch_scope;
 mod host;
 mod host_access;
 pub mod input;

@@ -48,24 +48,33 @@ fn cni_daemonsets(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
 /// Checks that the CNI pods exist and are Ready on the target node, or on all nodes if there is no target.
 /// A pod is expected only where its DaemonSet should run.
 pub(super) fn check_network(input: &GateInput) -> RuleResult {
-    let (daemons, pods, nodes) =
-        (input.daemons.as_ref().map_err(Clone::clone)?, input.pods()?, input.nodes()?);
+    let daemons = input.daemons.as_ref().map_err(Clone::clone)?;
+    let pods = input.pods()?;
+    let nodes = input.nodes()?;
     let networks = cni_daemonsets(daemons);
     if networks.is_empty() {
         return not_applicable("no known CNI DaemonSet found; the CNI is built in or unrecognized");
     }
-    // A node that was already down, or that the same roll is working on, may lack its CNI pod.
-    let is_excused = |row: &NodeRow| {
-        input.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name))
-            || input.is_concurrent(&row.name)
-    };
-    let is_checked = |row: &&NodeRow| input.node.as_ref().map_or(!is_excused(row), |node| *node == row.name);
     let mut offenders = Vec::new();
-    for row in nodes.values().filter(is_checked).filter(|row| row.has_machine()) {
-        offenders.extend(networks.iter().filter_map(|daemon| cni_offender(daemon, row, pods)));
+    for row in nodes.values().filter(|row| must_have_network(input, row)) {
+        for daemon in &networks {
+            offenders.extend(cni_offender(daemon, row, pods));
+        }
     }
     let names: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
     pass_if_empty(offenders, names.join(", "))
+}
+
+fn must_have_network(input: &GateInput, row: &NodeRow) -> bool {
+    if !row.has_machine() {
+        return false;
+    }
+    if let Some(target) = &input.node {
+        return *target == row.name;
+    }
+    // A node that was already down, or that the same roll is working on, may lack its CNI pod.
+    let was_down = input.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name));
+    !was_down && !input.is_concurrent(&row.name)
 }
 
 fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods) -> Option<Offender> {

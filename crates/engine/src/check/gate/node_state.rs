@@ -30,36 +30,45 @@ pub fn node_regressions(
     let Some(row) = nodes.get(node) else { return Ok(Vec::new()) };
     let peers: Vec<&NodeRow> = nodes.values().filter(|other| other.name != *node).collect();
     let problems = before.regressions(row, &peers);
-    let mut offenders =
-        Vec::from_iter((!problems.is_empty()).then(|| node_offender(row, problems.join(" and "))));
-    let (pods, daemons) = (input.pods()?.on_node(node), input.daemons.as_ref().map_err(Clone::clone)?);
+    let mut offenders = Vec::new();
+    if !problems.is_empty() {
+        offenders.push(node_offender(row, problems.join(" and ")));
+    }
+
+    let pods = input.pods()?.on_node(node);
+    let daemons = input.daemons.as_ref().map_err(Clone::clone)?;
     for key @ (namespace, name) in &before.daemon_sets {
-        let is_current = |pod: &&PodRow| pod.is_active() && daemon_set_of(pod).as_ref() == Some(key);
+        let own_pods = pods.iter().filter(|pod| pod.is_active() && daemon_set_of(pod).as_ref() == Some(key));
+        // During a surge update, a DaemonSet has two pods on the node, and one Ready pod is enough.
+        if let Some(pod) = own_pods.max_by_key(|pod| pod.ready) {
+            offenders.extend(daemon_pod_offender(input, pod));
+            continue;
+        }
+        // No pod is expected if the DaemonSet was deleted or no longer selects the node.
         let daemon = daemons.iter().find(|daemon| daemon.namespace == *namespace && daemon.name == *name);
-        // During a surge update, a DaemonSet has two pods on the node.
-        offenders.extend(
-            match pods.iter().map(|pod| &**pod).filter(is_current).max_by_key(|pod| pod.ready) {
-                // The `critical-pods` check covers it.
-                Some(pod) if is_critical(pod) => None,
-                Some(pod) if pod.ready => stale(input, pod).or_else(|| restart_offender(input, pod)),
-                Some(pod) => {
-                    let offender = unhealthy_pod_offender(pod);
-                    Some(Offender { what: format!("{} but was Ready before", offender.what), ..offender })
-                }
-                None => daemon.is_some_and(|daemon| daemon.placement.includes(row)).then(|| {
-                    Offender::new(
-                        "DaemonSet",
-                        name,
-                        format!("has no pod on {node} but had a Ready one before"),
-                    )
-                    .in_namespace(namespace)
-                    .on_node(Some(node))
-                    .hint(cmd!("kubectl -n {} describe daemonset {}", namespace, name))
-                }),
-            },
-        );
+        if let Some(daemon) = daemon
+            && daemon.placement.includes(row)
+        {
+            let problem = format!("has no pod on {node} but had a Ready one before");
+            let offender =
+                Offender::new("DaemonSet", name, problem).in_namespace(namespace).on_node(Some(node));
+            offenders.push(offender.hint(cmd!("kubectl -n {} describe daemonset {}", namespace, name)));
+        }
     }
     Ok(offenders)
+}
+
+/// Returns the problem of a DaemonSet's pod whose predecessor was Ready.
+fn daemon_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+    // The `critical-pods` check covers it.
+    if is_critical(pod) {
+        return None;
+    }
+    if pod.ready {
+        return stale(input, pod).or_else(|| restart_offender(input, pod));
+    }
+    let offender = unhealthy_pod_offender(pod);
+    Some(Offender { what: format!("{} but was Ready before", offender.what), ..offender })
 }
 
 /// Checks that no Ready node reports a problem in a condition, such as those of a node problem detector.

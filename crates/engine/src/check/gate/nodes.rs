@@ -17,70 +17,84 @@ use std::time::Duration;
 const STABLE_AFTER: Duration = Duration::from_mins(2);
 
 /// Returns the node's problem, or `None` if it is Ready, has a network and has a recent heartbeat.
+pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+    let problem = match row.readiness {
+        Readiness::NotReady => "is not Ready",
+        Readiness::Unknown => "is not reporting status (Ready is Unknown)",
+        Readiness::Ready if row.pressure.iter().any(|kind| kind == "Network") => {
+            return Some(unhealthy_node(row, input, "has no network (NetworkUnavailable)"));
+        }
+        Readiness::Ready => return heartbeat_offender(row, input),
+    };
+    Some(unhealthy_node(row, input, problem).since(row.ready_since))
+}
+
+/// Returns what is wrong with the heartbeat of a Ready node.
 ///
 /// Ages are measured against the API server's clock, which also dates the heartbeats that it recorded. Clock skew on
 /// this machine or on one node therefore cannot make other nodes appear stale. A heartbeat from the future proves
 /// nothing.
-pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+fn heartbeat_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+    // Not every virtual kubelet renews a lease. The node controller still marks a silent one as Unknown.
+    if input.heartbeat_failure().is_some() || !row.has_machine() {
+        return None;
+    }
+    let Some(heartbeat) = row.heartbeat else {
+        return Some(unhealthy_node(row, input, "never sent a heartbeat"));
+    };
+    let max_age = input.settings.timing.stale_after;
+    let ahead = heartbeat.since(input.clock);
+    if ahead > max_age {
+        let problem = format!(
+            "has a clock that is {} ahead, so heartbeat age cannot be determined",
+            format_duration(ahead)
+        );
+        return Some(Offender::new("Node", row.name.as_str(), problem).hint("synchronize its clock (NTP)"));
+    }
+    let age = input.clock.since(heartbeat);
+    if age <= max_age {
+        return None;
+    }
+    let age = format_duration(age);
+    // The kubelet cannot renew its lease while etcd rejects writes, so restarting it would not help.
+    if let Some(alarm) = nospace::alarm(input) {
+        let lease = Offender::new("Lease", row.name.as_str(), format!("was not renewed for {age}"));
+        return Some(Offender { hint: alarm.hint, ..lease.in_namespace("kube-node-lease") });
+    }
+    Some(unhealthy_node(row, input, &format!("is Ready, but its last heartbeat is {age} old")))
+}
+
+fn unhealthy_node(row: &NodeRow, input: &GateInput, problem: &str) -> Offender {
+    Offender::new("Node", row.name.as_str(), problem).hint(recovery_hint(row, input))
+}
+
+/// Returns the advice that fits the deepest known cause: the host, then etcd, then the kubelet.
+fn recovery_hint(row: &NodeRow, input: &GateInput) -> String {
     let name = &row.name;
-    let is_down = |failure: &Failure| matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout);
-    let is_target = input.node.as_ref() == Some(name);
-    let is_unreachable = is_target && matches!(&input.host, Some(Err(failure)) if is_down(failure));
-    let etcd_hint =
-        input.etcd_view().filter(|_| !is_unreachable).and_then(|etcd| etcd.outdated_status_hint(name));
-    let kubelet_hint = if is_unreachable {
+    let hint = if is_unreachable_target(name, input) {
         format!("{name} is unreachable over SSH; check its power and network")
+    } else if let Some(etcd) = input.etcd_view()
+        && let Some(hint) = etcd.outdated_status_hint(name)
+    {
+        return hint;
     } else {
         format!(
             "if {name} is reachable, check its kubelet with sudo journalctl -u kubelet -n 50, then run \
              sudo systemctl restart kubelet"
         )
     };
-    let offender_with = |problem: String, hint: &str| {
-        Offender::new("Node", name.as_str(), problem).hint(etcd_hint.as_deref().unwrap_or(hint))
-    };
-    let offender_for = |problem: String| offender_with(problem, &kubelet_hint);
-    match row.readiness {
-        Readiness::Ready => {}
-        Readiness::NotReady => return Some(offender_for("is not Ready".to_owned()).since(row.ready_since)),
-        Readiness::Unknown => {
-            let hint = format!(
-                "power on the machine, or power it off permanently and run {}; {kubelet_hint}",
-                cmd!("pitstop replace {}", name)
-            );
-            let problem = "is not reporting status (Ready is Unknown)".to_owned();
-            return Some(offender_with(problem, &hint).since(row.ready_since));
-        }
+    if row.readiness != Readiness::Unknown {
+        return hint;
     }
-    if row.pressure.iter().any(|kind| kind == "Network") {
-        return Some(offender_for("has no network (NetworkUnavailable)".to_owned()));
-    }
-    // Not every virtual kubelet renews a lease. The node controller still marks a silent one as Unknown.
-    if input.heartbeat_failure().is_some() || !row.has_machine() {
-        return None;
-    }
-    let Some(heartbeat) = row.heartbeat else {
-        return Some(offender_for("never sent a heartbeat".to_owned()));
-    };
-    let max_age = input.settings.timing.stale_after;
-    let (age, ahead) = (input.clock.since(heartbeat), heartbeat.since(input.clock));
-    if ahead > max_age {
-        let problem = format!(
-            "has a clock that is {} ahead, so heartbeat age cannot be determined",
-            format_duration(ahead)
-        );
-        return Some(offender_for(problem).hint("synchronize its clock (NTP)"));
-    }
-    if age > max_age
-        && let Some(alarm) = nospace::alarm(input)
-    {
-        // The kubelet cannot renew its lease while etcd rejects writes, so restarting it would not help.
-        let lease =
-            Offender::new("Lease", name.as_str(), format!("was not renewed for {}", format_duration(age)));
-        return Some(Offender { hint: alarm.hint, ..lease.in_namespace("kube-node-lease") });
-    }
-    let problem = format!("is Ready, but its last heartbeat is {} old", format_duration(age));
-    (age > max_age).then(|| offender_for(problem))
+    let replace = cmd!("pitstop replace {}", name);
+    format!("power on the machine, or power it off permanently and run {replace}; {hint}")
+}
+
+/// Only the target's host is queried, so no other node is ever known to be unreachable.
+fn is_unreachable_target(node: &NodeName, input: &GateInput) -> bool {
+    let Some(Err(failure)) = &input.host else { return false };
+    input.node.as_ref() == Some(node)
+        && matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout)
 }
 
 /// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders anyway.

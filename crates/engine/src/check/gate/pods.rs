@@ -3,6 +3,7 @@
 use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::setup::text::join;
 use pitstop_domain::apps::Application;
+use pitstop_domain::node::platform::Platform;
 use pitstop_domain::text::pluralize;
 use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,58 +87,82 @@ const REQUIRED_COMPONENTS: [&str; 3] = ["kube-apiserver", "kube-controller-manag
 /// Checks that every static pod of every control-plane node exists, is Ready, runs the same manifest as before, and has
 /// not restarted between two readings.
 pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
-    let (pods, nodes) = (input.pods()?, input.nodes()?);
-    let control_planes: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
+    let pods = input.pods()?;
+    let control_planes: Vec<&NodeRow> =
+        input.nodes()?.values().filter(|row| row.is_control_plane()).collect();
     if control_planes.is_empty() {
         return not_applicable("the control plane is externally managed");
     }
-    let mirrors = |row: &NodeRow| pods.on_node(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror);
-    let total: usize = control_planes.iter().map(|row| mirrors(row).count()).sum();
+    let total: usize = control_planes.iter().map(|row| static_pods(pods, row).len()).sum();
     if total == 0 {
         return not_applicable("control-plane nodes run no static pods");
     }
-    // The number of control-plane nodes that run each component.
-    let components =
-        |row: &NodeRow| mirrors(row).map(|pod| component_name(pod, row)).collect::<BTreeSet<_>>();
-    let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for name in control_planes.iter().flat_map(|row| components(row)) {
-        *node_counts.entry(name).or_default() += 1;
-    }
-    node_counts.retain(|name, on| REQUIRED_COMPONENTS.contains(name) || *on * 2 > control_planes.len());
+
+    let expected = expected_components(pods, &control_planes);
     let mut offenders = Vec::new();
     for row in &control_planes {
-        for name in node_counts.keys().filter(|name| !components(row).contains(*name)) {
-            let offender = Offender::new("StaticPod", *name, format!("is missing on {}", row.name));
-            let hint = if row.platform() == Some(pitstop_domain::node::platform::Platform::Talos) {
-                cmd!(
-                    "talosctl get staticpods --nodes {}",
-                    row.address.as_deref().unwrap_or(row.name.as_str())
-                )
-            } else {
-                input
-                    .settings
-                    .service
-                    .hosts
-                    .adapt_hint(&cmd!("ssh {} ls /etc/kubernetes/manifests", row.name))
-            };
-            offenders.push(offender.with_owner(row.name.as_str()).on_node(Some(&row.name)).hint(hint));
+        for name in expected.difference(&components(pods, row)) {
+            offenders.push(missing_component_offender(input, row, name));
         }
-        offenders.extend(mirrors(row).filter_map(|pod| static_pod_offender(input, pod)));
+        for pod in static_pods(pods, row) {
+            offenders.extend(static_pod_offender(input, pod));
+        }
     }
-    let leaving = input.leaving_node().map(|row| &row.name);
-    let own: Vec<Offender> =
-        offenders.extract_if(.., |offender| leaving.is_some() && offender.node.as_ref() == leaving).collect();
-    let mut evidence = if own.is_empty() {
+
+    // The reboot may be meant to repair the node's own components.
+    let mut ignored: Vec<Offender> = Vec::new();
+    if let Some(leaving) = input.leaving_node() {
+        ignored.extend(offenders.extract_if(.., |offender| offender.node.as_ref() == Some(&leaving.name)));
+    }
+    let mut evidence = if ignored.is_empty() {
         format!("{} Ready", pluralize(total, "static pod"))
     } else {
-        format!("ignored on the node to reboot: {}", join(own.iter().map(Offender::describe), "; "))
+        format!("ignored on the node to reboot: {}", join(ignored.iter().map(Offender::describe), "; "))
     };
-    let has_new_hash = |pod: &&PodRow| changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod);
-    let rehashed: Vec<&str> = pods.all().filter(has_new_hash).map(|pod| pod.key.name.as_str()).collect();
+    let mut rehashed = Vec::new();
+    for pod in pods.all() {
+        if changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod) {
+            rehashed.push(pod.key.name.as_str());
+        }
+    }
     if !rehashed.is_empty() {
         evidence.push_str(&format!("; hash changed by the kubelet upgrade: {}", rehashed.join(", ")));
     }
     pass_if_empty(offenders, evidence)
+}
+
+fn static_pods<'a>(pods: &'a Pods, row: &NodeRow) -> Vec<&'a PodRow> {
+    pods.on_node(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror).collect()
+}
+
+fn components<'a>(pods: &'a Pods, row: &NodeRow) -> BTreeSet<&'a str> {
+    static_pods(pods, row).into_iter().map(|pod| component_name(pod, row)).collect()
+}
+
+/// Returns what every control-plane node should run: a required component that any of them runs, and any other
+/// component that most of them run.
+fn expected_components<'a>(pods: &'a Pods, control_planes: &[&NodeRow]) -> BTreeSet<&'a str> {
+    let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for row in control_planes {
+        for name in components(pods, row) {
+            *node_counts.entry(name).or_default() += 1;
+        }
+    }
+    node_counts.retain(|name, count| REQUIRED_COMPONENTS.contains(name) || *count * 2 > control_planes.len());
+    node_counts.into_keys().collect()
+}
+
+fn missing_component_offender(input: &GateInput, row: &NodeRow, name: &str) -> Offender {
+    let hint = if row.platform() == Some(Platform::Talos) {
+        let address = row.address.as_deref().unwrap_or(row.name.as_str());
+        cmd!("talosctl get staticpods --nodes {}", address)
+    } else {
+        input.settings.service.hosts.adapt_hint(&cmd!("ssh {} ls /etc/kubernetes/manifests", row.name))
+    };
+    Offender::new("StaticPod", name, format!("is missing on {}", row.name))
+        .with_owner(row.name.as_str())
+        .on_node(Some(&row.name))
+        .hint(hint)
 }
 
 fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
@@ -191,44 +216,69 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
     let pods = input.pods()?;
     let empty_baseline = Baseline::default();
     let baseline = input.baseline().unwrap_or(&empty_baseline);
-    let critical: Vec<&PodRow> = pods
-        .all()
-        .filter(|pod| is_critical(pod) && !pod.is_finished())
-        // Pods on a node under maintenance go down and come back with it.
-        .filter(|pod| !pod.node.as_ref().is_some_and(|node| input.is_concurrent(node)))
-        .collect();
-    let unscheduled = critical.iter().filter(|pod| is_unscheduled(pod)).count();
-    let failing: Vec<&PodRow> = critical
-        .iter()
-        .copied()
+    let critical = critical_pods(input, pods);
+
+    let mut failing = Vec::new();
+    let mut restarted = Vec::new();
+    for &pod in &critical {
         // The control plane's static pods have their own check.
-        .filter(|pod| !(input.node.is_none() && pod.mirror))
-        .filter(|pod| is_unready(pod) || (include_unscheduled && is_unscheduled(pod)))
-        .collect();
-    let unexcused = super::baseline::new_failures(baseline, &failing, pods);
-    let mut offenders: Vec<Offender> = unexcused.iter().map(|pod| unhealthy_pod_offender(pod)).collect();
-    offenders.extend(
-        critical.iter().filter(|pod| !pod.mirror && pod.ready).filter_map(|pod| restart_offender(input, pod)),
-    );
-    let on_node =
-        input.node.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.mirror && !pod.is_pitstop());
-    offenders.extend(on_node.filter_map(|pod| stale(input, pod)));
+        if pod.mirror && input.node.is_none() {
+            continue;
+        }
+        if is_unready(pod) || (include_unscheduled && is_unscheduled(pod)) {
+            failing.push(pod);
+        }
+        if pod.ready && !pod.mirror {
+            restarted.extend(restart_offender(input, pod));
+        }
+    }
+    let mut offenders = Vec::new();
+    for pod in super::baseline::new_failures(baseline, &failing, pods) {
+        offenders.push(unhealthy_pod_offender(pod));
+    }
+    offenders.extend(restarted);
+    if let Some(node) = &input.node {
+        for pod in pods.on_node(node) {
+            if !pod.mirror && !pod.is_pitstop() {
+                offenders.extend(stale(input, pod));
+            }
+        }
+    }
+
     let mut evidence = pluralize(critical.len(), "critical pod");
+    let unscheduled = critical.iter().filter(|pod| is_unscheduled(pod)).count();
     if !include_unscheduled && unscheduled > 0 {
         evidence.push_str(&format!(", {unscheduled} unscheduled"));
     }
-    let is_unclassed =
-        |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_unready(pod);
-    let describe = |pod: &PodRow| format!("{}{}", pod.key.name, status_suffix(pod));
-    let unclassed = join(pods.all().filter(is_unclassed).map(describe), ", ");
-    if !unclassed.is_empty() {
-        evidence.push_str(&format!("; also not Ready (no system priority class): {unclassed}"));
+    let others = describe_other_unready_system_pods(pods);
+    if !others.is_empty() {
+        evidence.push_str(&format!("; also not Ready (no system priority class): {}", others.join(", ")));
     }
     let ignored = baseline.describe();
     if !ignored.is_empty() {
         evidence.push_str(&format!("; ignored as pre-existing failures: {}", ignored.join(", ")));
     }
     pass_if_empty(offenders, evidence)
+}
+
+/// Returns the critical pods that should be running now.
+fn critical_pods<'a>(input: &GateInput, pods: &'a Pods) -> Vec<&'a PodRow> {
+    let mut critical = Vec::new();
+    for pod in pods.all() {
+        // Pods on a node under maintenance go down and come back with it.
+        let is_in_maintenance = pod.node.as_ref().is_some_and(|node| input.is_concurrent(node));
+        if is_critical(pod) && !pod.is_finished() && !is_in_maintenance {
+            critical.push(pod);
+        }
+    }
+    critical
+}
+
+fn describe_other_unready_system_pods(pods: &Pods) -> Vec<String> {
+    pods.all()
+        .filter(|pod| pod.key.namespace == "kube-system" && !is_critical(pod) && is_unready(pod))
+        .map(|pod| format!("{}{}", pod.key.name, status_suffix(pod)))
+        .collect()
 }
 
 /// Builds the offender for a pod that is unscheduled or not Ready.

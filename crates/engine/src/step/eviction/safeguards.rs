@@ -253,34 +253,19 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) -> Allowance {
-        let is_watched = ledger.cluster.was_listed(TableKind::Pods);
         let siblings = self.ctx.shared.siblings();
         if !self.paces.contains_key(app) {
-            let before = self.baseline.iter().find(|before| before.app == *app);
-            let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
-            let displaced =
-                self.ctx.shared.siblings.as_ref().map_or(0, |roll| roll.displaced_pods(&nodes, app));
-            let is_safe = before.is_some_and(|before| before.ready > local + displaced || before.ready < 2);
-            let is_exempt = is_safe && !is_watched && self.is_baseline_current && drains.len() == 1;
-            self.paces.insert(app.clone(), (!is_exempt).then(|| Pace::new(before, now)));
+            let pace = self.initial_pace(app, local, drains, ledger, now);
+            self.paces.insert(app.clone(), pace);
         }
-        if self.paces.get(app).and_then(Option::as_ref).is_none_or(|pace| pace.is_released) {
+        let is_paced = matches!(self.paces.get(app), Some(Some(pace)) if !pace.is_released);
+        if !is_paced {
             return Allowance::All;
         }
-        let pods: Vec<&PodRow> = if is_watched {
-            ledger.cluster.pods().in_namespace(&app.namespace).map(|pod| &**pod).collect()
-        } else {
-            self.poll(&app.namespace, now);
-            let rows = self.polled.get(&app.namespace).and_then(|polled| polled.rows.as_ref());
-            let Some(rows) = rows else { return Allowance::Limited(0) };
-            rows.iter().collect()
+        // Nothing is evicted while the number of replicas is unknown.
+        let Some(replicas) = self.count_replicas(app, drains, ledger, now) else {
+            return Allowance::Limited(0);
         };
-        let is_replica = |pod: &&PodRow| {
-            pod.workload() == Some(app.name.as_str()) && replicated_app(pod).as_ref() == Some(app)
-        };
-        let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
-        let drained = drains.iter().map(|drain| drain.node.clone()).chain(siblings.iter().cloned()).collect();
-        let replicas = Replicas::count(pods.into_iter().filter(is_replica), &evicted, &drained, wall());
         let Some(Some(pace)) = self.paces.get_mut(app) else { return Allowance::All };
         let allowance = pace.allowance(&replicas, now);
         if allowance == Allowance::Limited(0) && replicas.is_settled() {
@@ -293,6 +278,54 @@ impl<'a> Safeguards<'a> {
             Allowance::Exhausted(_) if self.is_accepted(&GateId::Applications) => Allowance::All,
             allowance => allowance,
         }
+    }
+
+    /// Returns how the evictions of `app` are paced, or `None` if the baseline proves that they need not be.
+    fn initial_pace(
+        &self,
+        app: &Application,
+        local: usize,
+        drains: &[NodeDrain],
+        ledger: &Ledger,
+        now: Instant,
+    ) -> Option<Pace> {
+        let before = self.baseline.iter().find(|before| before.app == *app);
+        let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
+        let displaced = match &self.ctx.shared.siblings {
+            Some(roll) => roll.displaced_pods(&nodes, app),
+            None => 0,
+        };
+        // Either a replica stays Ready on another node, or there is no second one to protect.
+        let is_safe = before.is_some_and(|before| before.ready > local + displaced || before.ready < 2);
+        // The exemption only saves polling. With a watch, current counts cost nothing.
+        let is_watched = ledger.cluster.was_listed(TableKind::Pods);
+        if is_safe && !is_watched && self.is_baseline_current && drains.len() == 1 {
+            return None;
+        }
+        Some(Pace::new(before, now))
+    }
+
+    /// Counts the replicas of `app` from the watch or, without one, from a poll. Returns `None` until a poll has a result.
+    fn count_replicas(
+        &mut self,
+        app: &Application,
+        drains: &[NodeDrain],
+        ledger: &Ledger,
+        now: Instant,
+    ) -> Option<Replicas> {
+        let mut pods: Vec<&PodRow> = if ledger.cluster.was_listed(TableKind::Pods) {
+            ledger.cluster.pods().in_namespace(&app.namespace).map(|pod| &**pod).collect()
+        } else {
+            self.poll(&app.namespace, now);
+            self.polled.get(&app.namespace)?.rows.as_ref()?.iter().collect()
+        };
+        pods.retain(|pod| {
+            pod.workload() == Some(app.name.as_str()) && replicated_app(pod).as_ref() == Some(app)
+        });
+        let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
+        let drained =
+            drains.iter().map(|drain| drain.node.clone()).chain(self.ctx.shared.siblings()).collect();
+        Some(Replicas::count(pods.into_iter(), &evicted, &drained, wall()))
     }
 
     /// Reserves `app` among the drains of a roll. Returns `false` if another drain holds it.

@@ -1,4 +1,10 @@
 //! Adds the health checks and the per-node hooks to a plan.
+//!
+//! The checks run before and after each disruption. For a drain of two nodes, the result is:
+//!
+//! ```text
+//! preflight, HEALTH a, lock, ..., drain a, HEALTH-AFTER a, HEALTH b, drain b, ..., HEALTH-AFTER b, unlock
+//! ```
 
 use super::hooks;
 use crate::setup::health_options::{HealthOptions, disrupts_nodes};
@@ -12,30 +18,59 @@ use std::time::Duration;
 pub(crate) fn insert_steps(mut plan: Plan, input: &PlanInput) -> Plan {
     let options = &input.settings.service.health;
     hooks::insert_hooks(&mut plan, input);
-    let is_needed = disrupts_nodes(&plan) && !plan.is_query() && options.timeouts().next().is_some();
-    let Some(first) = plan.nodes.first().filter(|_| is_needed) else { return plan };
-    let check = |kind, node: Option<&NodeName>| plan_checks(kind, node, options);
-    let steps = &mut plan.steps;
-    let drains = steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::Drain);
-    let drains: Vec<(usize, Option<NodeName>)> = drains.map(|(at, step)| (at, step.node.clone())).collect();
-    // The node runs of a roll have their own checks.
-    if !steps.iter().any(|step| step.kind == StepKind::NodeRun) {
-        let end = steps.iter().position(|step| step.kind == StepKind::Unlock).unwrap_or(steps.len());
-        let last = drains.last().map_or(Some(first), |(_, node)| node.as_ref());
-        steps.insert(end, check(StepKind::HealthAfter, last));
+    let has_checks = options.timeouts().next().is_some();
+    if !has_checks || !disrupts_nodes(&plan) || plan.is_query() {
+        return plan;
     }
-    for ((_, previous), (at, next)) in drains.iter().zip(drains.iter().skip(1)).rev() {
-        let between =
-            [check(StepKind::HealthAfter, previous.as_ref()), check(StepKind::Health, next.as_ref())];
-        steps.splice(*at..*at, between);
+    let Some(target) = plan.nodes.first().cloned() else { return plan };
+
+    // Without a drain, both rounds concern the run's target.
+    let drained = drained_nodes(&plan.steps);
+    let first = drained.first().map_or(Some(&target), Option::as_ref);
+    let last = drained.last().map_or(Some(&target), Option::as_ref);
+
+    plan.steps = with_checks_between_drains(plan.steps, options);
+    insert_after_preflight(&mut plan.steps, plan_checks(StepKind::Health, first, options));
+    // Each node run of a roll ends with its own checks, so the roll needs no final round.
+    let has_node_runs = plan.steps.iter().any(|step| step.kind == StepKind::NodeRun);
+    if !has_node_runs {
+        insert_before_unlock(&mut plan.steps, plan_checks(StepKind::HealthAfter, last, options));
     }
-    // The wait can be long, so it precedes the lock and the snapshot.
-    let start = steps.iter().take_while(|step| step.kind == StepKind::Preflight).count();
-    steps.insert(
-        start,
-        check(StepKind::Health, drains.first().map_or(Some(first), |(_, node)| node.as_ref())),
-    );
     plan
+}
+
+/// Returns the node of each drain step, which is `None` for workers that are drained in parallel.
+fn drained_nodes(steps: &[Step]) -> Vec<Option<NodeName>> {
+    steps.iter().filter(|step| step.kind == StepKind::Drain).map(|step| step.node.clone()).collect()
+}
+
+/// Precedes every drain but the first with two rounds: one after the previous node, and one before its own.
+fn with_checks_between_drains(steps: Vec<Step>, options: &HealthOptions) -> Vec<Step> {
+    let mut result = Vec::new();
+    let mut after_previous: Option<Step> = None;
+    for step in steps {
+        if step.kind == StepKind::Drain {
+            if let Some(after_previous) = after_previous {
+                result.push(after_previous);
+                result.push(plan_checks(StepKind::Health, step.node.as_ref(), options));
+            }
+            after_previous = Some(plan_checks(StepKind::HealthAfter, step.node.as_ref(), options));
+        }
+        result.push(step);
+    }
+    result
+}
+
+/// The first round can wait for a long time, so it precedes the lock and the snapshot.
+fn insert_after_preflight(steps: &mut Vec<Step>, checks: Step) {
+    let index = steps.iter().take_while(|step| step.kind == StepKind::Preflight).count();
+    steps.insert(index, checks);
+}
+
+/// The last round runs under the lock, so that no other maintenance starts before the cluster is healthy.
+fn insert_before_unlock(steps: &mut Vec<Step>, checks: Step) {
+    let index = steps.iter().position(|step| step.kind == StepKind::Unlock).unwrap_or(steps.len());
+    steps.insert(index, checks);
 }
 
 /// Plans one round of checks. `node` is `None` for workers that are drained in parallel.

@@ -78,37 +78,51 @@ struct Census {
 
 impl Census {
     async fn take(ctx: &StepContext, resolution: &Resolution) -> Result<Self, Failure> {
-        let (cluster, key) = (ctx.cluster(), &resolution.budget);
+        let cluster = ctx.cluster();
+        let key = &resolution.budget;
         let budget = ctx.retry("reading the PDB", || cluster.fetch_budget(key)).await?.row;
-        let mut pods = ctx.retry("listing pods", || cluster.list_pods_in_namespace(&key.namespace)).await?;
-        pods.retain(|pod| budget.covers(pod) && !pod.is_finished());
-        let count = |wanted: &dyn Fn(&PodRow) -> bool| {
-            i32::try_from(pods.iter().filter(|pod| wanted(pod)).count()).unwrap_or(i32::MAX)
-        };
-        let total = count(&|_| true);
+        let pods = ctx.retry("listing pods", || cluster.list_pods_in_namespace(&key.namespace)).await?;
+        let mut reading =
+            Self { ready: 0, needed: 0, unschedulable: 0, total: 0, is_changing: false, budget };
+        for pod in &pods {
+            if reading.budget.covers(pod) && !pod.is_finished() {
+                reading.count(pod, resolution);
+            }
+        }
+        reading.needed = reading.needed_pods(healthy_before(resolution));
+        Ok(reading)
+    }
+
+    fn count(&mut self, pod: &PodRow, resolution: &Resolution) {
+        self.total += 1;
+        if self.budget.counts_as_healthy(pod) {
+            self.ready += 1;
+        }
+        if pod.unschedulable_reason().is_some() {
+            self.unschedulable += 1;
+        }
+        let is_leaving =
+            pod.deleting.is_some() && resolution.targets.iter().any(|target| target.pod == pod.key);
+        let is_starting = pod.is_active() && !pod.ready && predict_health(pod, None, now()) == Health::Ready;
+        if is_leaving || is_starting {
+            self.is_changing = true;
+        }
+    }
+
+    /// Returns how many pods must be Ready for the workload to count as recovered.
+    fn needed_pods(&self, healthy_before: Option<i32>) -> i32 {
+        let budget = &self.budget;
         // With other limits, the expected count is that of the existing pods, or zero.
         let counts_replicas = budget.has_valid_status()
             && budget.expected > 0
             && !matches!(budget.demand, BudgetConstraint::MinAvailable(Amount::Pods(_)));
-        let needed = match healthy_before(resolution) {
+        match healthy_before {
+            // The workload may have been scaled down since.
             Some(before) if counts_replicas => before.min(budget.expected),
             Some(before) => before,
             None if budget.has_valid_status() => budget.expected.max(budget.desired).max(1),
-            None => total.max(1),
-        };
-        let is_leaving = |pod: &PodRow| {
-            pod.deleting.is_some() && resolution.targets.iter().any(|target| target.pod == pod.key)
-        };
-        let is_starting =
-            |pod: &PodRow| pod.is_active() && !pod.ready && predict_health(pod, None, now()) == Health::Ready;
-        Ok(Self {
-            ready: count(&|pod| budget.counts_as_healthy(pod)),
-            needed,
-            unschedulable: count(&|pod| pod.unschedulable_reason().is_some()),
-            total,
-            is_changing: pods.iter().any(|pod| is_leaving(pod) || is_starting(pod)),
-            budget,
-        })
+            None => self.total.max(1),
+        }
     }
 
     /// The next eviction also needs the PDB's status to have caught up.
