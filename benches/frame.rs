@@ -95,7 +95,7 @@ impl Console {
     fn new(nodes: usize) -> Self {
         let mut model = Model::new(Setup::default(), (AREA.width, AREA.height), Stamp(1_000));
         let pods = nodes * PODS_PER_NODE;
-        update(&mut model, Msg::Joined(GENERATION, "bench".to_owned()));
+        update(&mut model, Msg::Connected(GENERATION, "bench".to_owned()));
         for observation in [
             Observation::Nodes(Delta::Reset((0..nodes).map(node).collect())),
             Observation::Budgets(Delta::Reset((0..pods / PODS_PER_BUDGET).map(budget).collect())),
@@ -103,7 +103,7 @@ impl Console {
                 (0..pods).map(|number| pod(number, nodes).into()).collect(),
             )]),
         ] {
-            update(&mut model, Msg::Seen(GENERATION, observation));
+            update(&mut model, Msg::Observed(GENERATION, observation));
         }
         Self { recorder: Recorder::new(&model), model, buffer: Buffer::empty(AREA), nodes }
     }
@@ -159,14 +159,14 @@ impl Console {
             ..node(number)
         });
         for row in updated.chain([NodeRow { cordoned: true, ..node(drained) }]) {
-            update(&mut self.model, Msg::Seen(GENERATION, Observation::Nodes(Delta::Upsert(row))));
+            update(&mut self.model, Msg::Observed(GENERATION, Observation::Nodes(Delta::Upsert(row))));
         }
         self.send(Msg::Tick(Stamp(2_000)));
         self.press("6");
         let rounds = (0..ROUNDS).map(|round| {
             let row =
                 PodRow { deleting: (round % 2 == 0).then_some(Stamp(60_000)), ..pod(drained, self.nodes) };
-            self.send(Msg::Seen(GENERATION, Observation::Pods(vec![Delta::Upsert(row.into())])))
+            self.send(Msg::Observed(GENERATION, Observation::Pods(vec![Delta::Upsert(row.into())])))
         });
         rounds.collect()
     }

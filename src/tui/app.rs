@@ -251,8 +251,8 @@ where
     /// turn.
     fn dispatch(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
-        let is_node_update = matches!(&msg, Msg::Seen(_, seen @ Observation::Nodes(_)) if !self.model.known.cluster.is_heartbeat(seen));
-        let is_observation = matches!(msg, Msg::Seen(..));
+        let is_node_update = matches!(&msg, Msg::Observed(_, seen @ Observation::Nodes(_)) if !self.model.known.cluster.is_heartbeat(seen));
+        let is_observation = matches!(msg, Msg::Observed(..));
         let frame_interval = if is_observation { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
         // Timestamp node changes when they are observed rather than at the last tick.
         let tick = (is_node_update && self.model.watch.rolling_update.last_observed().is_some())

@@ -6,6 +6,7 @@ use crate::backend::etcd::observe_etcd;
 use crate::backend::kube::observe;
 use crate::console::{Model, Msg, UnfinishedRun};
 use crate::domain::etcd::EtcdUpdate;
+use crate::domain::feed::Absence;
 use crate::domain::finding::Finding;
 use crate::domain::{
     Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, TableKind,
@@ -67,7 +68,12 @@ impl ClusterConnection {
                     tx.clone(),
                 ));
             }
-            None => report_absent(tx, generation, Source::Etcd, "disabled in the configuration"),
+            None => report_absent(
+                tx,
+                generation,
+                Source::Etcd,
+                Absence::Other("disabled in the configuration".to_owned()),
+            ),
         }
         let token = cancel.child_token();
         let access_task = poll_permissions(backends.cluster.clone(), generation, tx.clone());
@@ -98,9 +104,9 @@ impl ClusterConnection {
             Some(probe_tx)
         } else {
             let reason = if backends.hosts.is_some() {
-                crate::domain::host::SSH_REPLACED_BY_PODS
+                Absence::HostPods
             } else {
-                "disabled in the configuration"
+                Absence::Other("disabled in the configuration".to_owned())
             };
             report_absent(tx, generation, Source::Ssh, reason);
             None
@@ -219,9 +225,9 @@ impl ClusterConnection {
     }
 }
 
-fn report_absent(tx: &mpsc::Sender<Msg>, generation: Generation, source: Source, reason: &str) {
+fn report_absent(tx: &mpsc::Sender<Msg>, generation: Generation, source: Source, reason: Absence) {
     let tx = tx.clone();
-    let msg = Msg::Source(generation, source, Liveness::Absent(reason.to_owned()));
+    let msg = Msg::Source(generation, source, Liveness::Absent(reason));
     tokio::spawn(async move {
         let _ = tx.send(msg).await;
     });
@@ -245,7 +251,7 @@ async fn forward_observations(
         if dropped > 0 && tx.send(Msg::LogDropped(std::mem::take(&mut dropped))).await.is_err() {
             return;
         }
-        if tx.send(Msg::Seen(generation, observation)).await.is_err() {
+        if tx.send(Msg::Observed(generation, observation)).await.is_err() {
             return;
         }
     }
@@ -287,7 +293,7 @@ async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Send
             let leftovers = verify(&backends, &record).await;
             let is_unresolved =
                 leftovers.iter().any(|leftover| matches!(leftover.now, Some(LeftoverState::Unknown(_))));
-            if tx.send(Msg::Stands(run.clone(), leftovers)).await.is_err() {
+            if tx.send(Msg::LeftoversChecked(run.clone(), leftovers)).await.is_err() {
                 return;
             }
             if is_unresolved {
@@ -307,7 +313,7 @@ async fn forward_etcd_updates(
 ) {
     while let Some(updates) = updates.recv().await {
         let msg = match updates {
-            EtcdUpdate::Hosts(hosts) => Msg::Seen(generation, Observation::EtcdHosts(hosts)),
+            EtcdUpdate::Hosts(hosts) => Msg::Observed(generation, Observation::EtcdHosts(hosts)),
             EtcdUpdate::View(view) => Msg::Etcd(generation, view.with_recoveries_within(stability_window)),
             EtcdUpdate::Liveness(liveness) => Msg::Source(generation, Source::Etcd, liveness),
         };

@@ -156,7 +156,7 @@ impl Executor {
                 ));
                 self.connection = Some(connection);
                 self.load_history();
-                Msg::Joined(self.generation, context)
+                Msg::Connected(self.generation, context)
             }
             Err(report) if self.connection.is_some() => {
                 self.requested_context.clone_from(&self.context);
@@ -199,7 +199,7 @@ impl Executor {
         let (state_dir, context) = (settings.state_dir.clone(), settings.context.clone());
         self.journal_tasks.spawn(async move {
             let history = run_blocking(move || Ok(super::history::load(&state_dir, &context))).await;
-            TaskResult::Msg(Msg::Past(history.unwrap_or_default()))
+            TaskResult::Msg(Msg::History(history.unwrap_or_default()))
         });
     }
 
@@ -255,11 +255,11 @@ impl Executor {
                 self.execute_host_effect(effect, model);
                 None
             }
-            Effect::KeepRollingUpdate => {
+            Effect::SaveUpdate => {
                 self.timeline_store.save(model);
                 None
             }
-            Effect::RecallRollingUpdate(context) => {
+            Effect::LoadUpdate(context) => {
                 self.timeline_store.load(context, self.tx.clone());
                 None
             }

@@ -175,7 +175,8 @@ pub(super) async fn follow_run(
         let Ok(Some(remote)) = remote_runs::find(&backends, run.as_str()).await else { return };
         let Some(view) = remote.view.clone() else { return };
         let is_final = view.ended.is_some() || attempt == FINAL_COPY_ATTEMPTS;
-        if tx.send(Msg::Theirs(generation, Box::new(view))).await.is_err() || remote.is_alive || is_listed {
+        if tx.send(Msg::ForeignRun(generation, Box::new(view))).await.is_err() || remote.is_alive || is_listed
+        {
             return;
         }
         let local = journal::find(&backends.settings.state_dir, Some(run.as_str())).ok();

@@ -75,7 +75,7 @@ pub(super) fn spawn_reboot_need_query(
         });
         let mut results = std::pin::pin!(results.buffer_unordered(MAX_CONCURRENT_QUERIES));
         while let Some((node, need)) = results.next().await {
-            if tx.send(Msg::Need(generation, node, need)).await.is_err() {
+            if tx.send(Msg::RebootNeed(generation, node, need)).await.is_err() {
                 return;
             }
         }
@@ -93,7 +93,7 @@ pub(super) async fn forward_prompts(
 ) {
     loop {
         let prompts = rx.borrow_and_update().clone();
-        if tx.send(Msg::Questions(generation, prompts)).await.is_err() || rx.changed().await.is_err() {
+        if tx.send(Msg::SshPrompts(generation, prompts)).await.is_err() || rx.changed().await.is_err() {
             return;
         }
     }

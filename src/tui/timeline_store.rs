@@ -56,7 +56,7 @@ impl TimelineStore {
                 crate::backend::entropy::blocking(move || rolling_updates::load(&dir, &context_name, now))
                     .await;
             if let Ok(Some(rolling_update)) = loaded {
-                let _ = tx.send(Msg::Recalled(context, Box::new(rolling_update))).await;
+                let _ = tx.send(Msg::UpdateLoaded(context, Box::new(rolling_update))).await;
             }
         });
     }

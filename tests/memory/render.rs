@@ -242,7 +242,7 @@ fn with_sixty_workers(width: u16, height: u16) -> Model {
     let mut model = cluster::connected();
     let rows = (1..=60).map(|number| cluster::node(&format!("worker-{number}")));
     let observation = Observation::Nodes(Delta::Reset(rows.collect()));
-    screens::send(&mut model, Msg::Seen(cluster::FIRST_GENERATION, observation));
+    screens::send(&mut model, Msg::Observed(cluster::FIRST_GENERATION, observation));
     screens::send(&mut model, Msg::Resize(width, height));
     model
 }

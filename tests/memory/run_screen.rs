@@ -92,7 +92,7 @@ fn every_running_step_shows_its_activity_and_typical_duration() {
         );
     }
     let mut model = runs::rebooting();
-    model.known.past.typical = TypicalDurations::learn(&runs::finished().runs);
+    model.known.history.typical = TypicalDurations::learn(&runs::finished().runs);
     let screen = screen(&model);
     assert!(screen.contains("typically 80s.") && !screen.contains("default"), "{screen}");
 }
@@ -165,7 +165,7 @@ fn success_banner_expires_but_leftovers_stay() {
         screen(&model)
     };
     let mut clean = runs::finished();
-    clean.moved.clear();
+    clean.evicted_pods.clear();
     assert_shows(&screen(&clean), &["reboot done in"]);
     assert!(!later(clean).contains("reboot done in"));
     assert_shows(&later(runs::undone()), &["reboot aborted in"]);
@@ -222,7 +222,7 @@ fn large_roll_is_summarized_and_estimated_from_its_finished_nodes() {
     let mut model = cluster::connected();
     let names: Vec<NodeName> = (1..=5000).map(|number| format!("worker-{number}").as_str().into()).collect();
     let rows = names.iter().map(|name| cluster::node(name.as_str())).collect();
-    send(&mut model, Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Reset(rows))));
+    send(&mut model, Msg::Observed(FIRST_GENERATION, Observation::Nodes(Delta::Reset(rows))));
     let steps = names.iter().map(|node| Step::for_node(StepKind::NodeRun, node, "", "")).collect();
     let nodes =
         names.iter().map(|node| RollNode { node: node.clone(), group: RollGroup::Workers, zone: None });

@@ -298,7 +298,7 @@ async fn observer_emits_views_and_liveness() {
         Etcd::new(EtcdOptions { access: Access::None, ..EtcdOptions::default() }, Dialer::tcp(), None);
     let mut updates = observe_etcd(unconfigured, Duration::from_secs(5), CancellationToken::new());
     assert!(
-        matches!(updates.recv().await, Some(EtcdUpdate::Liveness(Liveness::Absent(reason))) if reason.contains("disabled"))
+        matches!(updates.recv().await, Some(EtcdUpdate::Liveness(Liveness::Absent(reason))) if reason.as_str().contains("disabled"))
     );
 }
 

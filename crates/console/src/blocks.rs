@@ -100,11 +100,11 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
 /// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict. Uses the
 /// open run or, failing that, a blocked one.
 fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
-    let blocked = || model.held.keys().next().and_then(|op| model.run(*op));
+    let blocked = || model.stalled_drains.keys().next().and_then(|op| model.run(*op));
     let run = model.open_run().filter(|run| !run.state.is_terminal()).or_else(blocked);
     let nodes = run.map(nodes_in_progress).unwrap_or_default();
     let cluster = &model.known.cluster;
-    if let Some(blocked) = run.and_then(|run| model.held.get(&run.op)) {
+    if let Some(blocked) = run.and_then(|run| model.stalled_drains.get(&run.op)) {
         return if blocked.budgets.is_empty() {
             budgets_on_dead_nodes(cluster, nodes)
         } else {

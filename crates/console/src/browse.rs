@@ -98,7 +98,7 @@ impl PodBrowser {
             BrowseScope::Namespace(namespace) => limited(&mut pods.in_namespace(namespace).map(|pod| &**pod)),
             BrowseScope::All => limited(&mut pods.rows().values()),
             BrowseScope::Run(op) => {
-                let Some(moved) = model.moved.get(op) else { return (Vec::new(), Vec::new()) };
+                let Some(moved) = model.evicted_pods.get(op) else { return (Vec::new(), Vec::new()) };
                 let exists = |key: &&PodKey| pods.rows().contains_key(key);
                 let evicted = moved.owners.values().flat_map(|owned| &owned.pods);
                 let deleted = evicted.clone().filter(|key| !exists(key)).cloned().collect();

@@ -26,7 +26,7 @@ pub fn current(model: &Model) -> Option<PodKey> {
                 .map(|(pod, _)| pod))
         })
     };
-    let replacement = || model.moved.get(&model.open?)?.waiting.first();
+    let replacement = || model.evicted_pods.get(&model.open?)?.waiting.first();
     of_budget.map(|pod| &pod.key).or_else(of_run).or_else(of_update).or_else(replacement).cloned()
 }
 

@@ -46,7 +46,7 @@ pub struct PastRun {
 
 /// Returns how long a step of `run` typically takes.
 pub fn typical_duration(model: &Model, run: &RunView, view: &StepView) -> Estimate {
-    model.known.past.typical.of_step(view.step.kind, run.is_on_control_plane())
+    model.known.history.typical.of_step(view.step.kind, run.is_on_control_plane())
 }
 
 /// Returns a warning if a running step is taking much longer than usual and may need attention. There is none while

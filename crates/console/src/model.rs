@@ -94,7 +94,8 @@ pub struct ClusterData {
     /// The connection that the data belongs to. Messages from older connections are dropped.
     pub generation: Generation,
     /// Whether a kubeconfig was loaded. Whether the cluster responds is tracked in `sources`.
-    pub is_joined: bool,
+    #[serde(rename = "is_joined")]
+    pub has_kubeconfig: bool,
     #[serde(flatten)]
     pub cluster: ClusterState,
     #[serde(default)]
@@ -110,7 +111,8 @@ pub struct ClusterData {
     #[serde(rename = "away")]
     pub unreachable: BTreeMap<NodeName, UnreachableHost>,
     /// Whether each checked host needs a reboot.
-    pub needs: BTreeMap<NodeName, RebootNeed>,
+    #[serde(rename = "needs")]
+    pub reboot_needs: BTreeMap<NodeName, RebootNeed>,
     /// The hosts whose reboot check is in progress.
     #[serde(rename = "asked_need")]
     pub pending_reboot_checks: BTreeSet<NodeName>,
@@ -119,13 +121,14 @@ pub struct ClusterData {
     #[serde(default)]
     pub usage: Option<UsageReading>,
     /// The SSH prompts that await an answer.
-    pub questions: Vec<SshPrompt>,
+    #[serde(rename = "questions")]
+    pub ssh_prompts: Vec<SshPrompt>,
     pub version: Option<String>,
     /// The result of the access review for each permission. Empty until the reviews have run.
     pub access: Vec<AccessReview>,
     pub sources: BTreeMap<Source, Liveness>,
-    #[serde(default)]
-    pub past: RunHistory,
+    #[serde(default, rename = "past")]
+    pub history: RunHistory,
     /// The cluster's problems, most serious first, as `pitstop check` lists them.
     #[serde(default)]
     pub findings: Vec<Finding>,
@@ -139,8 +142,8 @@ pub struct ClusterData {
     #[serde(default)]
     pub nodes_saved_at: Option<Stamp>,
     /// The run of another console or machine that holds, or last held, the maintenance lock.
-    #[serde(default)]
-    pub theirs: Option<Box<RunView>>,
+    #[serde(default, rename = "theirs")]
+    pub foreign_run: Option<Box<RunView>>,
     /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     pub unfinished: Vec<UnfinishedRun>,
@@ -297,14 +300,16 @@ pub struct Model {
     /// The run that the run pane shows and that the run keys (`N A P T K X`) control.
     pub open: Option<OpId>,
     /// Whether the banner about unfinished runs is showing, because it has not been dismissed or opened yet.
-    pub is_calling: bool,
-    pub calling: BTreeMap<OpId, PendingNotification>,
+    #[serde(rename = "is_calling")]
+    pub shows_unfinished_banner: bool,
+    #[serde(rename = "calling")]
+    pub pending_notifications: BTreeMap<OpId, PendingNotification>,
     /// Runs that need user intervention although a step is still running.
-    #[serde(default)]
-    pub held: BTreeMap<OpId, StalledDrain>,
+    #[serde(default, rename = "held")]
+    pub stalled_drains: BTreeMap<OpId, StalledDrain>,
     /// The pods that each drain evicts.
-    #[serde(default)]
-    pub moved: BTreeMap<OpId, EvictedPods>,
+    #[serde(default, rename = "moved")]
+    pub evicted_pods: BTreeMap<OpId, EvictedPods>,
     /// The latest diagnosis of each blocking PDB, or why it failed.
     #[serde(with = "super::record::pairs")]
     pub analyses: BTreeMap<BudgetKey, Result<Analysis, Failure>>,
@@ -328,8 +333,8 @@ pub struct Model {
     #[serde(default, rename = "said_no")]
     pub cancelled_at: Option<Stamp>,
     /// The most recent simulation, if any.
-    #[serde(default)]
-    pub rehearsed: Option<SimulationState>,
+    #[serde(default, rename = "rehearsed")]
+    pub simulation: Option<SimulationState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preflight: Option<super::preflight::Preflight>,
     #[serde(default)]
@@ -372,10 +377,10 @@ impl Model {
             named_context: None,
             starting: BTreeMap::new(),
             open: None,
-            is_calling: false,
-            calling: BTreeMap::new(),
-            held: BTreeMap::new(),
-            moved: BTreeMap::new(),
+            shows_unfinished_banner: false,
+            pending_notifications: BTreeMap::new(),
+            stalled_drains: BTreeMap::new(),
+            evicted_pods: BTreeMap::new(),
             analyses: BTreeMap::new(),
             blocking_pdbs: Vec::new(),
             diagnosing: BTreeMap::new(),
@@ -384,7 +389,7 @@ impl Model {
             lock_choice: LockChoice::Take,
             prompted: None,
             cancelled_at: None,
-            rehearsed: None,
+            simulation: None,
             preflight: None,
             inspected: None,
             tail: LogTail::default(),
@@ -410,7 +415,7 @@ impl Model {
     /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is showing or no
     /// run is open.
     pub fn shows_unfinished(&self) -> bool {
-        self.is_calling || self.open_run().is_none() && !self.known.unfinished.is_empty()
+        self.shows_unfinished_banner || self.open_run().is_none() && !self.known.unfinished.is_empty()
     }
 
     /// Returns whether the run pane's key opens the run of another process, which holds the lock.

@@ -98,8 +98,10 @@ pub enum Msg {
     Background(bool),
     Tick(Stamp),
     /// A kubeconfig was loaded, starting a new connection to the given context.
-    Joined(Generation, String),
-    Seen(Generation, Observation),
+    #[serde(rename = "joined")]
+    Connected(Generation, String),
+    #[serde(rename = "seen")]
+    Observed(Generation, Observation),
     Etcd(Generation, EtcdView),
     Source(Generation, Source, Liveness),
     Access(Generation, Vec<AccessReview>),
@@ -108,16 +110,19 @@ pub enum Msg {
     #[serde(rename = "host_away")]
     HostUnreachable(Generation, NodeName, Failure),
     /// The result of checking whether a host needs a reboot.
-    Need(Generation, NodeName, RebootNeed),
+    #[serde(rename = "need")]
+    RebootNeed(Generation, NodeName, RebootNeed),
     Power(Generation, NodeName, PowerReading),
     Traced(Generation, NodeName, pitstop_domain::startup::StartupChain),
     /// The nodes that an earlier process saved, and when it did.
     SavedNodes(Generation, Vec<pitstop_domain::NodeRow>, Stamp),
-    Past(RunHistory),
+    #[serde(rename = "past")]
+    History(RunHistory),
     Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
     /// The cluster's problems, most serious first.
     Findings(Generation, Vec<Finding>),
-    Questions(Generation, Vec<SshPrompt>),
+    #[serde(rename = "questions")]
+    SshPrompts(Generation, Vec<SshPrompt>),
     /// A masked field was edited. Carries the number of mask characters, never the text.
     Masked(u8),
     /// The result of decrypting the SSH key in the given file.
@@ -128,14 +133,17 @@ pub enum Msg {
     /// A run failed to start, or its task ended without a final event.
     RunLost(OpId, Failure),
     /// A detached run has accepted this command, or it was not applied.
-    Answered(OpId, Result<RunCommand, Failure>),
+    #[serde(rename = "answered")]
+    RemoteCommandResult(OpId, Result<RunCommand, Failure>),
     /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     Unfinished(Vec<UnfinishedRun>),
     /// The current state of an unfinished run's leftover changes.
-    Stands(RunId, Vec<LeftoverChange>),
+    #[serde(rename = "stands")]
+    LeftoversChecked(RunId, Vec<LeftoverChange>),
     /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
-    Theirs(Generation, Box<RunView>),
+    #[serde(rename = "theirs")]
+    ForeignRun(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
     /// What the forecast needs to know about the pods that a rolling update evicts next. Recordings omit it.
     InspectedAhead(Generation, #[serde(skip)] pitstop_domain::Shared<pitstop_domain::forecast::Inspection>),
@@ -152,7 +160,8 @@ pub enum Msg {
     /// The maintenance that other tools report in their own objects, and the error if the list is incomplete.
     Actors(Generation, Vec<Actor>, Option<Failure>),
     /// The saved rolling update for the given context was loaded.
-    Recalled(String, Box<RollingUpdate>),
+    #[serde(rename = "recalled")]
+    UpdateLoaded(String, Box<RollingUpdate>),
     Log(LogLine),
     LogDropped(u64),
     ShellEnded(NodeName, Result<(), Failure>),
@@ -210,9 +219,9 @@ pub enum Effect {
     CopyReport(RunId),
     Record,
     #[serde(rename = "keep_rollout")]
-    KeepRollingUpdate,
+    SaveUpdate,
     #[serde(rename = "recall_rollout")]
-    RecallRollingUpdate(String),
+    LoadUpdate(String),
     Diagnose(BudgetKey),
     InspectAhead(Vec<pitstop_domain::PodRow>),
     /// Run the read-only preflight for the request in the confirmation dialog.

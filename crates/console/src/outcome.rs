@@ -33,7 +33,7 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
     if run.state == RunState::Done {
         problems.extend(missing_replacements(model, run));
         problems.extend(remaining_pods(model, run));
-        let is_drain_known = model.moved.contains_key(&run.op);
+        let is_drain_known = model.evicted_pods.contains_key(&run.op);
         problems.extend(step_warnings(run, &result, is_drain_known));
         problems.extend(other_warnings(&result, is_drain_known));
     }
@@ -62,7 +62,7 @@ fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String>
 }
 
 fn missing_replacements(model: &Model, run: &RunView) -> Option<String> {
-    let missing = model.moved.get(&run.op)?.lacking;
+    let missing = model.evicted_pods.get(&run.op)?.lacking;
     let has = if missing == 1 { "has" } else { "have" };
     (missing > 0).then(|| format!("{} {has} no Ready replacement", pluralize(missing, "pod")))
 }
@@ -114,6 +114,6 @@ fn success_message(model: &Model, run: &RunView, result: &RunResult) -> String {
         return pitstop_domain::undo::describe_no_leftovers(run).to_owned();
     }
     let text = result.summary().to_owned();
-    let runs_elsewhere = run.kind == Kind::Drain && model.moved.contains_key(&run.op);
+    let runs_elsewhere = run.kind == Kind::Drain && model.evicted_pods.contains_key(&run.op);
     if runs_elsewhere { format!("{text}; pods rescheduled") } else { text }
 }

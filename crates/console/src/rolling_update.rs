@@ -1,84 +1,179 @@
-//! Tracks the console's view of a rolling update, including what has been announced and persisted.
+//! The console's watch of a rolling update.
+//!
+//! The domain infers the update from the cluster. This module tracks how far the console has passed it on to three
+//! places, so that nothing is repeated: the banner, the log pane and the state directory.
 
 use pitstop_domain::rolling_update::UpdateTarget;
-use pitstop_domain::{Failure, RollPace, RollStage, RollingUpdate, Stamp};
+use pitstop_domain::{ClusterState, Failure, RollPace, RollStage, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
-/// The console's state for the rolling update it is watching.
+/// The minimum time between writes of the update to disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+/// How often to evaluate a cluster in which nothing changes.
+const IDLE_INTERVAL: Duration = Duration::from_mins(2);
+/// The minimum time between evaluations of a large cluster.
+const BATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The serialized names are those of recordings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RollWatch {
     #[serde(rename = "rollout")]
     pub rolling_update: RollingUpdate,
-    /// The previous rolling update, if any.
-    pub earlier: Option<Box<RollingUpdate>>,
+    /// The update that an earlier process saved. The next evaluation adopts it if it describes the same nodes.
+    #[serde(rename = "earlier")]
+    pub to_restore: Option<Box<RollingUpdate>>,
     /// The error that makes the observed state incomplete, if any.
     #[serde(rename = "trouble")]
     pub error: Option<Failure>,
-    /// Whether the update was detected, stalled or ended since the user last viewed or dismissed it.
-    pub is_called: bool,
+    /// Set by an announcement, and cleared when the user opens the pane or dismisses the banner.
+    #[serde(rename = "is_called")]
+    pub shows_banner: bool,
     /// The most recent announcement.
     pub announced: RollAnnouncement,
-    /// The number of the last timeline entry written to the log.
-    pub logged: u64,
-    /// The number of the last timeline entry that was persisted, and when it was saved.
-    pub kept: (u64, Stamp),
-    #[serde(default)]
-    pub looked: Stamp,
-    #[serde(default)]
-    pub is_news: bool,
+    /// How many entries of the timeline the log has received.
+    #[serde(rename = "logged")]
+    pub logged_entries: u64,
+    #[serde(rename = "kept")]
+    last_save: LastSave,
+    #[serde(default, rename = "looked")]
+    evaluated_at: Stamp,
+    /// Whether the cluster has changed since then, in a way that can affect the update.
+    #[serde(default, rename = "is_news")]
+    pub has_pending_changes: bool,
 }
 
-/// A state of a rolling update that the console announces to the user.
+/// The most recent write of the update to disk. Recordings store it as a pair.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "(u64, Stamp)", into = "(u64, Stamp)")]
+struct LastSave {
+    /// How many entries the timeline had.
+    entries: u64,
+    at: Stamp,
+}
+
+impl From<(u64, Stamp)> for LastSave {
+    fn from((entries, at): (u64, Stamp)) -> Self {
+        Self { entries, at }
+    }
+}
+
+impl From<LastSave> for (u64, Stamp) {
+    fn from(save: LastSave) -> Self {
+        (save.entries, save.at)
+    }
+}
+
+/// A state of an update. The console announces a change from one to another once.
+///
+/// An update starts as `Found`, can move between that, `WillBlock` and `Stuck` any number of times, and finishes as `Ended`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RollAnnouncement {
+    /// There is no update, or the activity is not yet recognized as one.
     #[default]
     Nothing,
+    /// The update is progressing.
     Found,
+    /// It is progressing, but a PDB will block a node that it has not reached.
     WillBlock,
     Stuck,
     Ended,
 }
 
 impl RollWatch {
-    /// Returns the announcement that matches the state of the rolling update at `now`.
-    pub fn due_announcement(&self, now: Stamp) -> RollAnnouncement {
-        if !self.rolling_update.is_roll() {
-            return RollAnnouncement::Nothing;
+    /// Returns whether a tick evaluates the cluster. An idle or large cluster is evaluated less often.
+    pub fn is_evaluation_due(&self, cluster: &ClusterState, now: Stamp) -> bool {
+        let is_idle =
+            self.rolling_update.stage == RollStage::Idle && !self.has_pending_changes && cluster.is_live();
+        let interval = if is_idle {
+            IDLE_INTERVAL
+        } else if self.rolling_update.is_batched(cluster) {
+            BATCH_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        now.since(self.evaluated_at) >= interval
+    }
+
+    /// Advances the update to the current state of the cluster.
+    pub fn evaluate(&mut self, cluster: &ClusterState, now: Stamp) {
+        if let Some(saved) = self.to_restore.take()
+            && saved.is_same_cluster(&cluster.nodes)
+        {
+            // The earlier process has logged and saved these entries.
+            self.logged_entries = saved.timeline.next_index();
+            self.last_save = LastSave { entries: saved.timeline.next_index(), at: now };
+            self.rolling_update.restore(*saved);
         }
-        match (self.rolling_update.stage, self.rolling_update.pace(now)) {
-            (RollStage::Idle, _) => RollAnnouncement::Nothing,
-            (RollStage::Ended { .. }, _) => RollAnnouncement::Ended,
-            (_, RollPace::Stuck(_)) => RollAnnouncement::Stuck,
-            _ if !self.rolling_update.expected_blocks().is_empty() => RollAnnouncement::WillBlock,
-            _ => RollAnnouncement::Found,
+        let previous_start = self.rolling_update.began();
+        self.rolling_update.observe(now, cluster);
+        self.evaluated_at = now;
+        // The first observation is deferred until the pods are listed, and must then be repeated promptly.
+        self.has_pending_changes = self.rolling_update.last_observed().is_none();
+        // A new update has a new timeline.
+        if self.rolling_update.began() != previous_start {
+            self.logged_entries = 0;
+            self.last_save.entries = 0;
         }
     }
 
-    /// Returns the text announcing the rolling update, or `None` if there is nothing new to show.
-    pub fn banner(&self, now: Stamp) -> Option<String> {
-        if !self.is_called {
-            return None;
+    /// Returns whether the timeline has grown since it was saved, and the last write is old enough.
+    pub fn is_save_due(&self, now: Stamp) -> bool {
+        self.rolling_update.began().is_some()
+            && self.rolling_update.timeline.next_index() != self.last_save.entries
+            && now.since(self.last_save.at) >= SAVE_INTERVAL
+    }
+
+    pub fn mark_saved(&mut self, now: Stamp) {
+        self.last_save = LastSave { entries: self.rolling_update.timeline.next_index(), at: now };
+    }
+
+    /// Returns the announcement that matches the state of the update at `now`.
+    pub fn due_announcement(&self, now: Stamp) -> RollAnnouncement {
+        let update = &self.rolling_update;
+        if !update.is_roll() {
+            return RollAnnouncement::Nothing;
         }
-        let by_driver =
-            self.rolling_update.driver.as_ref().map(|driver| format!(" by {driver}")).unwrap_or_default();
-        let (done, total) = self.rolling_update.progress();
-        match self.rolling_update.stage {
-            RollStage::Idle => None,
-            RollStage::Ended { .. } => {
-                Some(format!("rolling update{by_driver} ended: {}", self.rolling_update.describe_outcome()))
-            }
+        match update.stage {
+            RollStage::Idle => RollAnnouncement::Nothing,
+            RollStage::Ended { .. } => RollAnnouncement::Ended,
             RollStage::Rolling { .. } => {
-                if let RollPace::Stuck(stall) = self.rolling_update.pace(now) {
+                if matches!(update.pace(now), RollPace::Stuck(_)) {
+                    RollAnnouncement::Stuck
+                } else if update.expected_blocks().is_empty() {
+                    RollAnnouncement::Found
+                } else {
+                    RollAnnouncement::WillBlock
+                }
+            }
+        }
+    }
+
+    /// Returns the text of the banner, or `None` if it is not shown.
+    pub fn banner(&self, now: Stamp) -> Option<String> {
+        if self.shows_banner { self.headline(now) } else { None }
+    }
+
+    /// Describes the update in one line, for the banner and for notifications.
+    pub fn headline(&self, now: Stamp) -> Option<String> {
+        let update = &self.rolling_update;
+        let mut subject = "rolling update".to_owned();
+        if let Some(driver) = &update.driver {
+            subject.push_str(&format!(" by {driver}"));
+        }
+        match update.stage {
+            RollStage::Idle => None,
+            RollStage::Ended { .. } => Some(format!("{subject} ended: {}", update.describe_outcome())),
+            RollStage::Rolling { .. } => {
+                if let RollPace::Stuck(stall) = update.pace(now) {
                     return Some(format!("rolling update {}", stall.describe(now)));
                 }
-                let target =
-                    Some(&self.rolling_update.aim).filter(|target| **target != UpdateTarget::Unknown);
-                let target = target.map(|target| format!(", {}", target.describe())).unwrap_or_default();
-                Some(format!(
-                    "rolling update{by_driver}{target}: {done}/{total}{}",
-                    self.rolling_update.eta_suffix(now)
-                ))
+                if update.aim != UpdateTarget::Unknown {
+                    subject.push_str(&format!(", {}", update.aim.describe()));
+                }
+                let (done, total) = update.progress();
+                Some(format!("{subject}: {done}/{total}{}", update.eta_suffix(now)))
             }
         }
     }

@@ -124,14 +124,14 @@ pub fn model() -> Model {
     let budgets = vec![budget("team-b", "web", 2, 3), budget("team-a", "api", 1, 1)];
     let generation = Generation(1);
     for msg in [
-        Msg::Joined(generation, "lab".to_owned()),
-        Msg::Seen(generation, Observation::Nodes(Delta::Reset(nodes))),
-        Msg::Seen(
+        Msg::Connected(generation, "lab".to_owned()),
+        Msg::Observed(generation, Observation::Nodes(Delta::Reset(nodes))),
+        Msg::Observed(
             generation,
             Observation::Pods(vec![Delta::Reset(pods.into_iter().map(Shared::from).collect())]),
         ),
-        Msg::Seen(generation, Observation::Budgets(Delta::Reset(budgets))),
-        Msg::Seen(generation, Observation::Version("v1.34.2".to_owned())),
+        Msg::Observed(generation, Observation::Budgets(Delta::Reset(budgets))),
+        Msg::Observed(generation, Observation::Version("v1.34.2".to_owned())),
         Msg::Etcd(generation, etcd()),
     ] {
         update(&mut model, msg);

@@ -30,7 +30,7 @@ pub fn colleagues_run(model: &Model) -> Option<&RunView> {
         .lock
         .as_ref()
         .filter(|lock| lock.failure_note.is_none() && !lock.is_stale(model.now))?;
-    let run = model.known.theirs.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id))?;
+    let run = model.known.foreign_run.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id))?;
     model.live_runs().all(|own| own.id != run.id).then_some(run)
 }
 

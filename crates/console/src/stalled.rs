@@ -54,7 +54,7 @@ pub fn find_stalled_runs(model: &Model) -> BTreeMap<OpId, StalledDrain> {
     let mut stalled = BTreeMap::new();
     for run in model.live_runs() {
         let Some(mut stall) = detect_stall(model, run) else { continue };
-        if let Some(previous) = model.held.get(&run.op) {
+        if let Some(previous) = model.stalled_drains.get(&run.op) {
             (stall.since, stall.is_reported) = (previous.since, previous.is_reported);
         }
         stalled.insert(run.op, stall);

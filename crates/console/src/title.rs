@@ -11,7 +11,7 @@ pub fn window_title(model: &Model) -> String {
     let urgency = |run: &&RunView| match run.state {
         RunState::Failed => 0,
         RunState::Waiting => 1,
-        RunState::Running if model.held.contains_key(&run.op) => 1,
+        RunState::Running if model.stalled_drains.contains_key(&run.op) => 1,
         RunState::Paused => 2,
         _ => 3,
     };
@@ -30,10 +30,13 @@ pub fn window_title(model: &Model) -> String {
     let marker = match run.state {
         RunState::Failed => "! ",
         RunState::Waiting | RunState::Paused => "? ",
-        RunState::Running if model.held.contains_key(&run.op) => "? ",
+        RunState::Running if model.stalled_drains.contains_key(&run.op) => "? ",
         _ => "",
     };
-    let blocked =
-        model.held.get(&run.op).map(|blocked| format!(" {}", blocked.describe())).unwrap_or_default();
+    let blocked = model
+        .stalled_drains
+        .get(&run.op)
+        .map(|blocked| format!(" {}", blocked.describe()))
+        .unwrap_or_default();
     format!("{marker}{}{blocked} - {suffix}", headline(run))
 }

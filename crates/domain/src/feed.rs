@@ -49,7 +49,7 @@ pub enum Source {
 #[serde(rename_all = "snake_case")]
 pub enum Liveness {
     /// The source is not configured or not usable, for this reason.
-    Absent(String),
+    Absent(Absence),
     Connecting,
     Live(Stamp),
     /// The source has stopped responding.
@@ -58,6 +58,47 @@ pub enum Liveness {
         last: Option<Stamp>,
         report: Failure,
     },
+}
+
+/// Why a source is not in use. Recordings store its text form.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum Absence {
+    /// Hosts are reached through pods instead of SSH.
+    HostPods,
+    /// A reason that is only displayed.
+    Other(String),
+}
+
+impl Absence {
+    /// Part of the format of recordings. It must never change.
+    const STORED_HOST_PODS: &str = "not used; runs create host pods";
+
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::HostPods => Self::STORED_HOST_PODS,
+            Self::Other(reason) => reason,
+        }
+    }
+}
+
+impl From<String> for Absence {
+    fn from(stored: String) -> Self {
+        if stored == Self::STORED_HOST_PODS { Self::HostPods } else { Self::Other(stored) }
+    }
+}
+
+impl From<Absence> for String {
+    fn from(absence: Absence) -> Self {
+        absence.as_str().to_owned()
+    }
+}
+
+impl Liveness {
+    /// Creates the state of a source that is absent for a reason that is only displayed.
+    pub fn absent(reason: impl Into<String>) -> Self {
+        Self::Absent(Absence::Other(reason.into()))
+    }
 }
 
 /// The time without a response after which a source counts as delayed.

@@ -9,8 +9,6 @@ use std::time::Duration;
 pub const HOST_POD_LABEL: &str = "pitstop.dev/host-pod";
 /// The start of every host pod's name.
 pub const HOST_POD_PREFIX: &str = "pitstop-host-";
-/// Why the console has no SSH connection if hosts are reached through pods.
-pub const SSH_REPLACED_BY_PODS: &str = "not used; runs create host pods";
 
 /// Extends the hint of an SSH failure with the alternative to SSH.
 pub fn suggest_host_pod(hint: Option<&str>) -> String {

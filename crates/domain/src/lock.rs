@@ -4,6 +4,7 @@ use super::time::format_age;
 use crate::text::prefixed;
 use crate::{NodeName, RunId, Stamp};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::time::Duration;
 
 /// How a run acquires the maintenance lock.
@@ -21,13 +22,52 @@ pub enum LockChoice {
     Parent,
 }
 
+/// What the holder of the lock is doing. Its text form is the value of the Lease's step annotation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum LockStep {
+    /// A roll reads approvals of this node from the Lease.
+    AwaitingApproval(NodeName),
+    /// A label that is only displayed.
+    Other(String),
+}
+
+impl LockStep {
+    /// Part of the annotation's format, which released versions read and write. It must never change.
+    const APPROVAL_PREFIX: &str = "awaiting approval of ";
+}
+
+impl From<String> for LockStep {
+    fn from(annotation: String) -> Self {
+        match annotation.strip_prefix(Self::APPROVAL_PREFIX) {
+            Some(node) => Self::AwaitingApproval(node.into()),
+            None => Self::Other(annotation),
+        }
+    }
+}
+
+impl From<LockStep> for String {
+    fn from(step: LockStep) -> Self {
+        step.to_string()
+    }
+}
+
+impl fmt::Display for LockStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AwaitingApproval(node) => write!(f, "{}{node}", Self::APPROVAL_PREFIX),
+            Self::Other(label) => f.write_str(label),
+        }
+    }
+}
+
 /// The contents of the `pitstop` Lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRow {
     /// The holder, as `user@host`.
     pub holder: String,
     pub run: Option<RunId>,
-    pub step: Option<String>,
+    pub step: Option<LockStep>,
     pub node: Option<NodeName>,
     pub since: Option<Stamp>,
     pub renewed: Option<Stamp>,
@@ -101,6 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn step_keeps_its_released_form() {
+        for (step, stored) in [
+            (LockStep::AwaitingApproval("cp-1".into()), "awaiting approval of cp-1"),
+            (LockStep::Other("drain".into()), "drain"),
+        ] {
+            assert_eq!(LockStep::from(stored.to_owned()), step);
+            assert_eq!(String::from(step), stored);
+        }
+    }
+
+    #[test]
     fn taking_over_foreign_lock_requires_adopt() {
         use LockChoice::{Adopt, Take, Without};
         let alive = LeaseRow {
@@ -137,7 +188,7 @@ mod tests {
         let row = LeaseRow {
             holder: "ann@desk".into(),
             run: Some("reboot-cp-1".into()),
-            step: Some("drain".into()),
+            step: Some("drain".to_owned().into()),
             node: Some("cp-1".into()),
             since: Some(Stamp(0)),
             renewed: Some(Stamp(60_000)),

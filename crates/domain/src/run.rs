@@ -6,6 +6,7 @@ mod estimate;
 pub(crate) mod fixtures;
 mod hold;
 mod monitoring;
+pub mod note;
 pub mod phase;
 pub mod policy;
 pub mod prompt;
@@ -35,6 +36,7 @@ use crate::{
     BudgetKey, Change, ExpectedComponent, Failure, Gate, GateId, NodeName, OpId, Plan, PodKey, ProbeReading,
     ReportTrigger, RunId, Stamp, Step, TemporaryChange, Waiting, WindowState,
 };
+use note::NoteTopic;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -329,6 +331,8 @@ pub enum RunChange {
         /// Whether this is a line of a command's output, which is never stored in the cluster.
         #[serde(default, rename = "output", skip_serializing_if = "std::ops::Not::not")]
         is_output: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        topic: Option<NoteTopic>,
     },
     StepEnded {
         step: usize,

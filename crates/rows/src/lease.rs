@@ -61,7 +61,7 @@ impl LeaseWire {
         Some(LeaseRow {
             holder: sanitize_owned(self.spec.holder_identity.clone()),
             run: annotation(step::RUN).map(Into::into),
-            step: annotation(step::STEP),
+            step: annotation(step::STEP).map(Into::into),
             node: annotation(step::NODE).map(Into::into),
             since: self.spec.acquire_time,
             renewed: self.spec.renew_time,

@@ -184,7 +184,7 @@ async fn assess_with_hosts(backends: &Backends, input: &GateInput, findings: &[F
     let etcd = if input.etcd.is_some() && input.other_store.is_none() {
         Liveness::Live(input.clock)
     } else {
-        Liveness::Absent(String::new())
+        Liveness::absent(String::new())
     };
     let sources = [(Source::Api, Liveness::Live(input.clock)), (Source::Etcd, etcd)].into();
     let assess_with = |chains: &BTreeMap<_, _>| {

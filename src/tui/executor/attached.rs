@@ -18,11 +18,13 @@ impl Executor {
             (Effect::Send { op, run, position, command, permit }, Some(backends)) => {
                 tokio::spawn(self.command_target().scope(async move {
                     let sent = attach::send(&backends, &run, position, command.clone(), &permit).await;
-                    drop(tx.send(Msg::Answered(op, sent.map(|()| command))).await);
+                    drop(tx.send(Msg::RemoteCommandResult(op, sent.map(|()| command))).await);
                 }));
             }
             (Effect::Attach { op, .. }, None) => return Some(Msg::RunLost(op, not_connected())),
-            (Effect::Send { op, .. }, None) => return Some(Msg::Answered(op, Err(not_connected()))),
+            (Effect::Send { op, .. }, None) => {
+                return Some(Msg::RemoteCommandResult(op, Err(not_connected())));
+            }
             _ => {}
         }
         None

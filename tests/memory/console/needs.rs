@@ -30,8 +30,8 @@ fn host_pods_fill_the_column_after_a_confirmation_and_w_rolls_its_nodes() {
             driver.hang_up();
         })
         .await;
-        let due: Vec<_> = model.known.needs.iter().filter(|(_, need)| need.is_due()).collect();
+        let due: Vec<_> = model.known.reboot_needs.iter().filter(|(_, need)| need.is_due()).collect();
         assert!(matches!(&due[..], [(node, _)] if node.as_str() == "worker-2"), "{due:?}");
-        assert_eq!(model.known.needs.len(), env.nodes().len());
+        assert_eq!(model.known.reboot_needs.len(), env.nodes().len());
     });
 }

@@ -129,7 +129,7 @@ fn maintenance_lease_has_single_holder() {
         let (mut held, other) = if let Ok(held) = ann { (held, "bob") } else { (bob.unwrap(), "ann") };
         fixture.cluster.renew_lease(&mut held, "drain", &permit).await.unwrap();
         let row = fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap().unwrap();
-        assert_eq!((row.step.as_deref(), &row.holder), (Some("drain"), &held.claim.holder));
+        assert_eq!((row.step.map(String::from).as_deref(), &row.holder), (Some("drain"), &held.claim.holder));
         // Let the 1s lease expire.
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let refused = fixture.cluster.acquire_lease(&claim(other, false), &permit).await;

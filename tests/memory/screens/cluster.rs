@@ -235,20 +235,20 @@ pub fn loaded() -> Model {
         ),
     ];
     let mut msgs = vec![
-        Msg::Joined(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
-        Msg::Seen(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
-        Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Reset(nodes()))),
-        Msg::Seen(
+        Msg::Connected(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
+        Msg::Observed(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
+        Msg::Observed(FIRST_GENERATION, Observation::Nodes(Delta::Reset(nodes()))),
+        Msg::Observed(
             FIRST_GENERATION,
             Observation::Pods(vec![Delta::Reset(pods().into_iter().map(Shared::from).collect())]),
         ),
-        Msg::Seen(FIRST_GENERATION, Observation::Budgets(Delta::Reset(budgets()))),
+        Msg::Observed(FIRST_GENERATION, Observation::Budgets(Delta::Reset(budgets()))),
         Msg::Source(FIRST_GENERATION, Source::Api, live(1)),
         Msg::Etcd(FIRST_GENERATION, etcd()),
         Msg::Source(FIRST_GENERATION, Source::Etcd, live(2)),
         Msg::Source(FIRST_GENERATION, Source::Ssh, live(9)),
     ];
-    msgs.extend(events.map(|line| Msg::Seen(FIRST_GENERATION, Observation::Event(line))));
+    msgs.extend(events.map(|line| Msg::Observed(FIRST_GENERATION, Observation::Event(line))));
     for msg in msgs {
         send(&mut model, msg);
     }
@@ -275,7 +275,7 @@ pub fn unreachable() -> Model {
         ),
         Msg::Etcd(FIRST_GENERATION, view),
         Msg::Source(FIRST_GENERATION, Source::Etcd, Liveness::Live(ago(19))),
-        Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
+        Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::absent("no SSH user is configured")),
         Msg::LogDropped(37),
     ];
     for msg in msgs {
@@ -296,10 +296,10 @@ pub fn unauthorized() -> Model {
     let failure = Failure::new(FailureKind::Unauthorized, "the API server did not accept the token")
         .with_hint("log in to your cluster again, then press ctrl-r");
     let msgs = [
-        Msg::Joined(FIRST_GENERATION, context),
+        Msg::Connected(FIRST_GENERATION, context),
         Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Failing { last: None, report: failure }),
-        Msg::Source(FIRST_GENERATION, Source::Etcd, Liveness::Absent("nodes are not loaded yet".to_owned())),
-        Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
+        Msg::Source(FIRST_GENERATION, Source::Etcd, Liveness::absent("nodes are not loaded yet")),
+        Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::absent("no SSH user is configured")),
     ];
     for msg in msgs {
         send(&mut model, msg);

@@ -18,7 +18,7 @@ pub fn locked(is_alive: bool) -> Model {
     model.known.cluster.lock = Some(LeaseRow {
         holder: "bob@there".to_owned(),
         run: Some("reboot-cp-2-20261120T025901-77aa".into()),
-        step: Some("drain".to_owned()),
+        step: Some("drain".to_owned().into()),
         node: Some("cp-2".into()),
         since: Some(ago(732)),
         renewed: Some(ago(if is_alive { 4 } else { 340 })),
@@ -77,6 +77,6 @@ pub fn with_leftovers() -> Model {
     };
     send(&mut model, Msg::Unfinished(vec![earlier_run]));
     let now = leftovers.map(|(description, now)| LeftoverChange { what: description.to_owned(), now });
-    send(&mut model, Msg::Stands(run, now.to_vec()));
+    send(&mut model, Msg::LeftoversChecked(run, now.to_vec()));
     model
 }

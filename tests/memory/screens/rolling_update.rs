@@ -51,14 +51,14 @@ impl UpdateBuilder {
             names.iter().flat_map(|node_name| (0..3).map(|number| pod("shop", "front", number, node_name)));
         let web = ["worker-3", "worker-4", "worker-20"].map(|node_name| pod("shop", "web", 0, node_name));
         let msgs = [
-            Msg::Joined(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
-            Msg::Seen(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
-            Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Reset(nodes()))),
-            Msg::Seen(
+            Msg::Connected(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
+            Msg::Observed(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
+            Msg::Observed(FIRST_GENERATION, Observation::Nodes(Delta::Reset(nodes()))),
+            Msg::Observed(
                 FIRST_GENERATION,
                 Observation::Pods(vec![Delta::Reset(apps.chain(web).map(Into::into).collect())]),
             ),
-            Msg::Seen(FIRST_GENERATION, Observation::Budgets(Delta::Reset(vec![budget(3)]))),
+            Msg::Observed(FIRST_GENERATION, Observation::Budgets(Delta::Reset(vec![budget(3)]))),
             Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Live(NOW)),
         ];
         for msg in msgs {
@@ -82,7 +82,7 @@ impl UpdateBuilder {
             return;
         };
         change(&mut row, ago(self.secs_ago));
-        send(&mut self.model, Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Upsert(row))));
+        send(&mut self.model, Msg::Observed(FIRST_GENERATION, Observation::Nodes(Delta::Upsert(row))));
     }
 
     fn cordon(&mut self, name: &str) {
@@ -107,7 +107,7 @@ impl UpdateBuilder {
         let rows: Vec<PodRow> =
             self.model.known.cluster.pods().rows().values().filter(is_match).take(limit).cloned().collect();
         let removals = rows.into_iter().map(|row| Delta::Remove(row.into())).collect();
-        send(&mut self.model, Msg::Seen(FIRST_GENERATION, Observation::Pods(removals)));
+        send(&mut self.model, Msg::Observed(FIRST_GENERATION, Observation::Pods(removals)));
     }
 
     /// Simulates a full node update: cordon, drain, reboot into the new version and uncordon.
@@ -174,7 +174,7 @@ pub fn stuck() -> Model {
 /// Returns the stuck update as announced while another pane has focus.
 pub fn announced() -> Model {
     let mut model = stuck();
-    model.watch.is_called = true;
+    model.watch.shows_banner = true;
     super::type_text(&mut model, "1");
     model
 }

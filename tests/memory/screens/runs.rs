@@ -263,7 +263,7 @@ fn apply_step_effects(model: &mut Model, kind: StepKind) {
         }
         _ => return,
     };
-    send(model, Msg::Seen(FIRST_GENERATION, observation));
+    send(model, Msg::Observed(FIRST_GENERATION, observation));
 }
 
 fn set_state(model: &mut Model, state: RunState, automatic: bool) {

@@ -248,7 +248,7 @@ pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> 
 
 fn liveness_of(result: &Result<EtcdView>, last_seen: &mut Option<Stamp>) -> Liveness {
     match result {
-        Err(error) if error.kind == FailureKind::Local => Liveness::Absent(error.to_failure().to_line()),
+        Err(error) if error.kind == FailureKind::Local => Liveness::absent(error.to_failure().to_line()),
         Err(error) if error.kind == FailureKind::NotFound && last_seen.is_none() => Liveness::Connecting,
         Err(error) => Liveness::Failing { last: *last_seen, report: error.to_failure() },
         Ok(view) => {

@@ -72,7 +72,7 @@ async fn second_claim_reports_current_holder() {
     tokio::time::advance(Duration::from_secs(25)).await;
     assert!(api.acquire_lease(&claim("bob", true), &permit).await.is_err(), "renewed in time");
     let row = api.fetch_lease("kube-system").await.unwrap().unwrap();
-    assert_eq!((row.step.as_deref(), row.node), (Some("drain"), Some("cp-1".into())));
+    assert_eq!((row.step.map(String::from).as_deref(), row.node), (Some("drain"), Some("cp-1".into())));
     api.release_lease(&ann, None, &permit).await.unwrap();
     assert_eq!(api.fetch_lease("kube-system").await.unwrap(), None);
     assert!(api.acquire_lease(&claim("bob", false), &permit).await.is_ok());

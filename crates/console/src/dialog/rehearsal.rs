@@ -9,7 +9,7 @@ use pitstop_domain::{DrainOptions, Rehearsal, Request, RollAction};
 /// Returns the dialog line with the simulation's result, or with the key that starts it.
 pub fn simulation_fact(model: &Model, request: &Request) -> Option<Fact> {
     let args = rehearse_args(request)?;
-    let cached = model.rehearsed.as_ref().filter(|(cached, _)| *cached == args);
+    let cached = model.simulation.as_ref().filter(|(cached, _)| *cached == args);
     Some(match cached.map(|(_, outcome)| outcome) {
         None => Fact::plain("simulate", "press r to simulate this run"),
         Some(None) => Fact::plain("simulate", "running the simulation…"),

@@ -99,7 +99,7 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
     facts.push(Fact::with_tone(FactTone::Attention, "undo", undo));
     if let RollAction::Upgrade(upgrade) = &options.action {
         let context = &model.setup.policy.context;
-        let text = describe_previous_upgrade(&model.known.past.upgrades, context, upgrade.to, model.now);
+        let text = describe_previous_upgrade(&model.known.history.upgrades, context, upgrade.to, model.now);
         facts.push(Fact::plain("previous", text));
     }
     facts

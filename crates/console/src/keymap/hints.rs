@@ -108,16 +108,16 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Run(kind) if kind.rules().changes_cluster && model.setup.policy.read_only => {
             Some("this console is read-only".to_owned())
         }
-        C::Run(kind) if !kind.rules().cuts_power && !model.known.is_joined => {
+        C::Run(kind) if !kind.rules().cuts_power && !model.known.has_kubeconfig => {
             Some("not connected; could not read the kubeconfig".to_owned())
         }
         C::Run(kind) => access::denial_reason(&model.known.access, kind),
         C::Reconnect if model.own_live_runs().next().is_some() => {
             Some("an operation is in progress".to_owned())
         }
-        C::Answer if model.known.questions.is_empty() => Some("no pending SSH prompts".to_owned()),
+        C::Answer if model.known.ssh_prompts.is_empty() => Some("no pending SSH prompts".to_owned()),
         C::Unfinished if model.known.unfinished.is_empty() => Some("no interrupted runs".to_owned()),
-        C::Moved if model.open.is_none_or(|op| !model.moved.contains_key(&op)) => {
+        C::Moved if model.open.is_none_or(|op| !model.evicted_pods.contains_key(&op)) => {
             Some("no drain is open".to_owned())
         }
         C::Needs if needs::uses_host_pods(model) => rejection_reason(model, C::Run(Kind::Query)),
@@ -126,7 +126,8 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         }
         C::RollNeeded => rejection_reason(model, C::Run(Kind::Roll)).or_else(|| {
             let is_due = |row: &NodeRow| needs::current(model, row).is_some_and(RebootNeed::is_due);
-            let mut checked = model.known.needs.keys().filter_map(|node| model.known.cluster.nodes.get(node));
+            let mut checked =
+                model.known.reboot_needs.keys().filter_map(|node| model.known.cluster.nodes.get(node));
             (!checked.any(is_due)).then(|| "no node is known to need a reboot; press b to check".to_owned())
         }),
         C::Block if pdb_to_open(model).is_none() && dead_node::to_resolve(model).is_none() => {

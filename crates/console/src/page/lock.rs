@@ -34,7 +34,7 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     let mut facts = vec![Fact::plain("holder", &*lock.holder)];
     facts.extend(lock.run.iter().map(|run| Fact::plain("run", run.as_str())));
     facts.extend(lock.node.iter().map(|node| Fact::plain("node", node.as_str())));
-    facts.extend(lock.step.iter().map(|step| Fact::plain("step", &**step)));
+    facts.extend(lock.step.iter().map(|step| Fact::plain("step", step.to_string())));
     facts.extend(lock.since.map(|since| Fact::plain("acquired", format_ago(model, since))));
     let renewed = lock.renewed.map_or("never".to_owned(), |at| format_ago(model, at));
     let renewal = format!("{renewed}; valid for {}", format_duration(lock.lasts));
@@ -81,7 +81,7 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
 
 /// Describes the progress of another console's run and how to take it over.
 fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
-    let foreign_run = model.known.theirs.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id));
+    let foreign_run = model.known.foreign_run.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id));
     let Some(run) = foreign_run else { return Vec::new() };
     let line = |view: &StepView| {
         let status = match &view.state {

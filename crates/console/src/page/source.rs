@@ -11,7 +11,7 @@ pub(super) fn facts(model: &Model, source: Source) -> Vec<Fact> {
             vec![Fact::with_tone(FactTone::Attention, "state", "connecting")]
         }
         Some(Liveness::Absent(reason)) => {
-            vec![Fact::with_tone(FactTone::Attention, "unavailable", &**reason)]
+            vec![Fact::with_tone(FactTone::Attention, "unavailable", reason.as_str())]
         }
         Some(Liveness::Failing { last, report: failure }) => {
             let mut facts = vec![Fact::with_tone(FactTone::Bad, "failed", &*failure.message)];

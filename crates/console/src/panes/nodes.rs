@@ -193,7 +193,8 @@ fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
         NodePhase::Cordoned => StatusBadge::new(glyphs.cordoned, "Cordoned", Tone::Warn),
         NodePhase::Draining { total: 0, .. } => StatusBadge::new(glyphs.draining, "Draining", Tone::Busy),
         NodePhase::Draining { done, total } => {
-            let is_stalled = model.run_on(&row.name).is_some_and(|run| model.held.contains_key(&run.op));
+            let is_stalled =
+                model.run_on(&row.name).is_some_and(|run| model.stalled_drains.contains_key(&run.op));
             let tone = if is_stalled { Tone::Warn } else { Tone::Busy };
             StatusBadge::new(glyphs.draining, format!("Draining {done}/{total}"), tone)
         }
@@ -245,7 +246,7 @@ fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
         return text_cell(Tone::Unknown, "checking");
     }
     let Some(check) = crate::needs::current(model, row) else {
-        let was_requested = !observed.needs.is_empty() || !observed.pending_reboot_checks.is_empty();
+        let was_requested = !observed.reboot_needs.is_empty() || !observed.pending_reboot_checks.is_empty();
         return if was_requested { text_cell(Tone::Unknown, glyphs.unknown) } else { Cell::new() };
     };
     let age = model.now.since(check.at);

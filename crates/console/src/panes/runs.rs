@@ -34,7 +34,7 @@ pub const COLUMNS: &[RunColumn] = &[
 /// Returns the runs that match the page's search, newest first, and the index of the selected one.
 pub fn visible(model: &Model) -> (Vec<&PastRun>, usize) {
     let query = Query { filter: model.page.search.text.clone(), ..Query::default() };
-    let runs = filter_and_sort(model, COLUMNS, &query, model.known.past.runs.iter().collect());
+    let runs = filter_and_sort(model, COLUMNS, &query, model.known.history.runs.iter().collect());
     let selected = runs.iter().position(|run| Some(&run.run) == model.page.run.as_ref());
     (runs, selected.unwrap_or(0))
 }

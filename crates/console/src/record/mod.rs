@@ -130,7 +130,7 @@ impl Recorder {
 /// Estimates the size of `msg` in table rows.
 fn message_row_count(msg: &Msg) -> usize {
     let observation = match msg {
-        Msg::Seen(_, observation) => observation,
+        Msg::Observed(_, observation) => observation,
         Msg::Usage(_, reading) => return reading.nodes.as_ref().map_or(0, |nodes| nodes.len() / 4),
         _ => return 0,
     };

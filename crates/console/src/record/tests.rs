@@ -53,9 +53,11 @@ fn replay_reproduces_model() {
     harness.type_text("j/cp-");
     harness.press(Key::new(Code::Enter));
     harness.send(Msg::Resize(80, 24));
-    harness
-        .send(Msg::Seen(Generation(1), Observation::Event(samples::log_line("warn", "cp-1", "a warning"))));
-    harness.send(Msg::Seen(
+    harness.send(Msg::Observed(
+        Generation(1),
+        Observation::Event(samples::log_line("warn", "cp-1", "a warning")),
+    ));
+    harness.send(Msg::Observed(
         Generation(1),
         Observation::Pods(vec![Delta::Upsert(samples::pod("team-b", "web", 4, "cp-1").into())]),
     ));
@@ -124,11 +126,12 @@ fn recording_contains_no_secrets() {
     ];
     for text in texts {
         harness.send(Msg::Log(samples::log_line("info", "cp-1", &text)));
-        harness.send(Msg::Seen(Generation(1), Observation::Event(samples::log_line("warn", "cp-1", &text))));
+        harness
+            .send(Msg::Observed(Generation(1), Observation::Event(samples::log_line("warn", "cp-1", &text))));
     }
     let mut node = samples::node("cp-1");
     node.labels.insert("ops/db-password".to_owned(), secret_for("label").to_owned());
-    harness.send(Msg::Seen(Generation(1), Observation::Nodes(Delta::Upsert(node))));
+    harness.send(Msg::Observed(Generation(1), Observation::Nodes(Delta::Upsert(node))));
     harness.type_text("R");
     harness.send(Msg::Paste(secret_for("pasted").to_owned()));
     harness.type_text(secret_for("typed"));

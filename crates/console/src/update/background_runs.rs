@@ -52,7 +52,7 @@ mod tests {
     fn restores_run_after_switching_context_back() {
         let mut model = with_run(&[StepKind::Cordon, StepKind::Drain]);
         let original_context = model.setup.policy.context.clone();
-        update(&mut model, Msg::Joined(Generation(2), "elsewhere".into()));
+        update(&mut model, Msg::Connected(Generation(2), "elsewhere".into()));
         assert!(model.runs.is_empty() && model.open.is_none() && model.has_active_runs());
         assert!(type_keys(&mut model, "N").is_empty(), "open the run first");
         emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
@@ -63,7 +63,7 @@ mod tests {
             model.background_runs[0].needs_input()
                 && effects.iter().all(|effect| matches!(effect, Effect::Notify(_)))
         );
-        update(&mut model, Msg::Joined(Generation(3), original_context));
+        update(&mut model, Msg::Connected(Generation(3), original_context));
         assert!(model.background_runs.is_empty());
         let run = model.open_run().expect("the run is open again");
         assert_eq!((run.state, run.current()), (RunState::Failed, Some(1)));

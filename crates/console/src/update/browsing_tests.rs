@@ -15,14 +15,14 @@ use std::time::Duration;
 #[test]
 fn drops_messages_from_previous_connection() {
     let mut model = samples::model();
-    update(&mut model, Msg::Joined(Generation(2), "lab".into()));
+    update(&mut model, Msg::Connected(Generation(2), "lab".into()));
     observe(&mut model, Observation::Nodes(Delta::Reset(Vec::new())));
     assert_eq!(
         model.known.cluster.nodes.len(),
         5,
         "the same context's rows stay until the new connection reports"
     );
-    update(&mut model, Msg::Joined(Generation(3), "other".into()));
+    update(&mut model, Msg::Connected(Generation(3), "other".into()));
     assert!(model.known.cluster.nodes.is_empty() && !model.known.cluster.was_listed(TableKind::Nodes));
     assert_eq!(model.setup.policy.context, "other");
 }
@@ -181,7 +181,7 @@ fn k9s_keys_require_preset() {
 #[test]
 fn messages_round_trip_through_json() {
     let model = with_run(&[StepKind::Cordon]);
-    let msg = Msg::Seen(
+    let msg = Msg::Observed(
         Generation(3),
         Observation::Nodes(Delta::Reset(model.known.cluster.nodes.values().cloned().collect())),
     );
@@ -224,7 +224,7 @@ fn slow_step_shows_warning_and_power_cycle_hint() {
     let mut earlier = model.runs[0].clone();
     earlier.steps[0].state =
         pitstop_domain::StepState::Ended(Outcome::Done(String::new()), Duration::from_secs(30));
-    model.known.past.typical = pitstop_domain::run::TypicalDurations::learn([&earlier]);
+    model.known.history.typical = pitstop_domain::run::TypicalDurations::learn([&earlier]);
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     let warning = |model: &Model| history::slow_step_warning(model, &model.runs[0], &model.runs[0].steps[0]);
     model.now = model.now.plus(Duration::from_secs(80));

@@ -40,7 +40,7 @@ pub(super) fn show(model: &mut Model, event: &RunEvent) -> bool {
     }
     let is_requested = model.setup.attach.take_if(|id| *id == run.id).is_some();
     model.known.unfinished.retain(|unfinished| unfinished.run != run.id);
-    model.is_calling &= !model.known.unfinished.is_empty();
+    model.shows_unfinished_banner &= !model.known.unfinished.is_empty();
     model.unfinished_at = 0;
     model.runs.retain(|earlier| earlier.id != run.id);
     if is_requested || model.open_run().is_none_or(|open| open.state.is_terminal()) {

@@ -281,7 +281,7 @@ fn handle_confirm_char(model: &mut Model, key: Key) -> Vec<Effect> {
         && !begins_name('r')
         && let Some(args) = rehearsal::rehearse_args(&confirm.request)
     {
-        model.rehearsed = Some((args.clone(), None));
+        model.simulation = Some((args.clone(), None));
         return vec![Effect::Rehearse(args)];
     }
     match key.code {

@@ -26,7 +26,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
         reset_for_new_context(model);
     }
     model.known.generation = generation;
-    model.known.is_joined = true;
+    model.known.has_kubeconfig = true;
     model.log.opened = model.now;
     model.known.cluster.clear_failures();
     model.known.probed_boots.clear();
@@ -38,7 +38,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     background_runs::reattach(model);
     sort_unfinished(model);
     if model.watch.rolling_update.last_observed().is_none() {
-        vec![Effect::RecallRollingUpdate(context)]
+        vec![Effect::LoadUpdate(context)]
     } else {
         Vec::new()
     }
@@ -49,8 +49,8 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
 fn reset_for_new_context(model: &mut Model) {
     background_runs::detach(model);
     model.open = None;
-    model.held.clear();
-    model.moved.clear();
+    model.stalled_drains.clear();
+    model.evicted_pods.clear();
     model.analyses.clear();
     model.inspected = None;
     model.dialogs.clear();
@@ -63,7 +63,7 @@ fn reset_for_new_context(model: &mut Model) {
 
 /// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to follow it.
 pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
-    model.watch.is_news |= rolling_updates::needs_refresh_on_tick(model, &observation);
+    model.watch.has_pending_changes |= rolling_updates::needs_refresh_on_tick(model, &observation);
     model.known.rollouts.observe(&observation);
     match observation {
         Observation::Nodes(delta) => apply_node_delta(model, delta),
@@ -84,7 +84,7 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
             if was_left && lock.as_ref().is_some_and(|lock| lock.failure_note.is_none()) {
                 // Another process has resumed the run.
                 model.known.unfinished.retain(|entry| Some(&entry.run) != run.as_ref());
-                model.is_calling &= !model.known.unfinished.is_empty();
+                model.shows_unfinished_banner &= !model.known.unfinished.is_empty();
             }
             let acquired = lock.as_ref().and_then(|lock| lock.since);
             model.known.cluster.observe(Observation::Lock(lock));
@@ -100,7 +100,7 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
             let is_pod_update = matches!(observation, Observation::Pods(_));
             model.known.cluster.observe(observation);
             if is_pod_update {
-                model.moved.values_mut().for_each(|moved| moved.is_old = true);
+                model.evicted_pods.values_mut().for_each(|moved| moved.is_old = true);
             }
         }
     }
@@ -292,7 +292,7 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
             }
         }
         (Some(Liveness::Absent(old)), Liveness::Absent(reason)) if old == reason => None,
-        (_, Liveness::Absent(reason)) => Some((Level::Info, reason.clone())),
+        (_, Liveness::Absent(reason)) => Some((Level::Info, reason.as_str().to_owned())),
         _ => None,
     };
     // Once SSH has worked, each host's failure has a line of its own.
@@ -304,10 +304,10 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
     }
     model.known.sources.insert(source, liveness);
     show_saved_nodes(model);
-    if !model.known.is_joined {
+    if !model.known.has_kubeconfig {
         // Without a cluster there are no etcd members or hosts to query.
         for other in [Source::Etcd, Source::Ssh] {
-            model.known.sources.insert(other, Liveness::Absent("not connected to a cluster".to_owned()));
+            model.known.sources.insert(other, Liveness::absent("not connected to a cluster"));
         }
     }
     Vec::new()
@@ -330,9 +330,9 @@ pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<Unfinis
         );
     }
     // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
-    model.is_calling |= !model.known.is_joined && !unfinished.is_empty();
+    model.shows_unfinished_banner |= !model.known.has_kubeconfig && !unfinished.is_empty();
     // A handover is addressed to this user, so it does.
-    model.is_calling |= unfinished.iter().any(|entry| entry.handed_over);
+    model.shows_unfinished_banner |= unfinished.iter().any(|entry| entry.handed_over);
     let is_new = |existing: &UnfinishedRun| unfinished.iter().all(|added| added.run != existing.run);
     let existing = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
     unfinished.extend(existing);
@@ -357,7 +357,7 @@ pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<Lef
     let verified = leftovers.iter().filter(|leftover| leftover.now.is_some());
     let lines: Vec<String> = verified.map(LeftoverChange::line).collect();
     entry.now = leftovers;
-    model.is_calling &= model.known.unfinished.iter().any(|entry| !entry.is_reverted());
+    model.shows_unfinished_banner &= model.known.unfinished.iter().any(|entry| !entry.is_reverted());
     if !lines.is_empty() {
         push_log(model, Level::Info, None, format!("changes left by {run}: {}", lines.join("; ")));
     }

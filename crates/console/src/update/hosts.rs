@@ -120,7 +120,7 @@ pub(super) fn handle_power_reading(model: &mut Model, node: NodeName, reading: P
 /// Stores the pending SSH prompts and logs new ones. They are shown in the header and never open a dialog on their own.
 pub(super) fn handle_prompts(model: &mut Model, prompts: Vec<SshPrompt>) -> Vec<Effect> {
     for prompt in &prompts {
-        if !model.known.questions.contains(prompt) {
+        if !model.known.ssh_prompts.contains(prompt) {
             feeds::push_log(
                 model,
                 Level::Warn,
@@ -129,13 +129,13 @@ pub(super) fn handle_prompts(model: &mut Model, prompts: Vec<SshPrompt>) -> Vec<
             );
         }
     }
-    model.known.questions = prompts;
+    model.known.ssh_prompts = prompts;
     Vec::new()
 }
 
 /// Opens the dialog for the first pending SSH prompt.
 pub(super) fn open_prompt(model: &mut Model) {
-    match model.known.questions.first().cloned() {
+    match model.known.ssh_prompts.first().cloned() {
         Some(prompt) => {
             let dialog = build(model, &prompt);
             model.dialogs.push(dialog);
@@ -255,7 +255,7 @@ pub(super) fn handle_trust_key(model: &mut Model, key: Key) -> Vec<Effect> {
     }
     let host = pending.host.clone();
     model.dialogs.pop();
-    if !model.known.questions.contains(&SshPrompt::HostKey(host.clone())) {
+    if !model.known.ssh_prompts.contains(&SshPrompt::HostKey(host.clone())) {
         flash(model, Level::Warn, "the host key has changed; verify it again");
         return Vec::new();
     }

@@ -21,7 +21,7 @@ fn unknown_host(node: Option<&str>) -> UnknownHost {
 fn with_open_prompt(question: SshPrompt) -> Model {
     let mut model = samples::model();
     let generation = model.known.generation;
-    update(&mut model, Msg::Questions(generation, vec![question]));
+    update(&mut model, Msg::SshPrompts(generation, vec![question]));
     assert!(model.dialogs.is_empty(), "no dialog opens automatically");
     press(&mut model, Key::char('a'));
     model
@@ -82,7 +82,7 @@ fn does_not_trust_key_that_changed_during_prompt() {
     let mut model = with_open_prompt(SshPrompt::HostKey(unknown_host(Some("worker-1"))));
     let generation = model.known.generation;
     let other = UnknownHost { key: "ssh-ed25519 BBBB".into(), ..unknown_host(Some("worker-1")) };
-    update(&mut model, Msg::Questions(generation, vec![SshPrompt::HostKey(other)]));
+    update(&mut model, Msg::SshPrompts(generation, vec![SshPrompt::HostKey(other)]));
     let later = pitstop_domain::time::Stamp(model.now.0 + 1000);
     update(&mut model, Msg::Tick(later));
     assert!(press(&mut model, Key::char('y')).is_empty());
@@ -91,14 +91,14 @@ fn does_not_trust_key_that_changed_during_prompt() {
 #[test]
 fn reboot_need_is_queried_on_demand_and_may_be_unknown() {
     let mut model = samples::model();
-    assert!(model.known.needs.is_empty());
+    assert!(model.known.reboot_needs.is_empty());
     press(&mut model, Key::char(' '));
     let effects = press(&mut model, Key::char('b'));
     let [Effect::CheckRebootNeeded(nodes)] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(nodes.len(), 1, "the marked one");
     let (generation, at) = (model.known.generation, model.now);
     let need = RebootNeed::new(at, RebootRequirement::Unknown("no response".into()));
-    update(&mut model, Msg::Need(generation, nodes[0].clone(), need));
+    update(&mut model, Msg::RebootNeed(generation, nodes[0].clone(), need));
     assert!(model.known.pending_reboot_checks.is_empty());
     let facts = crate::page::facts(&model, &crate::dialog::Subject::Node(nodes[0].clone()));
     let fact = facts.iter().find(|fact| fact.label == "needs reboot").expect("a line");
@@ -121,7 +121,7 @@ fn tracks_unreachable_time_per_host() {
 #[test]
 fn reboot_check_is_refused_without_ssh() {
     let mut model = samples::model();
-    let disabled = pitstop_domain::Liveness::Absent("disabled".to_owned());
+    let disabled = pitstop_domain::Liveness::absent("disabled");
     model.known.sources.insert(pitstop_domain::Source::Ssh, disabled);
     assert!(type_keys(&mut model, "b").is_empty() && model.known.pending_reboot_checks.is_empty());
     assert!(model.flash.is_some_and(|flash| flash.text.contains("requires SSH")));

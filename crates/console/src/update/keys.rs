@@ -239,7 +239,7 @@ pub(super) fn focus(model: &mut Model, pane: Pane) {
         model.open = default_run(model);
     }
     if pane == Pane::RollingUpdate {
-        model.watch.is_called = false;
+        model.watch.shows_banner = false;
     }
     if pane != Pane::Run || model.open.is_some() {
         model.focus = pane;
@@ -256,7 +256,7 @@ fn default_run(model: &Model) -> Option<OpId> {
 
 /// Opens the page of unfinished runs and dismisses their alert.
 fn open_unfinished(model: &mut Model) {
-    model.is_calling = false;
+    model.shows_unfinished_banner = false;
     model.dialogs.push(Dialog::Page(Page { subject: Subject::Unfinished, scroll: 0 }));
 }
 
@@ -289,8 +289,8 @@ fn go_back(model: &mut Model) {
         model.lists.run.selected = None;
     } else if pane == Pane::RollingUpdate && model.lists_tracks() {
         model.lists.rolling_update = crate::list::ListState::default();
-    } else if model.is_calling || model.watch.is_called || is_run_over {
-        (model.is_calling, model.watch.is_called) = (false, false);
+    } else if model.shows_unfinished_banner || model.watch.shows_banner || is_run_over {
+        (model.shows_unfinished_banner, model.watch.shows_banner) = (false, false);
         model.open.take_if(|_| is_run_over);
         if pane == Pane::Run && is_run_over {
             model.focus = Pane::Nodes;

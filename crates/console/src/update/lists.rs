@@ -23,11 +23,11 @@ pub(super) enum RowChanges {
 impl RowChanges {
     pub(super) fn of(model: &Model, msg: &Msg) -> Self {
         match msg {
-            Msg::Seen(_, observation) if model.known.cluster.is_heartbeat(observation) => Self::None,
-            Msg::Seen(_, Observation::Pods(_)) => Self::Pods,
-            Msg::Seen(_, Observation::Nodes(_)) => Self::Nodes,
-            Msg::Seen(_, Observation::Budgets(_)) => Self::Budgets,
-            Msg::Seen(..) => Self::Tracks,
+            Msg::Observed(_, observation) if model.known.cluster.is_heartbeat(observation) => Self::None,
+            Msg::Observed(_, Observation::Pods(_)) => Self::Pods,
+            Msg::Observed(_, Observation::Nodes(_)) => Self::Nodes,
+            Msg::Observed(_, Observation::Budgets(_)) => Self::Budgets,
+            Msg::Observed(..) => Self::Tracks,
             Msg::Key(..) | Msg::Paste(_) | Msg::Mouse(..) | Msg::Log(_) | Msg::ContainerLog(..) => Self::None,
             _ => Self::All,
         }

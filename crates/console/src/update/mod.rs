@@ -56,19 +56,19 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             handle_terminal_msg(model, msg)
         }
         Msg::Tick(at) => tick(model, at),
-        Msg::Joined(generation, context) => {
+        Msg::Connected(generation, context) => {
             model.preflight = None;
             let mut effects = feeds::handle_connected(model, generation, context);
             effects.extend(model.setup.attach.clone().and_then(|run| detached::attach(model, run)));
             effects
         }
-        Msg::Seen(generation, observation) => {
+        Msg::Observed(generation, observation) => {
             when_current(model, generation, |model| handle_observation(model, observation))
         }
         Msg::Actors(generation, actors, report) => {
             when_current(model, generation, |model| rolling_updates::handle_actors(model, actors, report))
         }
-        Msg::Recalled(context, saved) => rolling_updates::handle_loaded(model, &context, saved),
+        Msg::UpdateLoaded(context, saved) => rolling_updates::handle_loaded(model, &context, saved),
         Msg::Etcd(generation, view) => {
             when_current(model, generation, |model| feeds::apply_etcd_status(model, view))
         }
@@ -80,8 +80,8 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         msg @ (Msg::Host(..)
         | Msg::HostUnreachable(..)
-        | Msg::Need(..)
-        | Msg::Questions(..)
+        | Msg::RebootNeed(..)
+        | Msg::SshPrompts(..)
         | Msg::Traced(..)
         | Msg::SavedNodes(..)
         | Msg::Power(..)) => handle_host_msg(model, msg),
@@ -93,11 +93,11 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Trusted(name, outcome) => hosts::handle_trust_result(model, &name, outcome),
         Msg::Run(event) => runs::handle_event(model, &event),
         Msg::RunLost(op, report) => runs::handle_lost(model, op, &report),
-        Msg::Answered(op, answer) => detached::handle_answer(model, op, answer),
+        Msg::RemoteCommandResult(op, answer) => detached::handle_answer(model, op, answer),
         Msg::Unfinished(unfinished) => feeds::add_unfinished_runs(model, unfinished),
-        Msg::Stands(run, leftovers) => feeds::apply_leftovers(model, &run, leftovers),
-        Msg::Theirs(generation, run) => when_current(model, generation, |model| {
-            model.known.theirs = Some(run);
+        Msg::LeftoversChecked(run, leftovers) => feeds::apply_leftovers(model, &run, leftovers),
+        Msg::ForeignRun(generation, run) => when_current(model, generation, |model| {
+            model.known.foreign_run = Some(run);
             Vec::new()
         }),
         Msg::InspectedAhead(generation, inspection) => when_current(model, generation, |model| {
@@ -108,8 +108,8 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             when_current(model, generation, |model| remedies::handle_diagnosis(model, budget, *result))
         }
         msg @ (Msg::Prepared(..) | Msg::Rehearsed(..)) => record_dialog_result(model, msg),
-        Msg::Past(history) => {
-            model.known.past = history;
+        Msg::History(history) => {
+            model.known.history = history;
             Vec::new()
         }
         Msg::Findings(generation, findings) => when_current(model, generation, |model| {
@@ -146,7 +146,7 @@ fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         Msg::Rehearsed(args, result) => {
             if let Some((_, outcome)) =
-                model.rehearsed.as_mut().filter(|(pending_args, _)| *pending_args == args)
+                model.simulation.as_mut().filter(|(pending_args, _)| *pending_args == args)
             {
                 *outcome = Some(*result);
             }
@@ -242,10 +242,10 @@ fn handle_host_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::SavedNodes(generation, rows, at) => {
             when_current(model, generation, |model| feeds::keep_saved_nodes(model, rows, at))
         }
-        Msg::Need(generation, node, need) => {
+        Msg::RebootNeed(generation, node, need) => {
             when_current(model, generation, |model| needs::handle_result(model, node, need))
         }
-        Msg::Questions(generation, prompts) => {
+        Msg::SshPrompts(generation, prompts) => {
             when_current(model, generation, |model| hosts::handle_prompts(model, prompts))
         }
         Msg::Power(generation, node, reading) => {

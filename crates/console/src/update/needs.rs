@@ -76,7 +76,7 @@ pub(super) fn handle_run_event(model: &mut Model, event: &RunEvent) {
 fn store(model: &mut Model, node: NodeName, need: RebootNeed) {
     let checks = &mut model.known.pending_reboot_checks;
     let is_last = checks.remove(&node) && checks.is_empty();
-    model.known.needs.insert(node, need);
+    model.known.reboot_needs.insert(node, need);
     if is_last {
         let selection = needs::selection(model);
         let key = if selection.needed.is_empty() { "" } else { "W to roll. " };

@@ -29,7 +29,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         event.change,
         RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
     ) {
-        model.calling.remove(&event.op);
+        model.pending_notifications.remove(&event.op);
     }
     let Some(run) = model.run(event.op) else { return Vec::new() };
     let context = &model.setup.policy.context;
@@ -49,7 +49,9 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     if is_urgent(&notice, run) || model.setup.notify_after.is_zero() {
         return vec![deliver(model, event.op, notice)];
     }
-    model.calling.insert(event.op, PendingNotification { since: model.now.max(event.at), notice });
+    model
+        .pending_notifications
+        .insert(event.op, PendingNotification { since: model.now.max(event.at), notice });
     Vec::new()
 }
 
@@ -70,11 +72,15 @@ pub(super) fn handle_background_event(model: &Model, event: &RunEvent) -> Vec<Ef
 pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
     let (now, delay) = (model.now, model.setup.notify_after);
     let is_due = |pending: &PendingNotification| now.since(pending.since) >= delay;
-    let due: Vec<_> =
-        model.calling.iter().filter(|(_, pending)| is_due(pending)).map(|(op, _)| *op).collect();
+    let due: Vec<_> = model
+        .pending_notifications
+        .iter()
+        .filter(|(_, pending)| is_due(pending))
+        .map(|(op, _)| *op)
+        .collect();
     let mut effects = Vec::new();
     for op in due {
-        if let Some(pending) = model.calling.remove(&op) {
+        if let Some(pending) = model.pending_notifications.remove(&op) {
             effects.push(deliver(model, op, pending.notice));
         }
     }
@@ -86,13 +92,14 @@ pub(super) fn notify_blocked(model: &mut Model) -> Vec<Effect> {
     let (now, is_enabled) = (model.now, model.setup.notify_on.contains(&Cause::NeedsYou));
     let context = model.setup.policy.context.clone();
     let mut notices = Vec::new();
-    let Model { runs, held, .. } = model;
-    for (op, held) in
-        held.iter_mut().filter(|(_, held)| !held.is_reported && now.since(held.since) >= BLOCKED_NOTICE_DELAY)
+    let Model { runs, stalled_drains, .. } = model;
+    for (op, stalled) in stalled_drains
+        .iter_mut()
+        .filter(|(_, stalled)| !stalled.is_reported && now.since(stalled.since) >= BLOCKED_NOTICE_DELAY)
     {
-        held.is_reported = true;
+        stalled.is_reported = true;
         let Some(run) = runs.iter().find(|run| run.op == *op).filter(|_| is_enabled) else { continue };
-        let text = format!("{context}: {}: {} (run {})", situation(run), held.describe(), run.id);
+        let text = format!("{context}: {}: {} (run {})", situation(run), stalled.describe(), run.id);
         notices.push((*op, Notice { cause: Cause::NeedsYou, text: redact(&sanitize(&text)) }));
     }
     notices.into_iter().map(|(op, notice)| deliver(model, op, notice)).collect()
@@ -101,5 +108,5 @@ pub(super) fn notify_blocked(model: &mut Model) -> Vec<Effect> {
 /// Restarts the delay of every deferred notification, because the user is present.
 pub(super) fn reset_idle_timers(model: &mut Model) {
     let now = model.now;
-    model.calling.values_mut().for_each(|pending| pending.since = now);
+    model.pending_notifications.values_mut().for_each(|pending| pending.since = now);
 }

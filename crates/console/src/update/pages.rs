@@ -104,7 +104,7 @@ pub(super) fn handle_content(
     result: Result<Content, Failure>,
 ) -> Vec<Effect> {
     if let Ok(Content::History(history)) = &result {
-        model.known.past = history.clone();
+        model.known.history = history.clone();
     }
     if let Some(fetch) = model.page.fetch.as_mut().filter(|fetch| fetch.request == *request) {
         (fetch.is_pending, fetch.result, fetch.wrapped) = (false, Some((result, model.now)), None);

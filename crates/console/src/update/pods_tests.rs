@@ -144,7 +144,7 @@ fn switches_context() {
     assert_eq!(completions(&model, "ctx pu"), ["ctx prod-eu", "ctx prod-us"]);
     type_keys(&mut model, "prod-us");
     assert_eq!(enter(&mut model), [Effect::Switch("prod-us".to_owned())]);
-    update(&mut model, Msg::Joined(Generation(2), "prod-us".to_owned()));
+    update(&mut model, Msg::Connected(Generation(2), "prod-us".to_owned()));
     assert!(model.known.cluster.nodes.is_empty() && model.runs.is_empty());
     model.setup.demo = Some("demo: default".to_owned());
     type_keys(&mut model, ":ctx lab");

@@ -117,8 +117,8 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Follow(_)
         | Effect::Attach { .. }
         | Effect::Send { .. }
-        | Effect::KeepRollingUpdate
-        | Effect::RecallRollingUpdate(_)
+        | Effect::SaveUpdate
+        | Effect::LoadUpdate(_)
         | Effect::Probe(_)
         | Effect::Trace(_)
         | Effect::Quit => {}
@@ -146,7 +146,7 @@ fn only_reads(effect: &Effect) -> bool {
 }
 
 fn is_roll_effect(effect: &Effect) -> bool {
-    matches!(effect, Effect::KeepRollingUpdate | Effect::Notify(_))
+    matches!(effect, Effect::SaveUpdate | Effect::Notify(_))
 }
 
 fn perform(model: &mut Model, act: &Action) {
@@ -163,7 +163,7 @@ fn perform(model: &mut Model, act: &Action) {
             let boot_id = format!("boot-{}", model.now.0);
             let row = NodeRow { boot_id, ..samples::node(name) };
             let observation = Observation::Nodes(Delta::Upsert(row));
-            let effects = update(model, Msg::Seen(Generation(1), observation));
+            let effects = update(model, Msg::Observed(Generation(1), observation));
             let is_allowed = |effect| is_roll_effect(effect) || matches!(effect, &Effect::Fetch(_));
             assert!(effects.iter().all(is_allowed), "{effects:?}");
         }

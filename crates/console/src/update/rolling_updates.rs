@@ -10,16 +10,6 @@ use pitstop_domain::text::sanitize;
 use pitstop_domain::{
     Actor, Failure, Level, Notice, Observation, RollEnd, RollStage, RollingUpdate, TableKind,
 };
-use std::time::Duration;
-
-/// The minimum time between writes of the rolling update to disk.
-const SAVE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How often to re-evaluate a cluster in which nothing changes.
-const IDLE_REFRESH_INTERVAL: Duration = Duration::from_mins(2);
-
-/// The minimum time between evaluations of a large cluster.
-const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Evaluates the deferred changes if applying the observation would erase one of them.
 pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Vec<Effect> {
@@ -53,15 +43,7 @@ pub(super) fn needs_refresh_on_tick(model: &Model, observation: &Observation) ->
 
 /// Refreshes the rolling update, unless the last refresh was recent and the cluster is either idle or large.
 pub(super) fn refresh_if_due(model: &mut Model) -> Vec<Effect> {
-    let watch = &model.watch;
-    let is_idle =
-        watch.rolling_update.stage == RollStage::Idle && !watch.is_news && model.known.cluster.is_live();
-    let interval = match (is_idle, watch.rolling_update.is_batched(&model.known.cluster)) {
-        (true, _) => IDLE_REFRESH_INTERVAL,
-        (false, true) => BATCH_INTERVAL,
-        (false, false) => Duration::ZERO,
-    };
-    if model.now.since(watch.looked) < interval { Vec::new() } else { refresh(model) }
+    if model.watch.is_evaluation_due(&model.known.cluster, model.now) { refresh(model) } else { Vec::new() }
 }
 
 /// Updates the rolling update from the cached cluster state, then logs and announces any changes.
@@ -69,22 +51,7 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     if !model.known.cluster.was_listed(TableKind::Nodes) {
         return Vec::new();
     }
-    let mut rolling_update = std::mem::take(&mut model.watch.rolling_update);
-    if let Some(saved) = model.watch.earlier.take()
-        && saved.is_same_cluster(&model.known.cluster.nodes)
-    {
-        model.watch.logged = saved.timeline.next_index();
-        model.watch.kept = (saved.timeline.next_index(), model.now);
-        rolling_update.restore(*saved);
-    }
-    let before = rolling_update.began();
-    rolling_update.observe(model.now, &model.known.cluster);
-    // The first observation is deferred until the pods are listed, and must then be repeated promptly.
-    (model.watch.looked, model.watch.is_news) = (model.now, rolling_update.last_observed().is_none());
-    if rolling_update.began() != before {
-        (model.watch.logged, model.watch.kept) = (0, (0, model.watch.kept.1));
-    }
-    model.watch.rolling_update = rolling_update;
+    model.watch.evaluate(&model.known.cluster, model.now);
     log_timeline(model);
     announce(model)
 }
@@ -106,7 +73,7 @@ pub(super) fn handle_loaded(model: &mut Model, context: &str, saved: Box<Rolling
     }
     let is_newer = model.watch.rolling_update.began().is_none_or(|began| saved.began() < Some(began));
     if is_newer {
-        model.watch.earlier = Some(saved);
+        model.watch.to_restore = Some(saved);
     }
     refresh(model)
 }
@@ -117,8 +84,9 @@ fn log_timeline(model: &mut Model) {
         return;
     }
     let end = model.watch.rolling_update.timeline.next_index();
-    let lines: Vec<_> = model.watch.rolling_update.timeline.since(model.watch.logged).cloned().collect();
-    model.watch.logged = end;
+    let lines: Vec<_> =
+        model.watch.rolling_update.timeline.since(model.watch.logged_entries).cloned().collect();
+    model.watch.logged_entries = end;
     for line in lines {
         let level = match line.event {
             TimelineEvent::Blocked
@@ -157,7 +125,7 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     // If this console ran the roll, the run reports its own end.
     let is_own = due == RollAnnouncement::Ended && model.runs.iter().any(|run| run.roll.is_some());
     let is_noteworthy = due != RollAnnouncement::Nothing && !has_resumed && !ended_before_start && !is_own;
-    model.watch.is_called =
+    model.watch.shows_banner =
         due == RollAnnouncement::Stuck || is_noteworthy && model.focus != Pane::RollingUpdate;
     let cause = match (due, model.watch.rolling_update.stage) {
         (RollAnnouncement::Stuck, _) => Cause::NeedsYou,
@@ -171,25 +139,18 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     if model.live_runs().next().is_some() || !model.setup.notify_on.contains(&cause) {
         return Vec::new();
     }
-    let was_alerting = std::mem::replace(&mut model.watch.is_called, true);
-    let message = model.watch.banner(model.now).unwrap_or_default();
-    model.watch.is_called = was_alerting;
+    let message = model.watch.headline(model.now).unwrap_or_default();
     let text = redact(&sanitize(&format!("{}: {message}", model.setup.policy.context)));
     vec![Effect::Notify(Notice { cause, text })]
 }
 
-/// Persists the rolling update if its timeline has grown, at most once per `SAVE_INTERVAL`.
+/// Persists the rolling update if its timeline has grown.
 pub(super) fn save_if_due(model: &mut Model) -> Vec<Effect> {
-    let end = model.watch.rolling_update.timeline.next_index();
-    let (saved_end, saved_at) = model.watch.kept;
-    let is_due = end != saved_end
-        && model.now.since(saved_at) >= SAVE_INTERVAL
-        && model.watch.rolling_update.began().is_some();
-    if !is_due {
+    if !model.watch.is_save_due(model.now) {
         return Vec::new();
     }
-    model.watch.kept = (end, model.now);
-    vec![Effect::KeepRollingUpdate]
+    model.watch.mark_saved(model.now);
+    vec![Effect::SaveUpdate]
 }
 
 /// Keeps the inspection of the next nodes' pods current while an update lasts.

@@ -88,13 +88,13 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
 fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
     let Some(run) = model.run(event.op) else { return };
     match &event.change {
-        RunChange::StepStarted { step, .. } if !model.moved.contains_key(&event.op) => {
+        RunChange::StepStarted { step, .. } if !model.evicted_pods.contains_key(&event.op) => {
             let Some(view) = run.steps.get(*step).filter(|view| view.step.kind == StepKind::Drain) else {
                 return;
             };
             let nodes = view.step.node.as_ref().map_or(run.nodes.as_slice(), std::slice::from_ref);
             let moved = EvictedPods::capture(model, run, nodes);
-            model.moved.insert(event.op, moved);
+            model.evicted_pods.insert(event.op, moved);
         }
         RunChange::Finished { .. } => refresh_evicted_pods(model),
         _ => {}
@@ -102,10 +102,10 @@ fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
 }
 
 fn refresh_evicted_pods(model: &mut Model) {
-    let Model { runs, moved, known, .. } = model;
+    let Model { runs, evicted_pods, known, .. } = model;
     for run in runs.iter().filter(|run| run.state.is_terminal()) {
-        if let Some(moved) = moved.get_mut(&run.op) {
-            moved.refresh(&known.cluster);
+        if let Some(evicted_pods) = evicted_pods.get_mut(&run.op) {
+            evicted_pods.refresh(&known.cluster);
         }
     }
 }
@@ -113,7 +113,7 @@ fn refresh_evicted_pods(model: &mut Model) {
 /// Updates the state of evicted pods and blocked runs, and notifies about runs that need the user.
 pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     refresh_evicted_pods(model);
-    model.held = stalled::find_stalled_runs(model);
+    model.stalled_drains = stalled::find_stalled_runs(model);
     model.blocking_pdbs = blocks::blocking_pdbs(model);
     notices::notify_blocked(model)
 }

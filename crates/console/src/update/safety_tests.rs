@@ -132,7 +132,11 @@ fn multiple_marks_start_roll() {
 #[test]
 fn blocked_drain_notifies_once() {
     let mut model = draining();
-    assert_eq!((advance_secs(&mut model, 5), model.held.len()), (Vec::new(), 0), "team-b/web can be evicted");
+    assert_eq!(
+        (advance_secs(&mut model, 5), model.stalled_drains.len()),
+        (Vec::new(), 0),
+        "team-b/web can be evicted"
+    );
     remove_pod(&mut model, "team-b", "web");
     let notices = advance_secs(&mut model, 5);
     let [notice] = &notices[..] else { panic!("once: {notices:?}") };
@@ -155,7 +159,7 @@ fn blocked_drain_notifies_once() {
     assert_eq!(model.lists.budgets.selected.as_ref().map(ToString::to_string).as_deref(), Some("team-a/api"));
     remove_pod(&mut model, "team-a", "api");
     advance_secs(&mut model, 1);
-    assert!(model.held.is_empty());
+    assert!(model.stalled_drains.is_empty());
 }
 
 #[test]
@@ -174,7 +178,7 @@ fn drain_reports_problems_until_replacements_are_ready() {
     let name = pending.key.clone();
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(pending.into())]));
     advance_secs(&mut model, 1);
-    assert_eq!(model.moved.values().next().map(|moved| &moved.waiting[..]), Some(&[name][..]));
+    assert_eq!(model.evicted_pods.values().next().map(|moved| &moved.waiting[..]), Some(&[name][..]));
     for new in [pod("team-b", "web", 7, "cp-1"), pod("team-a", "api", 7, "cp-1")] {
         observe(&mut model, Observation::Pods(vec![Delta::Upsert(new.into())]));
     }
@@ -283,7 +287,7 @@ fn name_can_be_edited_and_pasted() {
 fn etcd_host_requires_typed_name() {
     let mut model = healthy();
     let hosts = Observation::EtcdHosts(["worker-2".into()].into());
-    update(&mut model, Msg::Seen(Generation(1), hosts));
+    update(&mut model, Msg::Observed(Generation(1), hosts));
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "D");
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::TypeName("worker-2".into()));

@@ -26,7 +26,7 @@ pub(super) fn enter(model: &mut Model) -> Vec<Effect> {
 }
 
 pub(super) fn observe(model: &mut Model, observation: Observation) -> Vec<Effect> {
-    update(model, Msg::Seen(Generation(1), observation))
+    update(model, Msg::Observed(Generation(1), observation))
 }
 
 pub(super) fn confirm_dialog(model: &Model) -> &crate::dialog::ConfirmDialog {
@@ -376,22 +376,22 @@ fn unfinished_run_alerts_until_viewed() {
     assert!(line.starts_with("Reboot of worker-2 in lab was interrupted"), "{line}");
     let mut model = samples::model();
     // Local unfinished runs are loaded before the console connects.
-    model.known.is_joined = false;
+    model.known.has_kubeconfig = false;
     update(&mut model, Msg::Unfinished(vec![unfinished]));
-    model.known.is_joined = true;
+    model.known.has_kubeconfig = true;
     update(&mut model, Msg::Tick(Stamp(NOW.0 + 60_000)));
     type_keys(&mut model, "2");
-    assert!(model.is_calling, "neither time nor another key dismisses it");
+    assert!(model.shows_unfinished_banner, "neither time nor another key dismisses it");
     type_keys(&mut model, "5");
     let page = Subject::Unfinished;
     assert!(matches!(model.dialog(), Some(Dialog::Page(shown)) if shown.subject == page));
     let facts = crate::page::facts(&model, &page);
     assert!(facts.iter().any(|fact| fact.text.contains("pitstop uncordon worker-2")), "{facts:?}");
-    assert!(!model.is_calling);
+    assert!(!model.shows_unfinished_banner);
     enter(&mut model);
-    model.is_calling = true;
+    model.shows_unfinished_banner = true;
     press(&mut model, Key::new(Code::Esc));
-    assert!(!model.is_calling && model.dialogs.is_empty());
+    assert!(!model.shows_unfinished_banner && model.dialogs.is_empty());
     type_keys(&mut model, ":orphans");
     enter(&mut model);
     assert!(matches!(model.dialog(), Some(Dialog::Page(_))));

@@ -114,7 +114,7 @@ fn lock_observation(renewed: i64, failure_note: Option<&str>) -> Observation {
     Observation::Lock(Some(LeaseRow {
         holder: "bob@there".into(),
         run: Some("reboot-cp-2".into()),
-        step: Some("drain".into()),
+        step: Some("drain".to_owned().into()),
         node: Some("cp-2".into()),
         since: Some(Stamp(NOW.0 - 300_000)),
         renewed: Some(Stamp(NOW.0 + renewed)),

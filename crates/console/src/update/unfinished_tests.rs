@@ -134,7 +134,7 @@ fn copies_report_of_open_run() {
 fn run_pane_key_reopens_page_without_open_run() {
     let mut model = with_unfinished_page(|_| {});
     press(&mut model, Key::new(Code::Esc));
-    assert!(model.dialogs.is_empty() && !model.is_calling);
+    assert!(model.dialogs.is_empty() && !model.shows_unfinished_banner);
     model.open = None;
     type_keys(&mut model, "5");
     assert!(matches!(model.dialog(), Some(Dialog::Page(_))));

@@ -202,7 +202,7 @@ impl Action<'_> {
     }
 
     fn is_stalled(self) -> bool {
-        self.model.open.is_some_and(|op| self.model.held.contains_key(&op))
+        self.model.open.is_some_and(|op| self.model.stalled_drains.contains_key(&op))
     }
 
     fn typical(self, view: &StepView) -> String {

@@ -110,7 +110,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banne
 }
 
 fn is_urgent(model: &Model, run: &RunView) -> bool {
-    matches!(run.state, RunState::Waiting | RunState::Failed) || model.held.contains_key(&run.op)
+    matches!(run.state, RunState::Waiting | RunState::Failed) || model.stalled_drains.contains_key(&run.op)
 }
 
 /// Returns the active run to show, preferring one that needs the user.
@@ -123,7 +123,7 @@ fn featured_run(model: &Model) -> Option<&RunView> {
 /// Builds the banner for unfinished runs until it is viewed or dismissed. A run that needs the user takes precedence.
 fn unfinished_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     let mut open = model.known.unfinished.iter().filter(|earlier_run| !earlier_run.is_reverted());
-    let first = open.next().filter(|_| model.is_calling)?;
+    let first = open.next().filter(|_| model.shows_unfinished_banner)?;
     if featured_run(model).is_some_and(|run| is_urgent(model, run)) {
         return None;
     }
@@ -199,7 +199,7 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
     if let Some(text) = describe_stop(run).filter(|_| run.state == RunState::Running) {
         return Some(Banner::new(Tone::Warn, format!("{} {subject}: {text}", badge.glyph), Vec::new()));
     }
-    if run.state == RunState::Running && model.held.contains_key(&run.op) {
+    if run.state == RunState::Running && model.stalled_drains.contains_key(&run.op) {
         return Some(blocked_banner(style, model, run, &subject));
     }
     if let Some(banner) = roll_banner(style, model, run) {
@@ -267,7 +267,7 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
             Vec::new(),
         );
     }
-    let held = model.held.get(&run.op);
+    let held = model.stalled_drains.get(&run.op);
     let text = format!(
         "{} {subject}: {}",
         style.glyphs.waiting,

@@ -84,8 +84,8 @@ fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Li
     facts.extend((!has_etcd).then(|| quorum_item(style, model)));
     facts.extend(rolling_update_item(style, model));
     // Omit unfinished runs while the banner shows them.
-    let unfinished =
-        Some(model.known.unfinished.len()).filter(|unfinished| *unfinished > 0 && !model.is_calling);
+    let unfinished = Some(model.known.unfinished.len())
+        .filter(|unfinished| *unfinished > 0 && !model.shows_unfinished_banner);
     facts.extend(unfinished.map(|unfinished| {
         let key = if model.open_run().is_some() { ":interrupted" } else { "5" };
         style.line(Tone::Warn, format!("{}: {key} open", pluralize(unfinished, "interrupted run")))
@@ -185,7 +185,7 @@ fn describe_position(run: &RunView) -> Option<String> {
 }
 
 fn ssh_prompt_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
-    let count = model.known.questions.len();
+    let count = model.known.ssh_prompts.len();
     (count > 0).then(|| style.line(Tone::Warn, format!("{} SSH prompt: a", style.glyphs.warn)))
 }
 
@@ -207,7 +207,7 @@ fn rolling_update_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>
 fn run_items<'a>(style: &FrameStyle, model: &Model, shown: Option<OpId>) -> Vec<Line<'a>> {
     let mut active: Vec<&RunView> = model.live_runs().filter(|run| Some(run.op) != shown).collect();
     let needs_input = |run: &RunView| matches!(run.state, RunState::Waiting | RunState::Failed);
-    active.sort_by_key(|run| !(needs_input(run) || model.held.contains_key(&run.op)));
+    active.sort_by_key(|run| !(needs_input(run) || model.stalled_drains.contains_key(&run.op)));
     let mut lines: Vec<Line<'a>> = active.into_iter().map(|run| run_item(style, model, run)).collect();
     lines.extend(model.starting.values().map(|request| {
         let node = request.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();

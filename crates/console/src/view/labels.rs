@@ -80,7 +80,7 @@ pub fn run_badge(style: &FrameStyle, model: &Model, view: &RunView) -> StatusBad
         return StatusBadge::new(style.glyphs.unknown, contact.label(), Tone::Unknown);
     }
     match view.state {
-        RunState::Running if model.held.contains_key(&view.op) => {
+        RunState::Running if model.stalled_drains.contains_key(&view.op) => {
             StatusBadge::new(style.glyphs.waiting, "blocked", Tone::Warn)
         }
         RunState::Done if !crate::outcome::summarize_run(model, view).problems.is_empty() => {

@@ -132,7 +132,11 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     let mut badge = labels::run_badge(style, model, run);
     let contact = run.contact.as_ref().filter(|_| run.ended.is_none());
     let is_stale = contact.is_some_and(Contact::is_stale);
-    if run.automatic && run.state == RunState::Running && !model.held.contains_key(&run.op) && !is_stale {
+    if run.automatic
+        && run.state == RunState::Running
+        && !model.stalled_drains.contains_key(&run.op)
+        && !is_stale
+    {
         badge.label = match &run.window {
             _ if run.paused_by.is_some() => "pausing".to_owned(),
             _ if run.brake().is_some() => "held".to_owned(),
@@ -161,9 +165,9 @@ fn progress_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width
     if run.keeps_surge() && run.state == RunState::Running {
         return style.line(Tone::Text, "lasts until the update has passed these pods; 6 shows the update");
     }
-    let estimate = model.known.past.typical.of_run(run, model.now);
+    let estimate = model.known.history.typical.of_run(run, model.now);
     let condition = match run.state {
-        _ if model.held.contains_key(&run.op) => " once unblocked",
+        _ if model.stalled_drains.contains_key(&run.op) => " once unblocked",
         RunState::Failed => " after a retry",
         _ => "",
     };

@@ -56,7 +56,7 @@ pub fn stale_label(model: &Model, source: Source) -> Option<String> {
 /// Explains why a source provides no data. Returns `None` if the source is live or has not reported yet.
 pub fn unavailable_message(model: &Model, source: Source) -> Option<(Tone, String)> {
     match model.known.sources.get(&source)? {
-        Liveness::Absent(reason) => Some((Tone::Muted, format!("unavailable: {reason}"))),
+        Liveness::Absent(reason) => Some((Tone::Muted, format!("unavailable: {}", reason.as_str()))),
         Liveness::Connecting => Some((Tone::Unknown, "connecting".to_owned())),
         Liveness::Live(_) => None,
         Liveness::Failing { report, .. } => Some((Tone::Bad, report.to_line())),

@@ -142,7 +142,7 @@ fn pending_replacements<'a>(
     max_width: usize,
 ) -> Vec<Line<'a>> {
     let pods = model.known.cluster.pods().rows();
-    let waiting = model.moved.get(&run.op).into_iter().flat_map(|moved| &moved.waiting);
+    let waiting = model.evicted_pods.get(&run.op).into_iter().flat_map(|moved| &moved.waiting);
     let pod_lines = |pod: &PodRow| {
         let reason = pod.waiting.as_deref().unwrap_or(crate::panes::pods::pod_status(pod).1);
         let mut lines = labeled_lines(style, Tone::Text, &format!("  {}: ", pod.key), reason, max_width);

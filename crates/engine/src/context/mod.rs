@@ -176,7 +176,9 @@ impl RunContext {
             return;
         };
         if let Some(text) = copier.copy(self.renewer().as_deref(), is_required).boxed().await {
-            self.events.emit(RunChange::Noted { step, text, warn: true, is_output: false }).await;
+            self.events
+                .emit(RunChange::Noted { step, text, warn: true, is_output: false, topic: None })
+                .await;
         }
         if let Some(text) = copier.take_deletions() {
             self.events.note(step, text).await;

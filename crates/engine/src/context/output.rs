@@ -80,7 +80,7 @@ impl OutputLog<'_> {
         let text = format!("{}{line}", self.prefix);
         ctx.shared
             .events
-            .emit(RunChange::Noted { step: ctx.index, text, warn: false, is_output: true })
+            .emit(RunChange::Noted { step: ctx.index, text, warn: false, is_output: true, topic: None })
             .await;
     }
 }

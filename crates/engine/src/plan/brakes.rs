@@ -3,6 +3,7 @@
 use crate::plan::prepare::Caller;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
+use pitstop_domain::lock::LockStep;
 use pitstop_domain::roll::brakes::{Pause, include_command, skew_reason};
 use pitstop_domain::text::abbreviate;
 use pitstop_domain::{Failure, FailureKind, Kind, LockChoice, NodeName, NodeRow, Plan, Roll, RollGroup};
@@ -10,8 +11,6 @@ use pitstop_domain::{LeaseRow, Permit, RunId};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The start of the step that the lock shows while a roll reads approvals from it. The node's name follows.
-pub(crate) const AWAITING_APPROVAL: &str = "awaiting approval of ";
 /// How long a waiting roll may take to act on an approval.
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -21,9 +20,14 @@ pub async fn find_pause(backends: &Backends) -> Result<Option<Pause>, Failure> {
 }
 
 fn awaited_approval(lock: LeaseRow) -> Option<(RunId, NodeName)> {
-    let node =
-        lock.step.as_deref().filter(|_| lock.failure_note.is_none())?.strip_prefix(AWAITING_APPROVAL)?;
-    Some((lock.run.clone()?, node.into()))
+    // The lock of a failed run keeps its last step, but nothing reads an approval anymore.
+    if lock.failure_note.is_some() {
+        return None;
+    }
+    match lock.step? {
+        LockStep::AwaitingApproval(node) => Some((lock.run?, node)),
+        LockStep::Other(_) => None,
+    }
 }
 
 /// Returns the run whose ID starts with `id` and the node that it wants approved, if the lock shows such a wait.

@@ -120,7 +120,8 @@ impl Publisher {
                 Err(failure) if failure.kind == FailureKind::Forbidden => {
                     let text =
                         format!("this run cannot be followed live or controlled: {}", failure.to_line());
-                    let change = RunChange::Noted { step: 0, text, warn: true, is_output: false };
+                    let change =
+                        RunChange::Noted { step: 0, text, warn: true, is_output: false, topic: None };
                     return drop(
                         events.send(RunEvent { op: OpId(1), run: self.run, at: now(), change }).await,
                     );

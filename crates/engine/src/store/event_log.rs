@@ -3,6 +3,7 @@
 use crate::store::journal::{Journal, JournalLine};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
+use pitstop_domain::run::note::NoteTopic;
 use pitstop_domain::{
     Failure, OpId, Progress, RollView, RunChange, RunEvent, RunId, RunView, StepKind, StepView,
 };
@@ -55,12 +56,19 @@ impl EventLog {
 
     /// Adds an informational message about `step` to the run's log.
     pub async fn note(&self, step: usize, text: impl Into<String>) {
-        self.emit(RunChange::Noted { step, text: text.into(), warn: false, is_output: false }).await;
+        self.emit(RunChange::Noted { step, text: text.into(), warn: false, is_output: false, topic: None })
+            .await;
+    }
+
+    /// Like [`note`](Self::note), for a message that a front end must be able to recognize.
+    pub async fn note_about(&self, step: usize, topic: NoteTopic, text: String) {
+        self.emit(RunChange::Noted { step, text, warn: false, is_output: false, topic: Some(topic) }).await;
     }
 
     /// Adds a warning about `step` to the run's log.
     pub async fn warn(&self, step: usize, text: impl Into<String>) {
-        self.emit(RunChange::Noted { step, text: text.into(), warn: true, is_output: false }).await;
+        self.emit(RunChange::Noted { step, text: text.into(), warn: true, is_output: false, topic: None })
+            .await;
     }
 
     /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes it.

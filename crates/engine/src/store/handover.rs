@@ -88,7 +88,7 @@ async fn wait_for_holder(
     let (mut unchanged_since, mut reported) = (Instant::now(), None);
     loop {
         if reported.as_ref() != Some(&lock.step) {
-            let step = lock.step.as_deref().unwrap_or("unknown");
+            let step = lock.step.clone().map_or_else(|| "unknown".to_owned(), String::from);
             notify(format!("waiting for {} to stop the run after its current step: {step}", lock.holder));
             reported = Some(lock.step.clone());
         }

@@ -7,6 +7,7 @@ use super::progress::{elapsed, node_run, running_steps, step_label};
 use crate::commands::headless::status::{Line, Mark};
 use crate::commands::headless::summary::remedy_command;
 use crate::commands::headless::text::{capitalize, check_label, split_clauses};
+use crate::domain::run::note::NoteTopic;
 use crate::domain::run::phase::{RunPhase, describe_activity};
 use crate::domain::run::text::{LogEntry, log_entries};
 use crate::domain::run::{BudgetWait, RunResult, SkipReason};
@@ -27,6 +28,14 @@ const WARNING_DELAY: Duration = Duration::from_secs(2);
 const MAX_OUTPUT_LINES: usize = 10;
 const MAX_NAMED_PODS: usize = 3;
 
+#[derive(Debug)]
+struct Warning {
+    at: Stamp,
+    step: usize,
+    text: String,
+    topic: Option<NoteTopic>,
+}
+
 /// Converts the events of a run, and of its node runs, to lines.
 #[derive(Debug, Default)]
 pub(super) struct ActionFormatter {
@@ -37,10 +46,12 @@ pub(super) struct ActionFormatter {
     notes: Vec<String>,
     /// The warnings that the current step has printed.
     warned: BTreeSet<String>,
-    /// The drain's warnings that are being held back, with their time and step.
-    delayed: Vec<(Stamp, usize, String)>,
-    /// The names of the pods that have waited for a PDB in the current step.
-    waiting_pods: BTreeSet<String>,
+    /// The drain's warnings that are being held back.
+    delayed: Vec<Warning>,
+    /// The pods that have waited for a PDB in the current step.
+    waiting_pods: BTreeSet<PodKey>,
+    /// For each pod without a controller, the message that shows where its manifest was saved.
+    manifests: BTreeMap<PodKey, String>,
     /// When each PDB started to delay the drain, or `None` once it has been reported.
     budgets: BTreeMap<BudgetKey, Option<Stamp>>,
     degraded_probes: BTreeSet<String>,
@@ -72,10 +83,14 @@ impl ActionFormatter {
                 lines
             }
             RunChange::Progressed { progress, .. } => {
-                self.waiting_pods.extend(progress.waits.iter().map(|wait| wait.pod.name.to_string()));
+                self.waiting_pods.extend(progress.waits.iter().map(|wait| wait.pod.clone()));
                 self.blocked_lines(run, event.at)
             }
-            RunChange::Noted { step, text, warn, .. } => self.note(run, *step, text, *warn, event.at),
+            RunChange::Noted { step, text, warn: false, topic, .. } => {
+                self.note(run, *step, text, topic.as_ref())
+            }
+            RunChange::Noted { step, text, warn: true, topic, .. } => self
+                .warn(run, Warning { at: event.at, step: *step, text: text.clone(), topic: topic.clone() }),
             RunChange::GateRead { step, gate } => {
                 let Verdict::Accepted(reason) = &gate.verdict else { return Vec::new() };
                 let name = check_label(&gate.name);
@@ -84,12 +99,9 @@ impl ActionFormatter {
                 is_new.then(|| Line::new(Mark::Warning, &step_label(run, *step), text)).into_iter().collect()
             }
             RunChange::Deleted { step, pods } => {
-                // The first message about each pod shows where its manifest was saved.
-                let note = |pod: &PodKey| {
-                    self.notes.iter().find(|note| note.starts_with(&format!("{pod} "))).cloned()
-                };
+                let details = pods.iter().filter_map(|pod| self.manifests.remove(pod)).collect();
                 let line = Line::new(Mark::Warning, &step_label(run, *step), describe_deleted_pods(pods));
-                vec![Line { details: pods.iter().filter_map(note).collect(), ..line }]
+                vec![Line { details, ..line }]
             }
             RunChange::Probed { probes } => {
                 probes.iter().filter_map(|probe| self.probe_line(probe)).collect()
@@ -151,36 +163,45 @@ impl ActionFormatter {
         step.map(|_| Line::new(Mark::Running, &step_label(run, index), "started")).into_iter().collect()
     }
 
-    fn note(&mut self, run: &RunView, index: usize, text: &str, is_warning: bool, at: Stamp) -> Vec<Line> {
-        let step = run.steps.get(index).map(|view| &view.step);
-        // A manual replacement needs the command that joins the new machine.
-        let is_instruction = step.is_some_and(|step| {
-            step.kind == StepKind::Inspect || step.kind == StepKind::Provision && text.contains(&step.command)
-        });
-        if is_instruction && !is_warning {
+    fn note(&mut self, run: &RunView, index: usize, text: &str, topic: Option<&NoteTopic>) -> Vec<Line> {
+        if topic == Some(&NoteTopic::Instruction) || is_step(run, index, StepKind::Inspect) {
             return vec![Line::new(Mark::Info, &step_label(run, index), text)];
         }
-        if !is_warning {
-            self.notes.push(text.to_owned());
-        } else if self.warned.insert(text.to_owned()) {
-            if step.is_none_or(|step| step.kind != StepKind::Drain) {
-                return vec![Line::new(Mark::Warning, &step_label(run, index), text)];
-            }
-            self.delayed.push((at, index, text.to_owned()));
+        if let Some(NoteTopic::SavedManifest(pod)) = topic {
+            self.manifests.insert(pod.clone(), text.to_owned());
         }
+        self.notes.push(text.to_owned());
         Vec::new()
+    }
+
+    fn warn(&mut self, run: &RunView, warning: Warning) -> Vec<Line> {
+        let is_new = self.warned.insert(warning.text.clone());
+        if !is_new {
+            return Vec::new();
+        }
+        if is_step(run, warning.step, StepKind::Drain) {
+            self.delayed.push(warning);
+            return Vec::new();
+        }
+        vec![Line::new(Mark::Warning, &step_label(run, warning.step), warning.text)]
     }
 
     /// Returns the held-back warnings that are due at `now`, or all of them. A rejected eviction is dropped if the pod
     /// waits for a PDB, because `blocked_lines` reports those.
     fn release_warnings(&mut self, run: &RunView, now: Option<Stamp>) -> Vec<Line> {
-        let due =
-            self.delayed.extract_if(.., |(at, ..)| now.is_none_or(|now| now.since(*at) >= WARNING_DELAY));
-        let is_about_wait =
-            |text: &str| text.split('"').nth(1).is_some_and(|pod| self.waiting_pods.contains(pod));
-        due.filter(|(_, _, text)| !is_about_wait(text))
-            .map(|(_, index, text)| Line::new(Mark::Warning, &step_label(run, index), text))
-            .collect()
+        let mut lines = Vec::new();
+        for warning in self
+            .delayed
+            .extract_if(.., |warning| now.is_none_or(|now| now.since(warning.at) >= WARNING_DELAY))
+        {
+            if let Some(NoteTopic::Refusal(pod)) = &warning.topic
+                && self.waiting_pods.contains(pod)
+            {
+                continue;
+            }
+            lines.push(Line::new(Mark::Warning, &step_label(run, warning.step), warning.text));
+        }
+        lines
     }
 
     /// Reports each PDB that blocks the drain once, with its pods and the command that lists the remedies.
@@ -267,6 +288,10 @@ impl ActionFormatter {
         let took = Some(elapsed(run, index, at)).filter(|_| !matches!(outcome, Outcome::Skipped(_)));
         Some(Line { details: rows.collect(), took, ..line })
     }
+}
+
+fn is_step(run: &RunView, index: usize, kind: StepKind) -> bool {
+    run.steps.get(index).is_some_and(|view| view.step.kind == kind)
 }
 
 /// Returns whether a step gets a line when it succeeds.

@@ -38,7 +38,12 @@ impl Harness {
     }
 
     fn note(&mut self, text: &str, warn: bool) -> String {
-        self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn, is_output: false })
+        self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn, is_output: false, topic: None })
+    }
+
+    fn refuse(&mut self, name: &str, text: &str) -> String {
+        let topic = Some(NoteTopic::Refusal(pod(name)));
+        self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn: true, is_output: false, topic })
     }
 
     fn end(&mut self, outcome: Outcome) -> String {
@@ -80,8 +85,8 @@ fn blocked_pod_is_reported_once_with_its_pdb_and_remedy() {
 #[test]
 fn routine_wait_is_reported_only_if_it_lasts() {
     let mut harness = Harness::new(StepKind::Drain);
-    assert_eq!(harness.note("error when evicting pods/\"web-1\" -n \"shop\": PDB", true), "");
-    assert_eq!(harness.note("error when evicting pods/\"web-10\" -n \"shop\": webhook", true), "");
+    assert_eq!(harness.refuse("web-1", "PDB"), "");
+    assert_eq!(harness.refuse("web-10", "webhook"), "");
     assert_eq!(harness.wait_for_budget(Waiting::Helps), "");
     let output = harness.due(5);
     assert!(output.contains("webhook") && !output.contains("PDB"), "{output}");

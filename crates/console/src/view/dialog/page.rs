@@ -34,7 +34,7 @@ pub fn draw_page(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     style.draw_line(buf, hints, hint_line(style, &model.page.search, subject));
     style.add_click_target(hints, MouseTarget::Key(Key::new(Code::Esc)));
 
-    let (visible, total) = if *subject == Subject::Runs && !model.known.past.runs.is_empty() {
+    let (visible, total) = if *subject == Subject::Runs && !model.known.history.runs.is_empty() {
         draw_runs(style, model, buf, body)
     } else {
         (draw_text(style, buf, body, &rows, dialog.scroll, &model.page.search), rows.len())
@@ -86,7 +86,7 @@ fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) ->
         style.draw_line(buf, area, style.line(Tone::Muted, NO_MATCH));
         return (0..0, 0);
     }
-    let blockers = &model.known.past.blockers;
+    let blockers = &model.known.history.blockers;
     let (area, bottom) = layout::split_bottom(area, (!blockers.is_empty()).into());
     let ranking = pitstop_domain::text::join(blockers.iter().map(|total| total.describe()), ", ");
     style.draw_line(buf, bottom, style.line(Tone::Warn, format!("Most blocking PDBs: {ranking}")));

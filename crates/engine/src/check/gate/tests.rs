@@ -319,7 +319,7 @@ fn foreign_lock_fails_check_and_own_lock_passes() {
     let lease = LeaseRow {
         holder: "bob@laptop".into(),
         run: Some("r9".into()),
-        step: Some("drain".into()),
+        step: Some("drain".to_owned().into()),
         node: None,
         since: None,
         renewed: Some(NOW),

@@ -234,7 +234,10 @@ impl Driver {
     /// Rejects a command with a warning and re-emits the current state, so that the front end prompts again.
     pub(crate) async fn reject(&mut self, index: usize, text: String) {
         self.commands.refuse(&text);
-        self.shared.events.emit(RunChange::Noted { step: index, text, warn: true, is_output: false }).await;
+        self.shared
+            .events
+            .emit(RunChange::Noted { step: index, text, warn: true, is_output: false, topic: None })
+            .await;
         if let Some((state, _)) = self.state.take() {
             self.set_state(state).await;
         }

@@ -40,14 +40,19 @@ pub(super) async fn complete_handover(shared: &RunContext, step: usize) {
     let resume = crate::cmd!("pitstop runs resume {}", shared.run);
     let change = match Box::pin(copier.copy(shared.renewer().as_deref(), true)).await {
         // The runner reports who continues: its Job's next pod, or a person.
-        None if shared.attendance.is_job() => {
-            RunChange::Noted { step, text: "handed over".to_owned(), warn: false, is_output: false }
-        }
+        None if shared.attendance.is_job() => RunChange::Noted {
+            step,
+            text: "handed over".to_owned(),
+            warn: false,
+            is_output: false,
+            topic: None,
+        },
         None => RunChange::Noted {
             step,
             text: format!("handed over; to resume it, run: {resume}"),
             warn: false,
             is_output: false,
+            topic: None,
         },
         Some(reason) => Hold::HandoverFailed(reason).at(step),
     };

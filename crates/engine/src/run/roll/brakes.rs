@@ -4,9 +4,10 @@
 
 use super::Roll;
 use super::schedule::{MIN_POLL_INTERVAL, Scheduling};
-use crate::plan::brakes::{AWAITING_APPROVAL, describe_unreadable, find_pause};
+use crate::plan::brakes::{describe_unreadable, find_pause};
 use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
+use pitstop_domain::lock::LockStep;
 use pitstop_domain::roll::Wait;
 use pitstop_domain::roll::brakes::{APPROVE_ANNOTATION, EXCLUDE_LABEL, approve_command};
 use pitstop_domain::run::policy::{Effect, effect};
@@ -137,7 +138,7 @@ impl Roll<'_> {
         let reads_lease =
             self.shared.attendance.is_unattended() && self.shared.renewer().is_some() && !is_stopped;
         if reads_lease {
-            self.show_on_lock(&format!("{AWAITING_APPROVAL}{node}"));
+            self.show_on_lock(&LockStep::AwaitingApproval(node.clone()).to_string());
             if self.take_approval(step, &node, was_requested).await {
                 self.runs.confirmed = (!self.driver.control.is_automatic()).then_some(step);
                 self.runs.brakes.approved = Some(step);

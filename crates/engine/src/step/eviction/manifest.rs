@@ -2,6 +2,7 @@
 
 use crate::context::StepContext;
 use pitstop_backend::Error;
+use pitstop_domain::run::note::NoteTopic;
 use pitstop_domain::{Failure, FailureKind, PodKey, cmd};
 use std::fs::{OpenOptions, create_dir_all};
 use std::io::{ErrorKind, Write};
@@ -27,7 +28,8 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
     let create = cmd!("kubectl create -f {}", file.display());
     match saved {
         Ok(missing) if missing.is_empty() => {
-            ctx.note(format!("{key} will not be recreated; to recreate it, run {create}")).await;
+            let text = format!("{key} will not be recreated; to recreate it, run {create}");
+            ctx.shared.events.note_about(ctx.index, NoteTopic::SavedManifest(key.clone()), text).await;
         }
         Ok(missing) => {
             let missing = missing.join(", ");

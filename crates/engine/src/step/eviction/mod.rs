@@ -15,6 +15,7 @@ mod estimate;
 mod feeds;
 mod freshness;
 mod ledger;
+mod log_message;
 mod manifest;
 mod node_drain;
 mod nodes;

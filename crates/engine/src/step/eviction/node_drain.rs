@@ -2,6 +2,7 @@
 //! them. It does no I/O.
 
 use super::ledger::{EvictionDecision, Ledger, Wait};
+use super::log_message::LogMessage;
 use super::pod_drain::{EvictionState, Obstacle, PodDrain, PodHost};
 use super::replacement::{RemovedPod, Replacements};
 use super::response::{
@@ -36,9 +37,6 @@ pub(super) enum DrainAction {
     PauseUntil(Instant),
     Stop(Failure),
 }
-
-/// A log message and whether it is a warning.
-pub(super) type LogMessage = (String, bool);
 
 /// The drain state of one node.
 #[derive(Debug)]
@@ -156,11 +154,15 @@ impl NodeDrain {
         }
         if self.is_listed && !matches!(class, PodClass::Skip(_)) {
             if let Some((reason, is_expected)) = self.late_arrival_reason(row, &class) {
-                self.log.push((format!("{} {reason}", row.key), !is_expected));
+                let text = format!("{} {reason}", row.key);
+                self.log.push(LogMessage { text, is_warning: !is_expected, topic: None });
                 self.late_arrivals.insert(row.key.clone(), (reason, is_expected));
                 return;
             }
-            self.log.push((format!("{} appeared on {} after the drain started", row.key, self.node), false));
+            self.log.push(LogMessage::info(format!(
+                "{} appeared on {} after the drain started",
+                row.key, self.node
+            )));
         }
         if !matches!(class, PodClass::Skip(_)) {
             self.names.insert((row.key.namespace.clone(), row.key.name.clone()));
@@ -201,7 +203,7 @@ impl NodeDrain {
             self.stop_times.record(&entry.row, now.saturating_duration_since(since));
         }
         let verb = if self.options.disable_eviction { "deleted" } else { "evicted" };
-        self.log.push((format!("pod/{} {verb} (namespace {})", key.name, key.namespace), false));
+        self.log.push(LogMessage::info(format!("pod/{} {verb} (namespace {})", key.name, key.namespace)));
         self.reset_wave_timer(now);
         self.newly_moved.push(key.uid.clone().into());
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
@@ -220,7 +222,7 @@ impl NodeDrain {
     pub(super) fn skip_pod(&mut self, key: &PodKey) {
         if let Some(entry) = self.pods.get_mut(key) {
             entry.class = skipped_class();
-            self.log.push((format!("{key} skipped by user"), true));
+            self.log.push(LogMessage::warning(format!("{key} skipped by user")));
         }
         self.skipped.insert(key.clone());
     }
@@ -245,7 +247,7 @@ impl NodeDrain {
                 && let Some(reason) = entry.stuck_reason(&self.host, now)
             {
                 entry.is_stuck_reported = true;
-                self.log.push((format!("{key} is stuck: {reason}"), true));
+                self.log.push(LogMessage::warning(format!("{key} is stuck: {reason}")));
             }
         }
     }
@@ -370,7 +372,7 @@ impl NodeDrain {
         let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
         // Refused pods are retried repeatedly, so log only the first attempt.
         let first = ready.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| entry.tries == 0));
-        self.log.extend(first.map(|key| (format!("{verb} pod {key}"), false)));
+        self.log.extend(first.map(|key| LogMessage::info(format!("{verb} pod {key}"))));
         ready
     }
 
@@ -419,7 +421,8 @@ impl NodeDrain {
             self.wave = next.map(|wave| (wave, now));
         }
         for description in bypassed {
-            self.log.push((format!("evicting later pods without waiting for {description}"), true));
+            self.log
+                .push(LogMessage::warning(format!("evicting later pods without waiting for {description}")));
         }
     }
 
@@ -480,7 +483,7 @@ impl NodeDrain {
         };
         if tries == 0 {
             let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
-            self.log.push((format_refusal(verb, key, error, &entry.state, now), true));
+            self.log.push(LogMessage::refusal(key, format_refusal(verb, key, error, &entry.state, now)));
         }
         response
     }

@@ -380,12 +380,8 @@ impl<'a> Drain<'a> {
             self.ctx.shared.events.emit(RunChange::Deleted { step: self.ctx.index, pods }).await;
         }
         let messages: Vec<_> = self.drains.iter_mut().flat_map(|drain| drain.log.drain(..)).collect();
-        for (text, warn) in messages {
-            self.ctx
-                .shared
-                .events
-                .emit(RunChange::Noted { step: self.ctx.index, text, warn, is_output: false })
-                .await;
+        for message in messages {
+            self.ctx.shared.events.emit(message.into_change(self.ctx.index)).await;
         }
     }
 

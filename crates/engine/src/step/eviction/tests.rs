@@ -81,7 +81,7 @@ impl Fixture {
     }
 
     fn take_log(&mut self) -> String {
-        self.drain.log.drain(..).map(|(text, _)| text).collect::<Vec<_>>().join("\n")
+        self.drain.log.drain(..).map(|message| message.text).collect::<Vec<_>>().join("\n")
     }
 }
 

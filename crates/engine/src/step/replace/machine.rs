@@ -10,6 +10,7 @@ use crate::store::checkpoint::{Checkpoint, LostNode};
 use pitstop_domain::etcd::discovery::Distribution;
 use pitstop_domain::plan::SHORT_TIMEOUT;
 use pitstop_domain::restore::{join_commands, join_credential_commands};
+use pitstop_domain::run::note::NoteTopic;
 use pitstop_domain::time::format_duration;
 use pitstop_domain::{Change, NodeName, NodeRow, Outcome, Step, StepKind, cmd};
 use tokio::time::Instant;
@@ -76,7 +77,8 @@ pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
         ctx.mark_request_sent().await;
         let message = manual_instructions(node, &lost);
         ctx.warn(message.clone()).await;
-        ctx.note(format!("to join it, run: {}", ctx.step.command)).await;
+        let text = format!("to join it, run: {}", ctx.step.command);
+        ctx.shared.events.note_about(ctx.index, NoteTopic::Instruction, text).await;
         return Ok(Outcome::Done(message));
     };
     ensure_no_interrupted_command(ctx, "the provisioning command")?;

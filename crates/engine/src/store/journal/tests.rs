@@ -175,7 +175,13 @@ fn copy_removes_secrets_and_preserves_run() {
     let journal = started_journal(dir.path());
     let note = |text: String| {
         journal
-            .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
+            .write_event(&event(RunChange::Noted {
+                step: 0,
+                text,
+                warn: false,
+                is_output: false,
+                topic: None,
+            }))
             .unwrap();
     };
     note(format!("password={} and Authorization: Bearer {}", PLANTED[0], PLANTED[1]));
@@ -207,7 +213,13 @@ fn pack_drops_timeline_before_failing_on_size() {
     for number in 0..2000_u32 {
         let text = format!("{:x}", number.wrapping_mul(2_654_435_761));
         journal
-            .write_event(&event(RunChange::Noted { step: 0, text, warn: false, is_output: false }))
+            .write_event(&event(RunChange::Noted {
+                step: 0,
+                text,
+                warn: false,
+                is_output: false,
+                topic: None,
+            }))
             .unwrap();
     }
     let mut packer = JournalPacker::new(dir.path(), &"r1".into());
