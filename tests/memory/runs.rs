@@ -40,28 +40,34 @@ async fn ignores_confirmation_for_another_step() {
 
 #[tokio::test(start_paused = true)]
 async fn automatic_mode_stops_on_warning() {
-    let env = TestEnv::new("tight-budgets");
+    // The PDB is the only finding. It makes the forecast warn, not fail, because a remedy can resolve it.
+    let env = TestEnv::new(
+        r#"
+        [[workload]]
+        kind = "Deployment"
+        namespace = "shop"
+        name = "ledger"
+        replicas = 3
+        budget = { max_unavailable = 0 }
+        "#,
+    );
     let pods = env.backends.cluster.list_pods().await.expect("pods");
     let pod = pods.all().find(|pod| pod.key.name.starts_with("ledger")).expect("a blocked pod");
     let node = pod.node.clone().expect("placed");
     let mut driver = start(&env.backends, Kind::Reboot, node.as_str(), true).await;
-    loop {
-        let event = driver.next_event().await.expect("an event");
-        match event.change {
-            RunChange::State { state: RunState::Waiting, automatic } => {
-                assert!(!automatic);
-                assert_eq!(driver.current_step(), StepKind::Cordon);
-                assert!(matches!(driver.outcome(StepKind::Predict), Outcome::Warned(_)));
-                break;
-            }
-            // A pod that cannot be evicted at all fails the prediction step, which also counts as stopping.
-            RunChange::State { state: RunState::Failed, .. } => {
-                assert_eq!(driver.current_step(), StepKind::Predict);
-                break;
-            }
-            _ => {}
-        }
-    }
+
+    let stop = driver
+        .wait_until(|change| {
+            matches!(change, RunChange::State { state: RunState::Waiting | RunState::Failed, .. })
+        })
+        .await;
+    assert_eq!(stop.change, RunChange::State { state: RunState::Waiting, automatic: false });
+    assert!(matches!(driver.outcome(StepKind::Predict), Outcome::Warned(_)));
+
+    driver.follow_for(Duration::from_mins(5)).await;
+    assert_eq!(driver.view().state, RunState::Waiting);
+    let stored = env.sim.store().get(&NODES, "", node.as_str()).expect("the node");
+    assert_ne!(stored["spec"]["unschedulable"], true);
     assert!(env.sim.store().audit_log().iter().all(|line| !line.path.ends_with("/eviction")));
 }
 
