@@ -9,6 +9,8 @@ pub mod config;
 pub mod logging;
 pub mod panic;
 pub mod setup;
+#[cfg(test)]
+mod tests;
 pub mod tui;
 
 pub use pitstop_backend as backend;
@@ -18,6 +20,3 @@ pub use pitstop_domain::cmd;
 pub use pitstop_engine as engine;
 pub use pitstop_etcd_api as proto;
 pub use pitstop_sim as sim;
-
-#[cfg(test)]
-mod released_tests;

@@ -158,7 +158,7 @@ impl Error {
 }
 
 /// Turns a [`FailureKind::NotFound`] error into `Ok(None)`.
-pub(super) fn ignore_not_found<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn ignore_not_found<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind == FailureKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -166,7 +166,7 @@ pub(super) fn ignore_not_found<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 /// Awaits `work`, or drops it and fails with [`FailureKind::Cancelled`] once `cancel` is cancelled.
-pub(super) async fn cancellable<T>(
+pub(crate) async fn cancellable<T>(
     cancel: &CancellationToken,
     op: &'static str,
     target: impl Display,
@@ -177,19 +177,19 @@ pub(super) async fn cancellable<T>(
 }
 
 /// Formats an optional part of a message: `text` between `prefix` and `suffix`, or nothing if `text` is empty.
-pub(super) fn affix(prefix: &str, text: &str, suffix: &str) -> String {
+pub(crate) fn affix(prefix: &str, text: &str, suffix: &str) -> String {
     if text.is_empty() { String::new() } else { format!("{prefix}{text}{suffix}") }
 }
 
 /// Iterates over an error and its sources, outermost first.
-pub(super) fn error_chain<'a>(
+pub(crate) fn error_chain<'a>(
     error: &'a (dyn StdError + 'static),
 ) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
     std::iter::successors(Some(error), |&error| error.source()).take(MAX_CHAIN)
 }
 
 /// Returns the innermost source of an error, or the error itself if it has none.
-pub(super) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'static) {
+pub(crate) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'static) {
     error_chain(error).last().unwrap_or(error)
 }
 

@@ -23,7 +23,7 @@ const MAX_LINE_BYTES: u64 = 1024;
 type CloseReason = BoxFuture<'static, Option<String>>;
 
 /// A stream that returns its transport's close reason as the error of the read or write that encounters the end.
-pub(super) struct ExplainedStream<S> {
+pub(crate) struct ExplainedStream<S> {
     inner: S,
     close_reason: Option<CloseReason>,
     /// Keeps the transport alive for as long as the stream exists.
@@ -85,7 +85,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 ///
 /// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
 /// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
-pub(super) fn spawn_stream(local: &LocalCommand) -> Result<Stream> {
+pub(crate) fn spawn_stream(local: &LocalCommand) -> Result<Stream> {
     let (program, mut command) = (&local.program(), local.build()?);
     let (child, input, output, stderr) = process::spawn_piped(command.process_group(0))
         .map_err(|error| Error::local("run", program, error))?;

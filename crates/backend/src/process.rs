@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
 /// The reason why [`output`] has no output to return.
-pub(super) enum ProcessError {
+pub(crate) enum ProcessError {
     /// The program could not be started, or its output could not be read.
     Io(io::Error),
     /// The program did not exit in time and was killed.
@@ -19,20 +19,20 @@ pub(super) enum ProcessError {
 }
 
 /// Builds a command with empty standard input and captured output. The program is killed when its handle is dropped.
-pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
 }
 
 /// Runs a command for at most `limit` and collects its output. A nonzero exit status is not an error.
-pub(super) async fn output(command: &mut Command, limit: Duration) -> Result<Output, ProcessError> {
+pub(crate) async fn output(command: &mut Command, limit: Duration) -> Result<Output, ProcessError> {
     let finished = tokio::time::timeout(limit, command.output()).await;
     finished.map_err(|_| ProcessError::Timeout)?.map_err(ProcessError::Io)
 }
 
 /// Starts a [`command`] with a pipe to its standard input, and returns the child with its three pipes.
-pub(super) fn spawn_piped(
+pub(crate) fn spawn_piped(
     command: &mut Command,
 ) -> io::Result<(Child, ChildStdin, ChildStdout, ChildStderr)> {
     let mut child = command.stdin(Stdio::piped()).spawn()?;

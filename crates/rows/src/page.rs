@@ -67,7 +67,7 @@ impl PageMeta {
 pub type ParsedPage<R> = (Vec<R>, PageMeta);
 
 /// Parses one page of a list response. Invalid UTF-8 is replaced.
-pub(super) fn parse_page<W: Wire>(page: &[u8]) -> serde_json::Result<ParsedPage<W::Row>> {
+pub(crate) fn parse_page<W: Wire>(page: &[u8]) -> serde_json::Result<ParsedPage<W::Row>> {
     // Validate UTF-8 once for the whole page rather than for each string.
     let text = std::str::from_utf8(page).map_or_else(|_| String::from_utf8_lossy(page), Cow::Borrowed);
     let page: ListPage<W> = serde_json::from_str(&text)?;

@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 /// The annotations of a pod that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PodAnnotations {
+pub(crate) struct PodAnnotations {
     #[serde(rename = "kubernetes.io/config.mirror")]
     pub mirror: Option<IgnoredAny>,
     #[serde(rename = "kubernetes.io/config.hash")]
@@ -38,7 +38,7 @@ impl PodAnnotations {
 }
 
 /// Builds a waiting reason from the message of a `Ready` condition, in which the kubelet quotes each unmet gate.
-pub(super) fn describe_readiness_gates(message: &str) -> String {
+pub(crate) fn describe_readiness_gates(message: &str) -> String {
     let gates = message.split("readiness gate \"").skip(1).filter_map(|rest| rest.split('"').next());
     let gates = gates.collect::<Vec<_>>().join(", ");
     let separator = if gates.is_empty() { "" } else { ": " };

@@ -5,10 +5,10 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// A resource list, such as `requests` or `allocatable`.
-pub(super) type Quantities = BTreeMap<String, Value>;
+pub(crate) type Quantities = BTreeMap<String, Value>;
 
 /// Parses a quantity into thousandths. Returns `None` if it is invalid or does not fit.
-pub(super) fn parse_milli(value: &Value) -> Option<u64> {
+pub(crate) fn parse_milli(value: &Value) -> Option<u64> {
     u64::try_from(parse_exact_milli(value)?).ok()
 }
 
@@ -65,7 +65,7 @@ fn parse_units(value: &Value) -> u64 {
 }
 
 /// Converts a resource list to amounts, omitting zero values and `pods`, which is a count rather than a request.
-pub(super) fn parse_amounts(list: &Quantities) -> ResourceAmounts {
+pub(crate) fn parse_amounts(list: &Quantities) -> ResourceAmounts {
     let mut amounts = ResourceAmounts::default();
     let mut others = BTreeMap::new();
     for (name, value) in list {
@@ -86,7 +86,7 @@ pub(super) fn parse_amounts(list: &Quantities) -> ResourceAmounts {
 }
 
 /// Returns the per-resource maximum of two amounts.
-pub(super) fn max_amounts(left: ResourceAmounts, right: ResourceAmounts) -> ResourceAmounts {
+pub(crate) fn max_amounts(left: ResourceAmounts, right: ResourceAmounts) -> ResourceAmounts {
     let mut max = ResourceAmounts {
         cpu_milli: left.cpu_milli.max(right.cpu_milli),
         memory: left.memory.max(right.memory),

@@ -55,7 +55,7 @@ struct NodeAffinity {
 /// A node selector, whose terms are alternatives.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct TermsWire {
+pub(crate) struct TermsWire {
     #[serde(deserialize_with = "nullable")]
     node_selector_terms: Vec<TermWire>,
 }
@@ -91,7 +91,7 @@ struct PodTermWire {
 /// An entry of a pod's `spec.topologySpreadConstraints`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct SpreadWire {
+pub(crate) struct SpreadWire {
     max_skew: u32,
     topology_key: String,
     when_unsatisfiable: String,
@@ -105,7 +105,7 @@ pub(super) struct SpreadWire {
 
 /// Adds a pod's tolerations, affinities and spread constraints to `base`, omitting the default tolerations. Returns
 /// `None` if the pod has no scheduling rules.
-pub(super) fn scheduling_rules(
+pub(crate) fn scheduling_rules(
     tolerations: Vec<TolerationWire>,
     affinity: AffinityWire,
     spread: Vec<SpreadWire>,

@@ -30,7 +30,7 @@ const API_SERVER_SANS: &[&str] = &[
 
 /// The certificates and listeners of one control-plane node.
 #[derive(Clone)]
-pub(super) struct ControlPlane {
+pub(crate) struct ControlPlane {
     pki: ControlPlanePki,
     pub(super) api: ApiListener,
     pub(super) etcd: EtcdListener,
@@ -38,7 +38,7 @@ pub(super) struct ControlPlane {
 
 /// Creates the services of nodes on demand, for the cluster's listeners and for the API server's `exec` and
 /// `portforward`.
-pub(super) struct NodeServices {
+pub(crate) struct NodeServices {
     spec: ClusterSpec,
     infra: Infrastructure,
     processes: Vec<ApiProcess>,

@@ -171,7 +171,7 @@ impl HostTarget {
 }
 
 /// Splits `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address into host and port.
-pub(super) fn split_address(address: &str, default_port: u16) -> (String, u16) {
+pub(crate) fn split_address(address: &str, default_port: u16) -> (String, u16) {
     let (host, port) = split_port(address);
     (host.to_owned(), port.unwrap_or(default_port))
 }

@@ -4,7 +4,7 @@
 //! proxy. [`PooledClient`] opens and reuses its own connections, and honors the proxy environment variables. Neither follows
 //! redirects or logs. Their errors can contain the URL, so a caller whose URL is secret must not show them.
 
-pub(super) mod tls;
+pub(crate) mod tls;
 
 use super::proxy::ProxyConnector;
 use crate::Stream;
@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tower::BoxError;
 
 /// The value of the `User-Agent` header.
-pub(super) const USER_AGENT: &str = concat!("pitstop/", env!("CARGO_PKG_VERSION"));
+pub(crate) const USER_AGENT: &str = concat!("pitstop/", env!("CARGO_PKG_VERSION"));
 
 /// The body of a response from [`send`]. Dropping it closes the connection without waiting for the peer.
 pub(super) struct ResponseBody {
@@ -40,7 +40,7 @@ impl ResponseBody {
 
 /// Sends one request over `stream` and returns when the response headers arrive. The caller sets the `Host` header and the
 /// timeout.
-pub(super) async fn send(stream: Stream, request: Request<Bytes>) -> hyper::Result<Response<ResponseBody>> {
+pub(crate) async fn send(stream: Stream, request: Request<Bytes>) -> hyper::Result<Response<ResponseBody>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let response = sender.send_request(request.map(Full::new)).await?;
@@ -49,7 +49,7 @@ pub(super) async fn send(stream: Stream, request: Request<Bytes>) -> hyper::Resu
 
 /// A client for `http://` and `https://` URLs. Clones share one connection pool.
 #[derive(Clone)]
-pub(super) struct PooledClient {
+pub(crate) struct PooledClient {
     client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
     proxy: ProxyConnector,
 }

@@ -154,5 +154,4 @@ fn describe_io_error(error: &io::Error) -> FailureReason {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

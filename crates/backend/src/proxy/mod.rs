@@ -12,7 +12,7 @@ use std::net::IpAddr;
 /// The proxy settings from the environment. Unset variables are empty.
 #[derive(Default)]
 #[expect(clippy::struct_field_names, reason = "named after the environment variables")]
-pub(super) struct ProxyEnv {
+pub(crate) struct ProxyEnv {
     /// `HTTPS_PROXY`.
     pub https_proxy: String,
     /// `HTTP_PROXY`.
@@ -85,7 +85,7 @@ fn matches_domain(host: &str, name: &str) -> bool {
 }
 
 /// Adds `http://` to a bare `host:port`, and rewrites `socks5h` to `socks5`, which the client treats the same way.
-pub(super) fn normalize_proxy_url(proxy: &str) -> String {
+pub(crate) fn normalize_proxy_url(proxy: &str) -> String {
     match proxy.split_once("://") {
         None => format!("http://{proxy}"),
         Some(("socks5h", rest)) => format!("socks5://{rest}"),

@@ -296,26 +296,4 @@ fn reconcile(model: &mut Model) {
 }
 
 #[cfg(test)]
-mod browsing_tests;
-#[cfg(test)]
-mod detached_tests;
-#[cfg(test)]
-mod hosts_tests;
-#[cfg(test)]
-mod pages_tests;
-#[cfg(test)]
-mod pods_tests;
-#[cfg(test)]
-mod properties;
-#[cfg(test)]
-mod remedies_tests;
-#[cfg(test)]
-mod safety_tests;
-#[cfg(test)]
-mod step_dialogs_tests;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod text_prompts_tests;
-#[cfg(test)]
-mod unfinished_tests;

@@ -280,5 +280,4 @@ pub(super) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

@@ -284,7 +284,4 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
 }
 
 #[cfg(test)]
-mod safety_tests;
-#[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

@@ -237,6 +237,4 @@ fn describe_credentials(user: &AuthInfo) -> &'static str {
 }
 
 #[cfg(test)]
-mod renewal_tests;
-#[cfg(test)]
 mod tests;

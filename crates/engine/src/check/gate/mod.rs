@@ -31,17 +31,7 @@ mod table;
 mod watched;
 
 #[cfg(test)]
-mod baseline_tests;
-#[cfg(test)]
-mod etcd_tests;
-#[cfg(test)]
-mod locks_tests;
-#[cfg(test)]
-mod loss_tests;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod topology_tests;
 
 pub use baseline::build_baseline;
 pub use detail::DetailCache;

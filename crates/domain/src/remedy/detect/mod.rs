@@ -1,0 +1,373 @@
+//! Detects why a PDB blocks evictions. Performs no I/O.
+
+use super::class::{BlockClass, BlockFinding, Waiting};
+use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
+use super::managers::primary_role;
+use crate::forecast::{Health, predict_health};
+use crate::operators::{AllowsEviction, Release, find_budget_manager};
+use crate::text::{abbreviate, join, pluralize};
+use crate::time::format_duration;
+use crate::{Amount, BudgetConstraint, NodeRow, Operator, UnhealthyPolicy};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The age after which an unready pod is considered unhealthy rather than starting.
+pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
+
+/// Returns whether evictions under the PDB are blocked.
+///
+/// This is the case if it covers pods and allows no disruptions, if another PDB covers one of its pods, or if a target
+/// pod is terminating or on a dead node.
+pub fn is_blocking(facts: &BudgetFacts) -> bool {
+    let row = &facts.budget;
+    let is_covered_twice = |pod: &CoveredPod| facts.overlapping(&pod.row).next().is_some();
+    if facts.pods.is_empty() {
+        return false;
+    }
+    !row.allows_disruption()
+        || facts.pods.iter().any(is_covered_twice)
+        || facts.targets().any(|pod| pod.row.deleting.is_some() || facts.dead_node_of(&pod.row).is_some())
+}
+
+/// Returns the block classes that apply, most significant first. The result is empty if nothing is blocked.
+pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
+    if !is_blocking(facts) {
+        return Vec::new();
+    }
+    let is_exhausted = !facts.budget.allows_disruption();
+    let if_exhausted =
+        |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_exhausted.then(|| rule(facts)).flatten();
+    let findings = [
+        detect_non_pdb_block(facts),
+        detect_overlap(facts),
+        if_exhausted(detect_uncomputed),
+        if_exhausted(detect_structural_zero),
+        if_exhausted(detect_no_capacity),
+        if_exhausted(detect_unhealthy),
+        if_exhausted(detect_concurrent_eviction),
+        if_exhausted(detect_recovering),
+        if_exhausted(detect_wide_selector),
+        detect_operator(facts),
+        detect_pinned_pod(facts),
+    ];
+    let mut findings: Vec<BlockFinding> = findings.into_iter().flatten().collect();
+    adjust_for_operator(&mut findings);
+    let waiting = verdict(facts, &findings);
+    for finding in &mut findings {
+        finding.waiting = waiting;
+    }
+    findings
+}
+
+/// A known operator that releases the pod explains the block better than the PDB's numbers do, so it is listed first.
+fn adjust_for_operator(findings: &mut [BlockFinding]) {
+    let releases_automatically =
+        findings.iter().any(|one| one.class == BlockClass::OperatorOwned && one.waiting == Waiting::Helps);
+    let has_numeric_block =
+        findings.iter().any(|one| matches!(one.class, BlockClass::StructuralZero | BlockClass::Uncomputed));
+    findings.sort_by_key(|finding| match finding.class {
+        BlockClass::OperatorOwned if releases_automatically && has_numeric_block => 0,
+        BlockClass::OperatorOwned | BlockClass::PinnedPod => 2,
+        _ => 1,
+    });
+}
+
+/// Whether the operator of the pods to move releases them, by the rule that the drain forecast uses.
+pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
+    let peers = || facts.peers.iter().map(|pod| &**pod);
+    relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers())).map(|manager| manager.allows)
+}
+
+/// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
+fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
+    let release = release(facts);
+    let causes = findings.iter().filter_map(|finding| match (finding.class, finding.waiting, release) {
+        // These describe the PDB or its pods, but none of them refuses an eviction.
+        (BlockClass::OperatorOwned | BlockClass::WideSelector | BlockClass::PinnedPod, ..) => None,
+        (BlockClass::Overlap, waiting, _) => Some(waiting),
+        (_, Waiting::Never, Some(AllowsEviction::Automatically)) => Some(Waiting::Helps),
+        (_, Waiting::Never, Some(AllowsEviction::Conditionally)) => Some(Waiting::MayHelp),
+        (_, waiting, _) => Some(waiting),
+    });
+    let waits_for_data = known_operator(facts).is_some_and(|(one, _)| one.release == Release::WhenDataIsSafe);
+    let best = if waits_for_data { Waiting::MayHelp } else { Waiting::Helps };
+    causes.max().unwrap_or(Waiting::MayHelp).max(best)
+}
+
+/// Builds a finding, or returns `None` if there is no evidence.
+fn finding(class: BlockClass, waiting: Waiting, brief: &str, evidence: Vec<String>) -> Option<BlockFinding> {
+    (!evidence.is_empty()).then(|| BlockFinding { class, brief: brief.into(), evidence, waiting })
+}
+
+/// Returns the target pods, or all covered pods if there are no targets.
+fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
+    let has_targets = facts.targets().next().is_some();
+    facts.pods.iter().filter(move |pod| pod.is_target || !has_targets)
+}
+
+fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let mut evidence = Vec::new();
+    for pod in facts.pods.iter().filter(|pod| pod.is_starting()) {
+        let age = pod.row.created.map(|created| facts.now.since(created));
+        if let Some(age) = age.filter(|age| *age < STARTUP_GRACE).map(format_duration) {
+            evidence.push(format!("{} is {age} old and not Ready yet", pod.row.key.name));
+        }
+    }
+    for workload in facts.workloads.iter().flatten() {
+        let rollout = &workload.rollout;
+        let desired = workload.replicas.unwrap_or(0);
+        let is_progressing = rollout.progressing.as_ref().is_some_and(|(is_moving, _)| *is_moving);
+        if is_progressing && rollout.updated < desired && !rollout.is_paused {
+            evidence.push(format!("{} is rolling out ({}/{desired} updated)", workload.key, rollout.updated));
+        }
+    }
+    let starting = facts.pods.iter().filter(|pod| pod.is_starting()).count();
+    let brief = if starting > 0 {
+        format!("{} not Ready yet", pluralize(starting, "pod"))
+    } else {
+        "rolling out".into()
+    };
+    let is_certain =
+        |pod: &CoveredPod| predict_health(&pod.row, facts.node_of(&pod.row), facts.now) == Health::Ready;
+    let waiting = if facts.pods.iter().filter(|pod| pod.is_starting()).all(is_certain) {
+        Waiting::Helps
+    } else {
+        Waiting::MayHelp
+    };
+    finding(BlockClass::Recovering, waiting, &brief, evidence)
+}
+
+fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let row = &facts.budget;
+    let reason = match row.demand {
+        _ if !row.has_valid_status() => return None,
+        BudgetConstraint::Nothing => "sets neither minAvailable nor maxUnavailable".to_owned(),
+        BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
+            format!("{} allows no evictions", row.demand)
+        }
+        BudgetConstraint::MinAvailable(Amount::Percent(100..)) => format!("{} requires all pods", row.demand),
+        _ if row.expected > 0 && row.desired >= facts.expected() => {
+            let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(_)));
+            let suffix = if rounds_up { " (percentages round up)" } else { "" };
+            format!("{} requires {} of {}{suffix}", row.demand, row.desired, facts.expected())
+        }
+        _ => return None,
+    };
+    finding(BlockClass::StructuralZero, Waiting::Never, &reason, vec![reason.clone()])
+}
+
+fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let policy = facts.budget.unhealthy;
+    let failing: Vec<&CoveredPod> = facts.pods.iter().filter(|pod| pod.is_failing()).collect();
+    let is_old = |pod: &&CoveredPod| pod.row.created.is_some_and(|at| facts.now.since(at) >= STARTUP_GRACE);
+    let starting = facts.pods.iter().filter(|pod| pod.is_starting() && pod.row.node.is_some());
+    let stale: Vec<&CoveredPod> = starting.filter(is_old).collect();
+    // With `AlwaysAllow`, the PDB only blocks the eviction of Ready pods.
+    let is_blocked =
+        relevant_pods(facts).any(|pod| pod.row.ready || policy == UnhealthyPolicy::IfHealthyBudget);
+    if !is_blocked {
+        return None;
+    }
+    let crashes = failing.iter().map(|pod| {
+        let reason = pod.container_error().unwrap_or("not Ready");
+        format!("{}: {reason}, {}", pod.row.key.name, pluralize(pod.row.restarts as usize, "restart"))
+    });
+    let hangs = stale.iter().map(|pod| format!("{} is running but not Ready", pod.row.key.name));
+    let mut evidence: Vec<String> = crashes.chain(hangs).collect();
+    if !evidence.is_empty() {
+        evidence.push(format!("{} of {} required pods are healthy", facts.healthy(), facts.budget.desired));
+    }
+    let reason = failing.iter().find_map(|pod| pod.container_error()).unwrap_or("not Ready");
+    let brief = format!("{} unhealthy: {reason}", pluralize(failing.len() + stale.len(), "pod"));
+    finding(BlockClass::AppUnhealthy, Waiting::MayHelp, &brief, evidence)
+}
+
+fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let pods = facts.pods.iter().filter_map(|pod| {
+        let reason = pod.row.unschedulable_reason()?;
+        let reason = reason.strip_prefix("Unschedulable: ").unwrap_or(reason);
+        Some(format!("{} is unschedulable: {reason}", pod.row.key.name))
+    });
+    let failures = facts.workloads.iter().flatten().filter_map(|workload| {
+        Some(format!("{} cannot create a pod: {}", workload.key, workload.rollout.failure.as_ref()?))
+    });
+    let evidence: Vec<String> = pods.chain(failures).collect();
+    let brief = format!("{} unschedulable", pluralize(evidence.len(), "pod"));
+    finding(BlockClass::NoCapacity, Waiting::MayHelp, &brief, evidence)
+}
+
+fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let mut names: BTreeSet<&str> = BTreeSet::new();
+    let mut pods = Vec::new();
+    for pod in relevant_pods(facts) {
+        let others: Vec<&str> = facts.overlapping(&pod.row).map(|other| other.key.name.as_str()).collect();
+        if !others.is_empty() {
+            names.extend(others);
+            pods.push(pod.row.key.name.as_str());
+        }
+    }
+    if pods.is_empty() {
+        return None;
+    }
+    let names = join(names, ", ");
+    let evidence = vec![
+        format!("{} also covered by {names}", abbreviate(pods, 1)),
+        "the API server rejects evictions of pods with multiple PDBs (HTTP 500)".to_owned(),
+    ];
+    finding(BlockClass::Overlap, Waiting::Never, &format!("also covered by {names}"), evidence)
+}
+
+fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let row = &facts.budget;
+    let mut evidence = Vec::new();
+    let mut waiting = Waiting::Never;
+    if let Some(error) = &row.sync_failed {
+        evidence.push(format!("SyncFailed: {error}"));
+    } else if !row.is_current() {
+        evidence.push(format!("status is at generation {}, spec is at {}", row.observed, row.generation));
+        waiting = Waiting::MayHelp;
+    } else if row.expected == 0 && row.healthy > 0 && row.demand != BudgetConstraint::Nothing {
+        evidence.push("its pods have no controller with a replica count".to_owned());
+    }
+    let needs_scale = row.sync_failed.is_some() || row.expected == 0;
+    if let (Some(pod), true) = (facts.unscalable_pods().next(), needs_scale && !evidence.is_empty()) {
+        let (kind, owner) = pod.owner.as_ref().map_or(("", ""), |owner| (&owner.kind, &owner.name));
+        let ended = if pod.is_finished() { "has finished and " } else { "" };
+        evidence
+            .push(format!("{} {ended}belongs to {kind} {owner}, which has no replica count", pod.key.name));
+    }
+    if !evidence.is_empty() {
+        evidence.push(format!("{} of {} matching pods are healthy", facts.healthy(), facts.pods.len()));
+    }
+    if let Ok(age) = facts.controller_lease_age
+        && age > LEASE_STALE_AFTER
+    {
+        let age = format_duration(age);
+        evidence.insert(0, format!("kube-controller-manager has not renewed its lease for {age}"));
+        waiting = Waiting::Helps;
+    }
+    let brief = match (&row.sync_failed, row.is_current()) {
+        (Some(_), _) => "not computed: SyncFailed",
+        (None, false) => "its status is out of date",
+        (None, true) => "its pods have no controller",
+    };
+    finding(BlockClass::Uncomputed, waiting, brief, evidence)
+}
+
+/// Returns the first relevant pod that a known operator manages, together with that operator.
+pub(super) fn known_operator(facts: &BudgetFacts) -> Option<(&'static Operator, &CoveredPod)> {
+    relevant_pods(facts).find_map(|pod| Some((Operator::from_labels(&pod.row.labels)?, pod)))
+}
+
+fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let known = known_operator(facts).map(|(operator, _)| operator);
+    let mut evidence: Vec<String> = known.map(Operator::describe).into_iter().collect();
+    if let Some(owner) = facts.ownership.operator() {
+        evidence.push(format!("the PDB is owned by {} {}", owner.kind, owner.name));
+    }
+    for workload in facts.workloads.iter().flatten() {
+        if let Some(owner) = workload.ownership.operator() {
+            evidence.push(format!("{} is owned by {} {}", workload.key, owner.kind, owner.name));
+        }
+    }
+    let custom_owner =
+        facts.pods.iter().filter_map(|pod| pod.row.owner.as_ref()).find(|owner| !owner.is_builtin());
+    if let Some(owner) = custom_owner {
+        evidence.push(format!("its pods are owned by {} {}", owner.kind, owner.name));
+    }
+    // A role label alone does not prove that an operator is involved.
+    if !evidence.is_empty()
+        && let Some(role) = primary_role(&facts.budget.selector.labels)
+    {
+        evidence.push(format!("the PDB covers only the {role}"));
+    }
+    let brief = format!("managed by {}", known.map_or("an operator", |operator| operator.name));
+    let waiting = match known {
+        Some(operator) if operator.release.is_automatic() => Waiting::Helps,
+        _ => Waiting::MayHelp,
+    };
+    finding(BlockClass::OperatorOwned, waiting, &brief, evidence)
+}
+
+fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let mut evidence: Vec<String> =
+        facts.budget.disrupted.iter().map(|pod| format!("{pod} is already being evicted")).collect();
+    for pod in facts.pods.iter().filter(|pod| pod.row.deleting.is_some() && !pod.is_target) {
+        if !facts.budget.disrupted.iter().any(|name| pod.row.key.name == *name) {
+            evidence.push(format!("{} is terminating", pod.row.key.name));
+        }
+    }
+    let target_nodes: BTreeSet<_> = facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
+    // If the PDB never allows a disruption, no other drain can have used one.
+    if target_nodes.len() > 1 && facts.budget.permanent_block_reason().is_none() {
+        evidence.push(format!("its pods are on multiple cordoned nodes: {}", join(target_nodes, ", ")));
+    }
+    let evicting = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
+    let brief = format!("{} terminating", pluralize(evicting, "pod"));
+    let waiting = if facts.stranded() > 0 { Waiting::MayHelp } else { Waiting::Helps };
+    finding(BlockClass::UsedElsewhere, waiting, &brief, evidence)
+}
+
+fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let (mut evidence, mut is_in_grace) = (Vec::new(), true);
+    for pod in facts.targets() {
+        let name = &pod.row.key.name;
+        let Some(deadline) = pod.row.deleting else {
+            let dead = facts.dead_node_of(&pod.row);
+            is_in_grace &= dead.is_none();
+            evidence.extend(
+                dead.map(|node| format!("{name} cannot terminate because node {} is down", node.name)),
+            );
+            continue;
+        };
+        is_in_grace &= facts.now <= deadline && facts.node_of(&pod.row).is_none_or(NodeRow::is_ready);
+        if let Some(node) = facts.node_of(&pod.row).filter(|node| !node.is_ready()) {
+            evidence.push(format!("{name} is Terminating, but its node {} is not Ready", node.name));
+        } else if facts.now > deadline && !pod.row.finalizers.is_empty() {
+            let finalizers = pod.row.finalizers.join(", ");
+            evidence.push(format!("{name} has finished but is blocked by finalizer {finalizers}"));
+        } else if facts.now > deadline {
+            let overdue = format_duration(facts.now.since(deadline));
+            evidence.push(format!("{name} is still Terminating, {overdue} after its grace period"));
+        } else {
+            let remaining = format_duration(deadline.since(facts.now));
+            evidence.push(format!("{name} is Terminating, {remaining} of its grace period left"));
+        }
+    }
+    if facts.is_namespace_terminating == Ok(true) {
+        is_in_grace = false;
+        evidence.push("the namespace is terminating, so no pods can be created in it".to_owned());
+    }
+    let waiting = if is_in_grace { Waiting::Helps } else { Waiting::MayHelp };
+    let brief = if is_in_grace { "Terminating" } else { "stuck in Terminating" };
+    finding(BlockClass::NotTheBudget, waiting, brief, evidence)
+}
+
+fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let names: Vec<String> = match &facts.workloads {
+        Ok(workloads) => workloads.iter().map(super::facts::Workload::kubectl_name).collect(),
+        Err(_) => {
+            // The workloads are unknown, so use pod labels to group the ReplicaSets of each Deployment.
+            let owners: BTreeSet<_> = facts.pods.iter().filter_map(|pod| pod.row.workload()).collect();
+            owners.into_iter().map(str::to_owned).collect()
+        }
+    };
+    let evidence = vec![format!("covers pods of {} workloads: {}", names.len(), names.join(", "))];
+    finding(BlockClass::WideSelector, Waiting::Never, "one PDB covers multiple workloads", evidence)
+        .filter(|_| names.len() > 1)
+}
+
+fn detect_pinned_pod(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let mut evidence = Vec::new();
+    for pod in relevant_pods(facts) {
+        let name = &pod.row.key.name;
+        if let Some(host) = pod.row.node_selector.get("kubernetes.io/hostname") {
+            evidence.push(format!("{name} can run only on {host}"));
+        }
+        evidence.extend(pod.pins.iter().map(|pin| format!("{name}: {pin}")));
+    }
+    finding(BlockClass::PinnedPod, Waiting::Never, "pinned to this node", evidence)
+}
+
+#[cfg(test)]
+mod tests;

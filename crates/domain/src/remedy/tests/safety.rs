@@ -1,0 +1,130 @@
+//! Remedies must not risk data, hide downtime, or touch another user's drain.
+
+use crate::budget::Amount::Pods;
+use crate::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
+use crate::node::CordonNote;
+use crate::pod::sample_of;
+use crate::remedy::Remedy;
+use crate::remedy::class::Waiting;
+use crate::remedy::detect::detect;
+use crate::remedy::facts::BudgetFacts;
+use crate::remedy::fixtures::{analyze, crash_pod, facts, node};
+use crate::remedy::impact::NodeImpact;
+use crate::{ClusterState, NodeRow, PodRow};
+
+const BYPASSES: [Remedy; 5] = [
+    Remedy::AllowUnhealthy,
+    Remedy::DeleteUnready,
+    Remedy::Relax,
+    Remedy::DeleteHealthy,
+    Remedy::DisableEviction,
+];
+
+/// A PDB with one healthy and one crashing pod on the cordoned node, so that every bypass is offered.
+fn available_bypasses(change: impl Fn(&mut PodRow)) -> Vec<Remedy> {
+    let mut facts = facts(MinAvailable(Pods(3)), 3);
+    crash_pod(&mut facts, 1);
+    facts.pods[1].is_target = true;
+    facts.pods[1].row.node = Some("worker-1".into());
+    for pod in &mut facts.pods {
+        change(&mut pod.row);
+    }
+    let analysis = analyze(&facts);
+    BYPASSES.into_iter().filter(|remedy| analysis.offer(*remedy).unwrap().is_runnable()).collect()
+}
+
+#[test]
+fn bypasses_are_available_only_for_stateless_pods() {
+    assert_eq!(available_bypasses(|_| {}), BYPASSES);
+    assert_eq!(available_bypasses(|pod| pod.empty_dirs.push("cache".into())), BYPASSES);
+    assert_eq!(available_bypasses(|pod| pod.claims.push("data".into())), []);
+    assert_eq!(available_bypasses(|pod| pod.owner.as_mut().unwrap().kind = "StatefulSet".into()), []);
+    assert_eq!(available_bypasses(|pod| pod.owner.as_mut().unwrap().api_version = "db.io/v1".into()), []);
+    assert_eq!(available_bypasses(|pod| pod.labels.extend([("cnpg.io/cluster", "a")])), []);
+}
+
+#[test]
+fn disable_eviction_considers_every_pdb_on_the_node() {
+    let offer = |allowed: i32, replicas: &[&str]| {
+        let mut facts = facts(MaxUnavailable(Pods(0)), 3);
+        let mut budget = facts.budget.clone();
+        (budget.key.name, budget.allowed) = ("db".into(), allowed);
+        budget.selector.labels.insert("app".into(), "db".into());
+        let pod = |on: &&str| PodRow {
+            node: Some((*on).into()),
+            claims: vec!["data".into()],
+            ..sample_of("shop", "db", &format!("db-{on}"))
+        };
+        let cluster = ClusterState::from_rows([node("worker-1", true)], replicas.iter().map(pod), [budget]);
+        facts.node_impact = Ok(NodeImpact::of(&"worker-1".into(), &cluster));
+        analyze(&facts).offer(Remedy::DisableEviction).cloned().unwrap()
+    };
+    let violated = offer(0, &["worker-1", "worker-2"]);
+    assert!(violated.first_unmet().unwrap().why.contains("PDB shop/db"), "{violated:?}");
+    let allowed = offer(1, &["worker-1", "worker-2"]);
+    assert!(allowed.is_runnable() && !allowed.downtime, "{allowed:?}");
+    assert!(offer(1, &["worker-1"]).effect.starts_with("DOWNTIME for shop/db"));
+    assert!(offer(0, &["worker-2"]).is_runnable());
+
+    let mut unknown = facts(MaxUnavailable(Pods(0)), 3);
+    unknown.node_impact = Err("forbidden".into());
+    assert!(!analyze(&unknown).offer(Remedy::DisableEviction).unwrap().is_runnable());
+}
+
+#[test]
+fn remedies_that_leave_no_healthy_pod_report_downtime() {
+    let down = |facts: &BudgetFacts| -> Vec<Remedy> {
+        let offers = analyze(facts).offers;
+        assert!(offers.iter().all(|offer| offer.downtime == offer.effect.starts_with("DOWNTIME")));
+        offers.iter().filter(|offer| offer.downtime).map(|offer| offer.remedy).collect()
+    };
+    let all = [Remedy::Relax, Remedy::SkipPod, Remedy::DeleteHealthy, Remedy::DisableEviction];
+    assert_eq!(down(&facts(MinAvailable(Pods(1)), 1)), all);
+    let mut two = facts(MinAvailable(Pods(2)), 2);
+    assert_eq!(down(&two), []);
+    let mut together = two.clone();
+    together.pods[1].row.node = Some("worker-1".into());
+    assert_eq!(down(&together), [Remedy::SkipPod, Remedy::DisableEviction]);
+    two.pods[1].row.owner.as_mut().unwrap().name = "api".into();
+    assert_eq!(down(&two), all, "the other healthy pod belongs to another workload");
+}
+
+#[test]
+fn waiting_helps_a_primary_only_if_it_has_a_standby() {
+    let verdicts = |standby: Option<bool>| {
+        let mut facts = facts(MinAvailable(Pods(1)), 1);
+        facts.pods[0].row.labels.insert("cnpg.io/cluster".into(), "orders".into());
+        facts.peers.extend(standby.map(|ready| {
+            let mut pod = facts.pods[0].row.clone();
+            (pod.key.name, pod.node, pod.ready) = ("web-2".into(), Some("worker-2".into()), ready);
+            pod
+        }));
+        detect(&facts).iter().map(|finding| finding.waiting).collect::<Vec<_>>()
+    };
+    assert_eq!(verdicts(None), [Waiting::Never; 2]);
+    assert_eq!(verdicts(Some(false)), [Waiting::MayHelp; 2]);
+    assert_eq!(verdicts(Some(true)), [Waiting::Helps; 2]);
+}
+
+#[test]
+fn skips_are_unavailable_for_a_foreign_drain() {
+    let cordoned = |run: Option<&str>, holder: &str| {
+        let (run, holder) = (run.map(Into::into), holder.to_owned());
+        let note = CordonNote { run, holder, since: None, reason: None, prior_cordoned: None };
+        NodeRow { cordon: Some(note), ..node("worker-1", true) }
+    };
+    let reasons = |node: &NodeRow, is_draining: bool| {
+        let mut analysis = analyze(&facts(MinAvailable(Pods(1)), 1));
+        analysis.restrict_skips(Some(node), "ann@desk", is_draining);
+        [Remedy::SkipPod, Remedy::SkipNode]
+            .map(|remedy| analysis.offer(remedy).unwrap().first_unmet().map(|one| one.why.clone()))
+    };
+    let both = |why: &str| [Some(why.to_owned()), Some(why.to_owned())];
+    assert_eq!(reasons(&cordoned(None, "kops"), false), both("worker-1 was cordoned by kops"));
+    assert_eq!(reasons(&cordoned(Some("r"), "bob@pc"), false), both("worker-1 was cordoned by bob@pc"));
+    assert_eq!(reasons(&cordoned(None, "kops"), true), [None, None]);
+    let mut ours = cordoned(Some("r"), "ann@desk");
+    assert!(matches!(reasons(&ours, false), [Some(_), None]));
+    ours.foreign_locks.push("kops: scheduled for update".into());
+    assert!(matches!(reasons(&ours, false), [Some(_), Some(why)] if why.contains("kops")));
+}

@@ -1,0 +1,334 @@
+//! The one rule for contexts: which settings apply to a context, and which safeguards it misses.
+//!
+//! Settings for other clusters are normal. A run is refused only if a safeguard was evidently meant for its context.
+
+use super::probe::matches_context;
+use super::{ClusterConfig, Config};
+use crate::domain::text::{matches_glob, sanitize};
+use crate::domain::typo::is_equivalent;
+use crate::domain::{Failure, FailureKind};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The table for the contexts that no other table matches.
+const FALLBACK: &str = "*";
+const WINDOW: &str = "maintenance window";
+
+/// The safeguards that a configuration sets, but that a context does not get.
+#[derive(Debug, Default)]
+pub struct MissedSafeguards {
+    /// Those that were evidently meant for the context.
+    pub defects: Vec<Failure>,
+    /// Those that may have been.
+    pub warnings: Vec<String>,
+    /// Those that are set only for unknown contexts.
+    pub elsewhere: Vec<String>,
+}
+
+/// A safeguard and the globs that limit it. Without globs, it applies wherever its table does.
+struct Safeguard<'a> {
+    name: String,
+    contexts: &'a [String],
+}
+
+impl<'a> Safeguard<'a> {
+    fn new(name: impl Into<String>, contexts: &'a [String]) -> Self {
+        Self { name: name.into(), contexts }
+    }
+
+    fn applies_to(&self, context: &str) -> bool {
+        matches_context(self.contexts, context)
+    }
+}
+
+impl ClusterConfig {
+    fn safeguards(&self) -> Vec<Safeguard<'_>> {
+        let around = &self.around;
+        let has_check = self.command.values().any(|it| !it.before.is_empty() || !it.check.is_empty());
+        let mut all = Vec::new();
+        for (name, is_set) in [
+            ("hook before", !around.before.is_empty()),
+            ("hook after", !around.after.is_empty()),
+            ("hook before_node", !around.before_node.is_empty()),
+            ("hook after_node", !around.after_node.is_empty()),
+            ("blocking alerts", !self.monitoring.0.block_on.is_empty()),
+            ("maximum backup age", self.etcd.backup.max_age.is_some()),
+            ("check of a roll's command", has_check),
+            ("replace.check", !self.replace.check.is_empty()),
+            ("move.check", !self.migration.check.is_empty()),
+        ] {
+            if is_set {
+                all.push(Safeguard::new(name, &[]));
+            }
+        }
+        for window in &self.window {
+            all.push(Safeguard::new(WINDOW, &window.contexts));
+        }
+        for health in &self.health_check {
+            all.push(Safeguard::new(format!("health check {}", health.check.name), &health.contexts));
+        }
+        for probe in &self.probe {
+            all.push(Safeguard::new(format!("probe {}", probe.spec.name), &probe.contexts));
+        }
+        for component in &self.component {
+            all.push(Safeguard::new(format!("component {}", component.spec.name), &component.contexts));
+        }
+        all
+    }
+}
+
+fn is_glob(name: &str) -> bool {
+    name.contains(['*', '?'])
+}
+
+fn glob_selects(glob: &str, context: &str) -> bool {
+    matches_glob(&glob.to_lowercase(), &context.to_lowercase())
+}
+
+/// A table's plain name is compared exactly, as kubectl compares the names of contexts.
+pub(super) fn table_selects(table: &str, context: &str) -> bool {
+    table == context || is_glob(table) && glob_selects(table, context)
+}
+
+fn without_user(name: &str) -> &str {
+    name.split_once('@').map_or(name, |(_, rest)| rest)
+}
+
+/// Returns whether one letter was added, dropped or transposed. Digits do not count, because they number clusters.
+fn differ_by_one_letter(a: &str, b: &str) -> bool {
+    let (a, b): (Vec<char>, Vec<char>) =
+        (a.to_lowercase().chars().collect(), b.to_lowercase().chars().collect());
+    let (short, long) = if a.len() <= b.len() { (a, b) } else { (b, a) };
+    let common = short.iter().zip(&long).take_while(|(a, b)| a == b).count();
+    match (&short[common..], &long[common..]) {
+        (rest, [added, others @ ..]) if rest == others => !added.is_ascii_digit(),
+        ([a, b, rest @ ..], [c, d, others @ ..]) => {
+            (a, b, rest) == (d, c, others) && !a.is_ascii_digit() && !b.is_ascii_digit()
+        }
+        _ => false,
+    }
+}
+
+/// What a name or a glob means if it does not select the current context.
+#[derive(PartialEq)]
+enum Meaning {
+    OtherCluster,
+    Typo,
+    Unknown,
+}
+
+/// The context in use, and the others that are known to exist.
+struct Contexts<'a> {
+    current: &'a str,
+    in_kubeconfig: &'a [String],
+    /// The globs of `other_contexts`.
+    declared: &'a [String],
+}
+
+impl Contexts<'_> {
+    fn meaning(&self, name: &str) -> Meaning {
+        if self.in_kubeconfig.iter().any(|known| known != self.current && glob_selects(name, known)) {
+            return Meaning::OtherCluster;
+        }
+        let (bare, current) = (without_user(name), without_user(self.current));
+        let is_declared =
+            self.declared.iter().any(|glob| glob_selects(glob, name) || glob_selects(name, glob));
+        if bare != FALLBACK && glob_selects(bare, current) {
+            // A team's list has prod-eu, which one member's kubeconfig calls admin@prod-eu. Only both names prove two contexts.
+            let are_both_declared = is_declared && self.declared.iter().any(|it| it == self.current);
+            return if are_both_declared { Meaning::OtherCluster } else { Meaning::Typo };
+        }
+        if is_declared {
+            return Meaning::OtherCluster;
+        }
+        if !is_glob(bare) && differ_by_one_letter(bare, current) { Meaning::Typo } else { Meaning::Unknown }
+    }
+
+    fn typo_failure(&self, place: &str, safeguards: &str) -> Failure {
+        let message =
+            format!("{place} nearly matches the context {}, which lacks: {safeguards}", self.current);
+        Failure::new(FailureKind::Denied, sanitize(&message))
+            .with_hint("correct the name; if these are two contexts, list both in other_contexts")
+    }
+}
+
+impl Config {
+    /// Returns the names of the tables that match `context`: its own, then the globs from the most specific to `*`.
+    fn matching_tables(&self, context: &str) -> Vec<&str> {
+        let mut names: Vec<&str> = self.cluster.keys().map(String::as_str).collect();
+        names.retain(|name| table_selects(name, context));
+        names.sort_by_key(|name| {
+            let literals = name.replace(['*', '?'], "").len();
+            (*name != context, Reverse(literals), Reverse(name.matches('?').count()))
+        });
+        names
+    }
+
+    /// Returns the name of the `[cluster.X]` table that applies to `context`, or `None` if the defaults apply.
+    pub fn table_name(&self, context: &str) -> Option<&str> {
+        self.matching_tables(context).first().copied()
+    }
+
+    /// Returns the table for `context`, with all the windows that apply to it. Tables are not merged.
+    pub fn cluster(&self, context: &str) -> ClusterConfig {
+        let mut table = self.table_name(context).map(|name| self.cluster[name].clone()).unwrap_or_default();
+        table.window.extend(self.window.iter().cloned());
+        table.window.retain(|window| matches_context(&window.contexts, context));
+        table
+    }
+
+    /// Returns the glob in `read_only` that applies to `context`. An evident typo applies too.
+    pub fn read_only_glob(&self, context: &str, in_kubeconfig: &[String]) -> Option<&str> {
+        let contexts = Contexts { current: context, in_kubeconfig, declared: &self.other_contexts };
+        let applies = |glob: &&String| glob_selects(glob, context) || contexts.meaning(glob) == Meaning::Typo;
+        self.read_only.globs().iter().find(applies).map(String::as_str)
+    }
+
+    /// Finds the safeguards that `context` does not get, except those of other known contexts.
+    pub fn missed_safeguards(&self, context: &str, in_kubeconfig: &[String]) -> MissedSafeguards {
+        let top_level = ClusterConfig {
+            window: self.window.clone(),
+            health_check: self.health_check.clone(),
+            probe: self.probe.clone(),
+            component: self.component.clone(),
+            ..ClusterConfig::default()
+        };
+        let applied = self.table_name(context);
+        let mut candidates = top_level.safeguards();
+        candidates.extend(applied.into_iter().flat_map(|name| self.cluster[name].safeguards()));
+        let mut review = Review {
+            contexts: Contexts { current: context, in_kubeconfig, declared: &self.other_contexts },
+            in_force: candidates
+                .iter()
+                .filter(|it| it.applies_to(context))
+                .map(|it| it.name.clone())
+                .collect(),
+            unknown: BTreeMap::new(),
+            missed: MissedSafeguards::default(),
+        };
+        for safeguard in &candidates {
+            review.check_entry(safeguard);
+        }
+        for (name, table) in &self.cluster {
+            match applied {
+                Some(applied) if applied == name => review.check_own_table(name, table),
+                Some(applied) if table_selects(name, context) => {
+                    review.check_hidden_table(name, table, applied);
+                }
+                _ => review.check_other_table(name, table),
+            }
+        }
+        review.check_list("read_only", self.read_only.globs());
+        review.check_list("protected", &self.protected);
+        review.finish()
+    }
+}
+
+/// Sorts the safeguards that are not in force by the reason.
+struct Review<'a> {
+    contexts: Contexts<'a>,
+    in_force: BTreeSet<String>,
+    /// For each safeguard, the unknown contexts that have it.
+    unknown: BTreeMap<String, BTreeSet<String>>,
+    missed: MissedSafeguards,
+}
+
+impl Review<'_> {
+    /// Names the safeguards that the context lacks, and would get from `table`.
+    fn lacking(&self, table: &ClusterConfig) -> Vec<String> {
+        let applicable = table.safeguards().into_iter().filter(|it| it.applies_to(self.contexts.current));
+        let names: BTreeSet<String> = applicable.map(|it| it.name).collect();
+        names.difference(&self.in_force).cloned().collect()
+    }
+
+    fn check_name(&mut self, name: &str, place: &str, safeguards: Vec<String>) {
+        match self.contexts.meaning(name) {
+            Meaning::OtherCluster => {}
+            Meaning::Typo => {
+                self.missed.defects.push(self.contexts.typo_failure(place, &safeguards.join(", ")));
+            }
+            Meaning::Unknown => {
+                if is_equivalent(name, self.contexts.current) && !is_glob(name) {
+                    // A difference in punctuation is suspicious, but not evidently a typo.
+                    self.missed
+                        .warnings
+                        .push(self.contexts.typo_failure(place, &safeguards.join(", ")).to_line());
+                }
+                for safeguard in safeguards {
+                    self.unknown.entry(safeguard).or_default().insert(name.to_owned());
+                }
+            }
+        }
+    }
+
+    fn check_entry(&mut self, safeguard: &Safeguard<'_>) {
+        if self.in_force.contains(&safeguard.name) {
+            return;
+        }
+        for glob in safeguard.contexts {
+            self.check_name(glob, &format!("{glob:?} in contexts"), vec![safeguard.name.clone()]);
+        }
+    }
+
+    fn check_own_table(&mut self, name: &str, table: &ClusterConfig) {
+        if is_glob(name) {
+            return;
+        }
+        for safeguard in table.safeguards().iter().filter(|it| !it.applies_to(name)) {
+            let text = format!(
+                "the {} in [cluster.{name:?}] never applies, because of its contexts",
+                safeguard.name
+            );
+            self.missed.warnings.push(sanitize(&text));
+        }
+    }
+
+    fn check_hidden_table(&mut self, name: &str, table: &ClusterConfig, applied: &str) {
+        let lacking = self.lacking(table).join(", ");
+        if lacking.is_empty() {
+            return;
+        }
+        let text = sanitize(&format!(
+            "[cluster.{applied:?}] hides these safeguards of [cluster.{name:?}]: {lacking}"
+        ));
+        let advice = "repeat them there, or move windows and health checks to the top level";
+        // Released configurations may rely on hiding the fallback.
+        if name == FALLBACK {
+            self.missed.warnings.push(format!("{text}; {advice}"));
+        } else {
+            self.missed.defects.push(Failure::new(FailureKind::Denied, text).with_hint(advice));
+        }
+    }
+
+    fn check_other_table(&mut self, name: &str, table: &ClusterConfig) {
+        let lacking = self.lacking(table);
+        if !lacking.is_empty() {
+            self.check_name(name, &format!("[cluster.{name:?}]"), lacking);
+        }
+    }
+
+    /// Checks a list of contexts for typos. Its other entries are not reported, because it exists to omit some contexts.
+    fn check_list(&mut self, key: &str, globs: &[String]) {
+        if globs.iter().any(|glob| glob_selects(glob, self.contexts.current)) {
+            return;
+        }
+        if let Some(glob) = globs.iter().find(|glob| self.contexts.meaning(glob) == Meaning::Typo) {
+            self.missed.defects.push(self.contexts.typo_failure(&format!("{glob:?}"), key));
+        } else if let Some(glob) = globs.iter().find(|glob| is_equivalent(glob, self.contexts.current))
+            && self.contexts.meaning(glob) == Meaning::Unknown
+        {
+            self.missed.warnings.push(self.contexts.typo_failure(&format!("{glob:?}"), key).to_line());
+        }
+    }
+
+    fn finish(mut self) -> MissedSafeguards {
+        for (safeguard, names) in self.unknown {
+            let names = crate::domain::text::abbreviate(names, 3);
+            self.missed.elsewhere.push(sanitize(&format!("{safeguard} ({names})")));
+        }
+        self.missed
+    }
+}
+
+#[cfg(test)]
+mod tests;
