@@ -11,12 +11,12 @@ use pitstop::console::record::Recorder;
 use pitstop::console::update::update;
 use pitstop::console::view::draw;
 use pitstop::console::{Code, Dialog, Key, Model, Msg};
-use pitstop::domain::placement::ResourceAmounts;
-use pitstop::domain::pod::sample_of;
-use pitstop::domain::usage::{NodeUsage, UsageReading};
+use pitstop::domain::cluster::budget;
+use pitstop::domain::cluster::pod::sample_of;
+use pitstop::domain::cluster::scheduling::ResourceAmounts;
+use pitstop::domain::cluster::usage::{NodeUsage, UsageReading};
 use pitstop::domain::{
     Amount, BudgetConstraint, BudgetRow, Delta, Generation, NodeRow, Observation, PodRow, Readiness, Stamp,
-    budget,
 };
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;

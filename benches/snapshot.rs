@@ -5,7 +5,7 @@
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
-use pitstop::domain::plan::Kind;
+use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
 use pitstop_testkit::permits;
 use std::io::Write as _;

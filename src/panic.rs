@@ -2,7 +2,7 @@
 
 use crate::commands::headless::{json_log, print_error_json, print_notice};
 use crate::commands::runner::observe;
-use crate::domain::secret::redact;
+use crate::domain::base::secret::redact;
 use crate::domain::{Failure, FailureKind};
 use crate::tui::terminal::{self, Screen};
 use color_eyre::config::{HookBuilder, PanicHook, Theme};

@@ -56,7 +56,7 @@ fn loads_released_rolling_update() {
 /// Step names appear in the output of `runs list -o json`.
 #[test]
 fn step_names_are_stable() {
-    use crate::domain::plan::StepKind as Step;
+    use crate::domain::run::plan::StepKind as Step;
     for (step, name) in [
         (Step::Residual, "residual check"),
         (Step::Recheck, "read gates again"),

@@ -1,6 +1,6 @@
 //! Flags that accept a failing check or finding by name, with a reason.
 
-use crate::domain::finding::acceptable_names;
+use crate::domain::health::finding::acceptable_names;
 use crate::domain::{GateId, Severity};
 use clap::Args;
 
@@ -17,7 +17,7 @@ pub struct AcceptFlags {
 
 /// Parses `NAME=REASON`. Fails if the name cannot be accepted or the reason is empty.
 pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
-    let text = &crate::domain::text::sanitize(text);
+    let text = &crate::domain::base::text::sanitize(text);
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));
     let (name, reason) = (name.trim(), reason.trim());
     let id = GateId::from(name);
@@ -39,7 +39,7 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::gate::GateGroup;
+    use crate::domain::health::gate::GateGroup;
 
     #[test]
     fn upgrade_rules_are_never_described_as_advisory() {

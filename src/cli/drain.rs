@@ -1,7 +1,7 @@
 //! Drain flags, named after those of `kubectl drain`, and their validation.
 
-use crate::domain::pod_wait::{self, PodWait};
-use crate::domain::selector;
+use crate::domain::base::selector;
+use crate::domain::forecast::pod_wait::{self, PodWait};
 use crate::domain::{DrainOptions, Failure, FailureKind};
 use clap::{ArgAction, Args, ValueEnum};
 use std::time::Duration;
@@ -80,11 +80,11 @@ const MAX_REASON_LENGTH: usize = 200;
 
 /// Parses the text of `--reason`, which anyone who can read the node will see.
 fn parse_reason(text: &str) -> Result<String, String> {
-    let reason = crate::domain::text::sanitize(text).trim().to_owned();
+    let reason = crate::domain::base::text::sanitize(text).trim().to_owned();
     if reason.is_empty() || reason.chars().count() > MAX_REASON_LENGTH {
         return Err(format!("must have 1 to {MAX_REASON_LENGTH} characters"));
     }
-    Ok(crate::domain::secret::redact(&reason))
+    Ok(crate::domain::base::secret::redact(&reason))
 }
 
 fn usage_error(message: String) -> Failure {

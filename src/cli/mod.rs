@@ -4,7 +4,7 @@ use crate::backend::host::Via;
 use crate::backend::kube::KubeconfigOverrides;
 use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
-use crate::domain::time::parse_duration;
+use crate::domain::base::time::parse_duration;
 use crate::domain::{Kind, ProbeTarget, Stamp};
 use applicability::hide_others;
 use clap::builder::FalseyValueParser;
@@ -342,7 +342,7 @@ pub enum StartTime {
 
 /// Parses an RFC 3339 time or a duration.
 fn parse_start_time(text: &str) -> Result<StartTime, String> {
-    match crate::domain::time::Stamp::parse(text) {
+    match crate::domain::base::time::Stamp::parse(text) {
         Some(at) => Ok(StartTime::At(at)),
         None => parse_duration(text)
             .map(StartTime::Ago)

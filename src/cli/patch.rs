@@ -1,6 +1,6 @@
 //! Flags for the patch command that runs on a host before it reboots.
 
-use crate::domain::shell;
+use crate::domain::base::shell;
 use clap::Args;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Flags for rolls and upgrades, and the intervals they share with single-node runs.
 
 use super::Action;
-use crate::domain::roll::MaxUnavailable;
+use crate::domain::run::roll::MaxUnavailable;
 use crate::domain::{Failure, FailureKind, RollAction, RollOptions, Upgrade, Version};
 use clap::Args;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::{
     AcceptFlags, CliCommand, DetachFlags, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags,
     UpgradeFlags, complete,
 };
-use crate::domain::kinds::Kind;
+use crate::domain::run::kinds::Kind;
 use crate::domain::{Failure, FailureKind, LockChoice, NextBoot, Remedy};
 use clap::builder::PossibleValue;
 use clap::{Arg, Args, ValueEnum};

@@ -1,7 +1,7 @@
 //! Suggests a correction for a mistyped command, flag or value. It offers only what would work in that place.
 
 use super::Action;
-use crate::domain::typo::closest_matches;
+use crate::domain::base::typo::closest_matches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, ValueEnum};
 use std::ffi::OsString;

@@ -200,7 +200,7 @@ fn commands_keep_the_flags_of_their_kind() {
 
 #[test]
 fn both_names_set_the_number_of_nodes_at_once() {
-    use crate::domain::roll::MaxUnavailable::{Nodes, Percent};
+    use crate::domain::run::roll::MaxUnavailable::{Nodes, Percent};
     for (line, parallel, max_unavailable) in [
         ("drain w1 w2 --max-unavailable 2", 2, Nodes(1)),
         ("run --max-unavailable=3 drain w1 --max-unavailable 2", 2, Nodes(1)),
@@ -340,8 +340,8 @@ fn generates_man_page_for_every_command() {
 #[test]
 fn parses_rehearse_args_built_by_console() {
     use crate::console::dialog::rehearsal::rehearse_args;
-    use crate::domain::guard::Request;
-    use crate::domain::plan::Kind;
+    use crate::domain::run::guard::Request;
+    use crate::domain::run::kinds::Kind;
     for kind in [Kind::Drain, Kind::Reboot, Kind::Roll] {
         let selector = "app in (a, b)".to_owned();
         let drain = DrainOptions { pod_selector: selector, force: true, ..DrainOptions::default() };
@@ -370,7 +370,7 @@ fn every_command_has_examples_that_parse() {
         let sections = help::Entry::find(path).sections;
         let (_, examples) = sections.iter().find(|(title, _)| *title == "Examples").expect(path);
         for example in examples.lines().filter(|line| line.starts_with("  pitstop")) {
-            let args = crate::domain::shell::split(
+            let args = crate::domain::base::shell::split(
                 example.split(['|', '>']).next().unwrap().replace('~', "").trim(),
             );
             let args: Vec<OsString> = args.unwrap().into_iter().map(OsString::from).collect();

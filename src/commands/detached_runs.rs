@@ -1,10 +1,10 @@
 //! Implements the `pitstop runs` subcommands that follow or control a run in a Job.
 
+use super::headless::run::attached;
+use super::headless::{Exit, control, pause, print_notice};
 use super::{connect, run_options};
 use crate::cli::{DecisionArgs, GlobalFlags, Output};
-use crate::commands::headless::run::attached;
-use crate::commands::headless::{Exit, control, pause, print_notice};
-use crate::domain::run::job_of_holder;
+use crate::domain::run::remote::job_of_holder;
 use crate::domain::{Failure, FailureKind, RunCommand};
 use crate::engine::{Backends, attach};
 use crate::setup::Environment;

@@ -3,10 +3,10 @@
 //! The text is in `explain.txt`. `== NAME` starts an entry, which has a line of details, a line of advice after `> `, and
 //! any number of commands after `$ `. Summaries and override rules come from the tables of checks and remedies.
 
-use crate::commands::headless::text::{capitalize, check_label, width, wrap_labeled};
-use crate::commands::headless::{Exit, Format, print_json, print_line};
-use crate::domain::gate::{GateGroup, Persistence, Unacceptable};
-use crate::domain::typo::{did_you_mean, is_equivalent};
+use super::headless::text::{capitalize, check_label, width, wrap_labeled};
+use super::headless::{Exit, Format, print_json, print_line};
+use crate::domain::base::typo::{did_you_mean, is_equivalent};
+use crate::domain::health::gate::{GateGroup, Persistence, Unacceptable};
 use crate::domain::{Failure, FailureKind, GateId, Remedy, Severity};
 use serde::Serialize;
 

@@ -20,22 +20,21 @@ use crate::backend::store::Location;
 use crate::cli::{
     Cli, CliCommand, DemoOptions, GlobalFlags, Output, RehearseArgs, StartTime, manual, render_global_flags,
 };
-use crate::commands::compare::Side;
-use crate::commands::headless::run::{self, RunOptions};
-use crate::commands::headless::status::Painter;
-use crate::commands::headless::{Exit, Format, check, info, json_log, print_line, print_notice, watch};
 use crate::config;
 use crate::console::model::Theme;
-use crate::domain::text::sanitize;
-use crate::domain::typo::is_equivalent;
+use crate::domain::base::text::sanitize;
+use crate::domain::base::typo::is_equivalent;
 use crate::domain::{DrainOptions, Failure, FailureKind, Kind, LockChoice, ProbeSpec};
-use crate::engine::Backends;
-use crate::engine::node_cache;
 use crate::engine::simulations::median_reboot_time;
+use crate::engine::{Backends, node_cache};
 use crate::logging::{self, LogFile};
 use crate::setup::{Environment, build_backends, options_for_context, set_command_target};
 use crate::tui::launch::{resolve_appearance, run_console};
 use crate::tui::replay;
+use compare::Side;
+use headless::run::{self, RunOptions};
+use headless::status::Painter;
+use headless::{Exit, Format, check, info, json_log, print_line, print_notice, watch};
 use std::path::Path;
 use std::time::Duration;
 
@@ -155,7 +154,7 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
                 StartTime::At(at) => at,
                 StartTime::Ago(duration) => clock::ago(duration),
             });
-            let watch_args = crate::domain::rolling_update::WatchArgs { to_version, since };
+            let watch_args = crate::domain::observe::watched_update::WatchArgs { to_version, since };
             watch::watch(&connect(&environment).await?, watch_args, selection, baseline, output.into()).await
         }
         CliCommand::Runs { command } => Box::pin(past_runs::run_subcommand(global, command)).await,

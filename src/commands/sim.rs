@@ -1,16 +1,15 @@
 //! Commands for the simulated cluster: `pitstop sim` serves it to other clients, and `pitstop demo` opens the console
 //! on it.
 
+use super::headless::{Exit, print_line, print_notice};
 use crate::backend::input_file;
 use crate::cli::{DemoOptions, GlobalFlags};
-use crate::commands::headless::{Exit, print_line, print_notice};
 use crate::config;
-use crate::domain::decode::{decode, diagnose_paste_artifact};
+use crate::domain::base::decode::{decode, diagnose_paste_artifact};
 use crate::domain::{Failure, FailureKind};
 use crate::setup::Environment;
 use crate::sim::scenario::captured::is_capture;
-use crate::sim::serve as publish;
-use crate::sim::{Cluster, Pace, Scenario, ServedCluster};
+use crate::sim::{Cluster, Pace, Scenario, ServedCluster, serve as publish};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::cell::Cell;

@@ -1,25 +1,24 @@
 //! Implements `pitstop plan KIND` and `pitstop run KIND` by turning their flags into a request.
 
+use super::headless::plan::{self, PreviewOptions};
+use super::headless::resolve::{self, ResolveArgs};
+use super::headless::run::{self, RunOptions};
+use super::headless::{Exit, Format, print_notice, restore};
 use super::{connect, detach, run_options};
 use crate::backend::clock::now;
 use crate::cli::{
     AcceptFlags, Action, DrainFlags, DryRun, ExecutionFlags, GlobalFlags, Intervals, KindFlags, PlanArgs,
     PodFlags, RollFlags, RunArgs, RunTarget,
 };
-use crate::commands::headless::plan::PreviewOptions;
-use crate::commands::headless::resolve::{self, ResolveArgs};
-use crate::commands::headless::run::RunOptions;
-use crate::commands::headless::{Exit, Format, plan, print_notice, restore, run};
-use crate::domain::guard::check_node_count;
-use crate::domain::selector;
-use crate::domain::typo::unknown_node;
+use crate::domain::base::selector;
+use crate::domain::cluster::node::unknown::unknown_node;
+use crate::domain::run::guard::check_node_count;
 use crate::domain::{
     DrainOptions, Failure, FailureKind, Kind, LockChoice, NodeName, NodeScope, Remedy, Request, RollAction,
     Table,
 };
-use crate::engine::Backends;
-use crate::engine::fetch_available_upgrades;
 use crate::engine::service::missing_program_error;
+use crate::engine::{Backends, fetch_available_upgrades};
 use crate::setup::{Environment, read_only_glob};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Turns TOML parse errors into actionable messages.
 
-use crate::domain::decode::diagnose_paste_artifact;
-use crate::domain::typo::did_you_mean;
+use crate::domain::base::decode::diagnose_paste_artifact;
+use crate::domain::base::typo::did_you_mean;
 use crate::domain::{Failure, FailureKind};
 use std::path::Path;
 

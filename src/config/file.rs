@@ -11,10 +11,10 @@ use super::service::{
 use super::ssh::SshConfig;
 use crate::backend::etcd::{Access, EtcdOptions};
 use crate::backend::store::{Location, Recipient, S3Options};
-use crate::domain::checklist::ComponentSpec;
-use crate::domain::config::ConfirmMode;
-use crate::domain::time::parse_duration;
-use crate::domain::window::Windows;
+use crate::domain::base::time::parse_duration;
+use crate::domain::health::checklist::ComponentSpec;
+use crate::domain::run::config::ConfirmMode;
+use crate::domain::run::window::Windows;
 use crate::domain::{NodeName, ProbeSpec};
 use crate::engine::Timing;
 use serde::{Deserialize, Deserializer, de};

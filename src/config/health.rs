@@ -3,7 +3,7 @@
 use super::probe::matches_context;
 use super::{Config, Span};
 use crate::backend::monitoring::{Address, Endpoint, Matchers, Monitoring, SilenceRule};
-use crate::domain::text::sanitize;
+use crate::domain::base::text::sanitize;
 use crate::domain::{Failure, FailureKind};
 use crate::engine::setup::health_options::{Bounds, HealthCheck};
 use serde::de::value::SeqAccessDeserializer;

@@ -26,7 +26,7 @@ pub use service::{BmcConfig, BmcKind, CommandConfig, RebootConfig, RebootExecuto
 pub use ssh::SshConfig;
 
 use crate::backend::input_file;
-use crate::domain::decode::decode;
+use crate::domain::base::decode::decode;
 use crate::domain::{Failure, FailureKind};
 use std::path::{Path, PathBuf};
 

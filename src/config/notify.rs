@@ -1,9 +1,9 @@
 //! Notification settings (`[notify]`) and maintenance windows (`[[window]]`).
 
 use crate::backend::webhook::Webhook;
-use crate::domain::decode::decode;
-use crate::domain::notice::{Cause, Desktop};
-use crate::domain::window::Window;
+use crate::domain::base::decode::decode;
+use crate::domain::run::notice::{Cause, Desktop};
+use crate::domain::run::window::Window;
 use crate::domain::{Failure, FailureKind};
 use serde::Deserialize;
 use std::fmt;

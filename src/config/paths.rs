@@ -33,7 +33,7 @@ pub fn holder_identity() -> String {
         .unwrap_or_else(current_username);
     let system = rustix::system::uname();
     let host = system.nodename().to_str().ok().filter(|name| !name.is_empty()).unwrap_or("unknown");
-    crate::domain::text::sanitize(&format!("{user}@{host}"))
+    crate::domain::base::text::sanitize(&format!("{user}@{host}"))
 }
 
 /// Expands a leading `~` in `path`, or resolves it against `base` if it is relative.

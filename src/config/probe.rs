@@ -1,10 +1,10 @@
 //! Probes (`[[probe]]`) and components (`[[component]]`) that are monitored during a run.
 
 use super::Span;
-use crate::domain::checklist::{ComponentSpec, ExpectedCount};
-use crate::domain::probe::{Budget, ProbePace, compare};
-use crate::domain::selector;
-use crate::domain::text::matches_glob;
+use crate::domain::base::selector;
+use crate::domain::base::text::matches_glob;
+use crate::domain::health::checklist::{ComponentSpec, ExpectedCount};
+use crate::domain::health::probe::{Budget, ProbePace, compare};
 use crate::domain::{ProbeSpec, ProbeTarget};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ impl TryFrom<RawProbe> for ProbeConfig {
         let target = ProbeTarget::parse(&raw.url)?;
         let name = match raw.name {
             Some(name) if name.trim().is_empty() => return Err("probe name must not be empty".to_owned()),
-            Some(name) => crate::domain::text::sanitize(&name),
+            Some(name) => crate::domain::base::text::sanitize(&name),
             None => target.host(),
         };
         let pace = ProbePace {
@@ -151,7 +151,7 @@ impl ComponentConfig {
 #[cfg(test)]
 mod tests {
     use crate::config::{Config, parse};
-    use crate::domain::checklist::ExpectedCount;
+    use crate::domain::health::checklist::ExpectedCount;
     use std::path::Path;
     use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::Config;
 use crate::domain::NodeName;
-use crate::domain::text::{matches_glob, prefixed};
-use crate::domain::typo::did_you_mean;
+use crate::domain::base::text::{matches_glob, prefixed};
+use crate::domain::base::typo::did_you_mean;
 
 /// A context glob and the setting that contains it.
 struct ContextPattern<'a> {

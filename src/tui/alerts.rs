@@ -1,6 +1,6 @@
 //! Polls the alerts that block maintenance, so that the console shows them with its other findings.
 
-use crate::domain::finding::{Finding, collect_findings};
+use crate::domain::health::finding::{Finding, collect_findings};
 use crate::domain::{Gate, Offender, Verdict};
 use crate::engine::Backends;
 use crate::engine::health::sample_alerts;

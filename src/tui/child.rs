@@ -2,7 +2,7 @@
 
 use crate::backend::Hosts;
 use crate::backend::host::Via;
-use crate::domain::text::sanitize;
+use crate::domain::base::text::sanitize;
 use crate::domain::{Failure, FailureKind, NodeName, NodeRow, Policy, Rehearsal};
 use crate::engine::setup::hosts::HostAccess;
 use std::path::Path;

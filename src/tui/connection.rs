@@ -5,12 +5,12 @@ use crate::backend::Cluster;
 use crate::backend::etcd::observe_etcd;
 use crate::backend::kube::observe;
 use crate::console::{Model, Msg, UnfinishedRun};
-use crate::domain::etcd::EtcdUpdate;
-use crate::domain::feed::Absence;
-use crate::domain::finding::Finding;
+use crate::domain::cluster::etcd::EtcdUpdate;
+use crate::domain::cluster::feed::Absence;
+use crate::domain::health::finding::Finding;
+use crate::domain::run::access;
 use crate::domain::{
     Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, TableKind,
-    access,
 };
 use crate::engine::gate::current_findings;
 use crate::engine::leftovers::verify;
@@ -146,7 +146,7 @@ impl ClusterConnection {
     }
 
     /// Reads the startup chain of a node in the background.
-    pub(super) fn trace(&self, reports: crate::domain::startup::NodeReports, tx: &mpsc::Sender<Msg>) {
+    pub(super) fn trace(&self, reports: crate::domain::health::startup::NodeReports, tx: &mpsc::Sender<Msg>) {
         let Some(hosts) = self.backends.ssh_hosts().cloned() else { return };
         let generation = self.generation;
         let tx = tx.clone();

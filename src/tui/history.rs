@@ -3,18 +3,16 @@
 use crate::console::history::{PastRun, RunHistory};
 use crate::console::view::run_title;
 use crate::console::{Msg, UnfinishedRun};
-use crate::domain::resume::resume_blocker;
-use crate::domain::review::{TakeoverReview, TakeoverReviews};
-use crate::domain::run::TypicalDurations;
-use crate::domain::text::prefixed;
-use crate::domain::undo::{plan_undo, summarize_changes};
+use crate::domain::base::text::prefixed;
+use crate::domain::run::progress::TypicalDurations;
+use crate::domain::run::resume::resume_blocker;
+use crate::domain::run::review::{TakeoverReview, TakeoverReviews};
+use crate::domain::run::undo::{plan_undo, summarize_changes};
 use crate::domain::{
     Failure, FailureKind, Generation, RollEnd, RollStage, RollingUpdate, RunId, RunState, RunView,
 };
-use crate::engine::journal;
 use crate::engine::simulations::past_upgrades;
-use crate::engine::{Backends, Record};
-use crate::engine::{remote_runs, report, rolling_updates};
+use crate::engine::{Backends, Record, journal, remote_runs, report, rolling_updates};
 use std::path::Path;
 use tokio::sync::mpsc;
 

@@ -3,7 +3,7 @@
 
 use crate::backend::{Bmc, Cluster, Hosts};
 use crate::console::Msg;
-use crate::domain::power::PowerReading;
+use crate::domain::cluster::power::PowerReading;
 use crate::domain::{Failure, FailureKind, Generation, NodeName, NodeRow, SshPrompt, UnknownHost};
 use crate::engine::needed::query_host;
 use futures::{StreamExt, stream};
@@ -29,7 +29,7 @@ pub(super) fn spawn_trust(hosts: Hosts, host: UnknownHost, tx: mpsc::Sender<Msg>
         let result = tokio::task::spawn_blocking(move || hosts.trust(&host)).await;
         let result = result.unwrap_or_else(|error| {
             Err(crate::backend::error::Error::new(
-                crate::domain::failure::FailureKind::Unexpected,
+                crate::domain::base::failure::FailureKind::Unexpected,
                 "save the host key for",
                 &name,
                 error.to_string(),

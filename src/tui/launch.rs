@@ -1,18 +1,17 @@
 //! Launches the console with options built from the flags, configuration and environment.
 
+use super::{ConnectBackends, ConsoleOptions, unfinished_run};
 use crate::backend::KubeOptions;
 use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names};
 use crate::cli::GlobalFlags;
 use crate::commands::headless::{Exit, print_line};
 use crate::config::{KeyPreset, ThemeName};
-use crate::console::UnfinishedRun;
-use crate::console::keymap;
 use crate::console::model::{Appearance, Setup, Theme};
+use crate::console::{UnfinishedRun, keymap};
 use crate::domain::{DrainOptions, Failure, RunId};
 use crate::engine::journal::History;
 use crate::engine::{Backends, Reservations};
 use crate::setup::{Environment, build_backends};
-use crate::tui::{ConnectBackends, ConsoleOptions, unfinished_run};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -48,7 +47,7 @@ async fn launch(
         preset: keymap_preset(global.keys.unwrap_or(environment.config.keys)),
         policy: environment.base_policy(),
         drain: DrainOptions::default(),
-        confirms_actions: environment.config.confirm == crate::domain::config::ConfirmMode::Actions,
+        confirms_actions: environment.config.confirm == crate::domain::run::config::ConfirmMode::Actions,
         holder: crate::config::holder_identity(),
         notify_on: environment.config.notify.on.clone(),
         notify_after: environment.config.notify.after.0,

@@ -91,8 +91,8 @@ pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
 
 /// Describes each interrupted run, starting with the commands that resume or undo it.
 fn exit_summary(model: &Model) -> Vec<String> {
-    use crate::domain::run::RunState;
-    use crate::domain::undo::unfinished_run_leftovers;
+    use crate::domain::run::progress::RunState;
+    use crate::domain::run::undo::unfinished_run_leftovers;
     let all = model.runs.iter().chain(model.background_runs.iter().map(|away| &away.run));
     let mut stopped =
         all.filter(|run| run.state != RunState::Done && run.state != RunState::Aborted).peekable();

@@ -110,7 +110,7 @@ async fn stream_log(
         return Err(error.into());
     }
     let LogRequest { pod, container, previous } = request;
-    let log = crate::domain::startup::HostLog::Container {
+    let log = crate::domain::health::startup::HostLog::Container {
         namespace: pod.namespace.to_string(),
         pod: pod.name.to_string(),
         container,

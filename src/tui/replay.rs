@@ -8,7 +8,7 @@ use crate::console::model::Setup;
 use crate::console::record::{Recorded, Recording};
 use crate::console::update::update;
 use crate::console::view::view;
-use crate::domain::time::format_timer;
+use crate::domain::base::time::format_timer;
 use crate::domain::{Failure, FailureKind};
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use futures::{Stream, StreamExt};

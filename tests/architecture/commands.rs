@@ -13,14 +13,14 @@ const OFFLINE: [&str; 7] = ["demo", "sim", "replay", "options", "completions", "
 /// Literals that are not printed commands, by path prefix and text.
 const EXEMPT: [(&str, &str); 14] = [
     // Templates that are passed to `command::render`.
-    ("crates/domain/src/kinds", "\"kubectl "),
-    ("crates/domain/src/kinds", "\"pitstop "),
-    ("crates/domain/src/mark.rs", " NODE"),
-    ("crates/domain/src/operators/table.rs", "\"kubectl "),
+    ("crates/domain/src/run/kinds", "\"kubectl "),
+    ("crates/domain/src/run/kinds", "\"pitstop "),
+    ("crates/domain/src/cluster/mark.rs", " NODE"),
+    ("crates/domain/src/cluster/operators/table.rs", "\"kubectl "),
     // Prose that refers to a command by name.
-    ("crates/domain/src/kinds/reboot.rs", "with pitstop roll NODE..."),
-    ("crates/domain/src/upgrade/failures.rs", "(pitstop plan replace)"),
-    ("crates/domain/src/upgrade/failures.rs", "run pitstop check to diagnose"),
+    ("crates/domain/src/run/kinds/reboot.rs", "with pitstop roll NODE..."),
+    ("crates/domain/src/health/upgrade/failures.rs", "(pitstop plan replace)"),
+    ("crates/domain/src/health/upgrade/failures.rs", "run pitstop check to diagnose"),
     ("crates/backend/src/kube/api_error.rs", "pitstop runs the plugin without"),
     ("crates/backend/src/host/ssh_config.rs", "ssh -G "),
     ("src/commands/compare/mod.rs", "written by pitstop capture"),

@@ -297,9 +297,9 @@ fn check_file(file: &Path, source: &str) -> Vec<String> {
         violations.push(format!("{name}: only step/clearance.rs may issue a Clearance"));
     }
     let is_kinds_module =
-        file.starts_with("crates/domain/src/kinds") || file.starts_with("crates/engine/src/plan/kinds");
+        file.starts_with("crates/domain/src/run/kinds") || file.starts_with("crates/engine/src/plan/kinds");
     if !is_kinds_module && PRODUCT_DIRS.iter().any(|dir| file.starts_with(dir)) {
-        let message = "chooses by the kind of a run: ask its rules (crates/domain/src/kinds)";
+        let message = "chooses by the kind of a run: ask its rules (crates/domain/src/run/kinds)";
         violations
             .extend(find_kind_patterns(&code).into_iter().map(|line| format!("{name}:{line}: {message}")));
     }
@@ -465,7 +465,7 @@ fn detects_branching_on_kind_outside_kinds_modules() {
                 .contains("crates/engine/src/step/x.rs:2: chooses by"),
             "{line}"
         );
-        assert_eq!(violations_in("crates/domain/src/kinds/x.rs", &source), "");
+        assert_eq!(violations_in("crates/domain/src/run/kinds/x.rs", &source), "");
     }
     let allowed = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind.rules().reboots }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
     assert_eq!(violations_in("crates/engine/src/step/x.rs", allowed), "");

@@ -42,9 +42,9 @@ fn messages_avoid_banned_phrases() {
 
 /// Exempt paths, whose strings are written to journals and read back.
 const EXEMPT_PATHS: [&str; 4] = [
-    "crates/domain/src/change/mod.rs",
-    "crates/domain/src/change",
-    "crates/domain/src/plan.rs",
+    "crates/domain/src/run/change/mod.rs",
+    "crates/domain/src/run/change",
+    "crates/domain/src/run/plan.rs",
     "crates/engine/src/store/journal/legacy.rs",
 ];
 

@@ -1,11 +1,11 @@
 //! Tests for an API server that hangs or has just started, behind a load balancer that only checks the port.
 
 use pitstop::backend::kube::{Cluster, LeaseClaim, observe};
-use pitstop::domain::config::Policy;
-use pitstop::domain::feed::{Delta, Observation};
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop::domain::ids::Generation;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::ids::Generation;
+use pitstop::domain::cluster::feed::{Delta, Observation};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Permit, Request, grant};
+use pitstop::domain::run::kinds::Kind;
 use pitstop::engine::lock::LeaseRenewer;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;

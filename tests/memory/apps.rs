@@ -1,13 +1,16 @@
 //! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if they do not.
 
-use pitstop::domain::cluster::ClusterState;
-use pitstop::domain::config::DrainOptions;
-use pitstop::domain::finding::Severity;
-use pitstop::domain::gate::GateId;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::roll::RollOptions;
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
+use pitstop::domain::cluster::state::ClusterState;
+use pitstop::domain::forecast::options::DrainOptions;
+use pitstop::domain::health::finding::Severity;
+use pitstop::domain::health::gate::GateId;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{
+    Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView,
+};
+use pitstop::domain::run::roll::RollOptions;
 use pitstop::engine::gate::{CheckPurpose, GateInput, current_findings, evaluate_checks};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -137,7 +140,7 @@ async fn drain_stops_on_under_replicated_workload_unless_accepted() {
     assert_eq!(view.state, RunState::Done);
     assert!(count_ready_pods(&env, "orders") < 2);
     let accepted = view.steps.iter().flat_map(|step| &step.gates).any(|gate| {
-        matches!(&gate.verdict, pitstop::domain::gate::Verdict::Accepted(reason) if reason == "a test cluster")
+        matches!(&gate.verdict, pitstop::domain::health::gate::Verdict::Accepted(reason) if reason == "a test cluster")
     });
     assert!(accepted, "the reason is reported");
 }

@@ -2,7 +2,7 @@
 
 use crate::captured::capture_to_string;
 use pitstop::commands::compare::Side;
-use pitstop::domain::comparison::compare;
+use pitstop::domain::observe::comparison::compare;
 use pitstop_testkit::env::TestEnv;
 
 const BASE_SCENARIO: &str = r#"

@@ -1,8 +1,9 @@
 //! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an earlier boot.
 
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunChange, RunState, RunView};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunState, RunView};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::store::resources::{NODES, PODS};
 use pitstop_testkit::User;

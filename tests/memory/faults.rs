@@ -4,13 +4,14 @@
 //! recovers. The tests run in memory with a paused clock.
 
 use pitstop::backend::clock::now;
-use pitstop::domain::config::DrainOptions;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::guard::{Confirmation, Request};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
-use pitstop::domain::time::Stamp;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::forecast::options::DrainOptions;
+use pitstop::domain::run::guard::{Confirmation, Request};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::engine::Run;
 use pitstop::sim::api::faults::{Connection, Effect, Faults, RequestFilter, Rule};
 use pitstop::sim::store::resources::LEASES;
@@ -109,7 +110,7 @@ impl ApiFault {
 async fn start_reboot(env: &TestEnv) -> Run {
     let mut backends = env.backends.clone();
     // A fault is injected while each step is waiting.
-    backends.settings.confirm = pitstop::domain::config::ConfirmMode::Steps;
+    backends.settings.confirm = pitstop::domain::run::config::ConfirmMode::Steps;
     let nodes = vec![NodeName::from(NODE)];
     let drain = DrainOptions::default();
     let request = Request { drain, ..Request::new(Kind::Reboot, nodes) };

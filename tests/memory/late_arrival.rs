@@ -3,8 +3,9 @@
 use crate::screens::{self, NOW, cluster};
 use pitstop::console::model::Setup;
 use pitstop::console::{Model, Msg};
+use pitstop::domain::cluster::budget;
 use pitstop::domain::{
-    Amount, BudgetConstraint, Delta, Generation, Liveness, NodeRow, Observation, RollPace, budget,
+    Amount, BudgetConstraint, Delta, Generation, Liveness, NodeRow, Observation, RollPace,
 };
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! A lock whose renewal is only overdue is renewed before an irreversible change, instead of being reported as lost.
 
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::service::CommandSpec;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop_testkit::User;

@@ -2,11 +2,12 @@
 //! statistics.
 
 use pitstop::backend::probe::Prober;
-use pitstop::domain::guard::{Confirmation, Request};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ProbeVerdict, ReportTrigger};
-use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::health::probe::{ProbeSpec, ProbeTarget, ProbeVerdict, ReportTrigger};
+use pitstop::domain::run::guard::{Confirmation, Request};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunCommand, RunEvent, RunState};
 use pitstop::engine::probe::ProbeRunner;
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::{Backends, journal};

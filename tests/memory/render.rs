@@ -9,7 +9,7 @@ use pitstop::console::model::{Model, Pane, Theme};
 use pitstop::console::mouse::MouseTarget;
 use pitstop::console::msg::Msg;
 use pitstop::console::view::ClickTargets;
-use pitstop::domain::feed::{Delta, Observation};
+use pitstop::domain::cluster::feed::{Delta, Observation};
 use proptest::prelude::*;
 use ratatui::style::Color;
 use std::collections::BTreeSet;

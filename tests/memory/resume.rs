@@ -1,12 +1,13 @@
 //! Tests for resuming and aborting interrupted runs, in memory with a paused clock.
 
-use pitstop::domain::config::DrainOptions;
-use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::Request;
-use pitstop::domain::leftover::{LeftoverChange, LeftoverState};
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunEvent, RunState, RunView, StepState};
-use pitstop::domain::state_diff::StateDiff;
+use pitstop::domain::base::failure::Failure;
+use pitstop::domain::forecast::options::DrainOptions;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::leftover::{LeftoverChange, LeftoverState};
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunEvent, RunState, RunView, StepState};
+use pitstop::domain::run::state_diff::StateDiff;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::{Backends, Run, change_status, remote_runs};

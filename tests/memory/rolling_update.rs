@@ -5,13 +5,13 @@ use crate::screens;
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
-use pitstop::domain::cluster::ClusterState;
-use pitstop::domain::feed::TableKind;
-use pitstop::domain::ids::Generation;
-use pitstop::domain::rolling_update::{
+use pitstop::domain::base::ids::Generation;
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::cluster::feed::TableKind;
+use pitstop::domain::cluster::state::ClusterState;
+use pitstop::domain::observe::watched_update::{
     NodePhase, RollEnd, RollPace, RollStage as State, RollingUpdate, TimelineEvent, UpdateTarget, WatchArgs,
 };
-use pitstop::domain::time::Stamp;
 use pitstop::tui::ConnectBackends;
 use pitstop_testkit::console;
 use pitstop_testkit::env::TestEnv;
@@ -71,7 +71,7 @@ const HOUR: Duration = Duration::from_hours(1);
 
 /// Returns the time of the first timeline entry for `event` on `node`.
 fn first_event_time(rolling_update: &RollingUpdate, event: TimelineEvent, node: &str) -> Option<Stamp> {
-    let is_match = |entry: &&pitstop::domain::rolling_update::TimelineEntry| {
+    let is_match = |entry: &&pitstop::domain::observe::watched_update::TimelineEntry| {
         entry.event == event && entry.node.as_ref().is_none_or(|name| name.as_str() == node)
     };
     rolling_update.timeline.iter().find(is_match).map(|entry| entry.at)

@@ -5,13 +5,11 @@ use crate::screens::{
     NOW, ago, frame_styles, frame_text, press, render_frame, rolling_update, runs, send, type_text,
 };
 use pitstop::console::{Code, Key, Model, Msg};
-use pitstop::domain::finding::Finding;
-use pitstop::domain::run::TypicalDurations;
+use pitstop::domain::health::finding::Finding;
+use pitstop::domain::run::progress::TypicalDurations;
 use pitstop::domain::{
-    Delta, Kind, NodeName, Observation, Outcome, Plan, Roll, RollGroup, RollNode, RollOptions, Step, StepKind,
-};
-use pitstop::domain::{
-    Failure, FailureKind, Liveness, MemberHealth, Offender, RunChange, RunState, Severity, Source,
+    Delta, Failure, FailureKind, Kind, Liveness, MemberHealth, NodeName, Observation, Offender, Outcome,
+    Plan, Roll, RollGroup, RollNode, RollOptions, RunChange, RunState, Severity, Source, Step, StepKind,
 };
 use pitstop_testkit::console::with_console_sized;
 use std::time::Duration;
@@ -85,7 +83,8 @@ fn every_running_step_shows_its_activity_and_typical_duration() {
     for step in 0..16 {
         let mut model = runs::after_steps(step);
         runs::emit(&mut model, ago(2), RunChange::StepStarted { step, attempt: 1 });
-        let activity = pitstop::domain::run::phase::describe_activity(&model.runs[0].steps[step].step);
+        let activity =
+            pitstop::domain::run::progress::phase::describe_activity(&model.runs[0].steps[step].step);
         assert_shows(
             &screen(&model),
             &[&activity, "2s so far, typically", "(default)", "Times out in 29m58s"],

@@ -2,11 +2,14 @@
 //! simulated cluster, mostly with a paused clock.
 
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::lock::LockChoice;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::lock::LockChoice;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{
+    Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState,
+};
 use pitstop::engine::service::{CommandSpec, RebootMethod};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;

@@ -1,10 +1,11 @@
 //! A resumed run checks again whatever stopped it, and never takes its own damage as the baseline.
 
-use pitstop::domain::change::Change;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::roll::RollOptions;
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
+use pitstop::domain::run::change::Change;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, RunView};
+use pitstop::domain::run::roll::RollOptions;
 use pitstop::engine::remote_runs::prepare_takeover;
 use pitstop::engine::{Backends, Run, journal};
 use pitstop::sim::store::DeleteOptions;

@@ -2,11 +2,12 @@
 
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::host::{Hosts, SshOptions};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::roll::RollOptions;
-use pitstop::domain::run::{RunChange, RunState, RunView};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunState, RunView};
+use pitstop::domain::run::roll::RollOptions;
 use pitstop::engine::{Caller, CheckPurpose, GateInput, prepare};
 use pitstop::sim::store::resources::{NODES, SERVICES};
 use pitstop_testkit::User;

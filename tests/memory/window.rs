@@ -1,12 +1,12 @@
 //! Tests for automatic runs that reach the end of their maintenance window, on a paused clock.
 
 use pitstop::backend::clock::now;
-use pitstop::domain::guard::{Confirmation, Request};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState};
-use pitstop::domain::time::Stamp;
-use pitstop::domain::window::{Window, WindowState, Windows};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::run::guard::{Confirmation, Request};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::progress::{RunChange, RunCommand, RunEvent, RunState};
+use pitstop::domain::run::window::{Window, WindowState, Windows};
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
 use std::time::Duration;

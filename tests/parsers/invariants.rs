@@ -2,9 +2,9 @@
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use pitstop::domain::base::text::is_unprintable;
+use pitstop::domain::{Failure, RunView};
 use pitstop_backend::monitoring::{Labels, Matchers, SilenceRule};
-use pitstop_domain::text::is_unprintable;
-use pitstop_domain::{Failure, RunView};
 use pitstop_engine::attach::Status;
 use pitstop_engine::journal::{JournalCopy, Origin, Record, read_node_runs};
 use std::io::Write as _;

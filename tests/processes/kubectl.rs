@@ -1,7 +1,7 @@
 //! Differential tests against kubectl, if it is installed. Given the same arguments and files, both tools must reject
 //! the same input and otherwise select the same nodes and server.
 
-use pitstop::domain::selector;
+use pitstop::domain::base::selector;
 use pitstop_testkit::require;
 use pitstop_testkit::served::{ServedCluster, pitstop};
 use serde_json::Value;

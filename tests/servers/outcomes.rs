@@ -1,7 +1,7 @@
 //! Helpers to drive a run to completion without user input and to describe its step outcomes.
 
-use pitstop::domain::plan::StepKind;
-use pitstop::domain::run::{Outcome, RunView, StepState};
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunView, StepState};
 use pitstop::engine::Run;
 use std::time::Duration;
 

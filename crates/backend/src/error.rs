@@ -1,8 +1,8 @@
 //! The error type shared by all backends. Callers branch on its kind, and its text is only for display.
 
 pub use super::kube::refusal::RefusalClass;
-use pitstop_domain::text::sanitize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LoginFailure};
 use std::error::Error as StdError;
 use std::fmt::{self, Display};

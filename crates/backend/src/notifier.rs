@@ -1,7 +1,7 @@
 //! Sends notifications to the terminal and to a webhook, for both the console and the command line.
 
-use super::webhook::Webhook;
-use pitstop_domain::notice::{Cause, Desktop, notification_sequence, title_sequence};
+use crate::webhook::Webhook;
+use pitstop_domain::run::notice::{Cause, Desktop, notification_sequence, title_sequence};
 use pitstop_domain::{Failure, Notice};
 use std::time::Duration;
 

@@ -1,12 +1,11 @@
 //! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
 
-use super::process;
 use crate::local::LocalCommand;
-use crate::{Error, Result, Stream};
+use crate::{Error, Result, Stream, process};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use crate::dialog::dead_node::is_dead;
 use crate::model::{Model, Pane};
-use pitstop_domain::assessment::{Observations, Problem, ProblemKind, Urgency, assess};
+use pitstop_domain::health::assessment::{Observations, Problem, ProblemKind, Urgency, assess};
 use pitstop_domain::{NodeName, Offender, PodKey, Text};
 
 /// The cluster's most serious problem, formatted for display.
@@ -103,10 +103,10 @@ mod tests {
     use crate::msg::Msg;
     use crate::samples;
     use crate::update::update;
-    use pitstop_domain::etcd::space::ALARM_KIND;
-    use pitstop_domain::failure::{Failure, FailureKind};
-    use pitstop_domain::finding::{Finding, Severity};
-    use pitstop_domain::gate::Offender;
+    use pitstop_domain::base::failure::{Failure, FailureKind};
+    use pitstop_domain::base::offender::Offender;
+    use pitstop_domain::cluster::etcd::space::ALARM_KIND;
+    use pitstop_domain::health::finding::{Finding, Severity};
 
     fn preflight_warning(model: &Model, node: &NodeName) -> Option<String> {
         with_observations(model, |seen| seen.obstacle_to_starting(node))

@@ -1,9 +1,8 @@
 //! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
 
-use super::panes;
-use crate::{Model, Pane};
+use crate::{Model, Pane, panes};
+use pitstop_domain::observe::watched_update::ExpectedBlock;
 use pitstop_domain::remedy::{PendingNodes, budgets_on_dead_nodes};
-use pitstop_domain::rolling_update::ExpectedBlock;
 use pitstop_domain::{BudgetKey, BudgetRow, NodeName};
 use std::collections::BTreeMap;
 

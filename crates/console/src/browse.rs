@@ -3,12 +3,12 @@
 //! The visible pods and their order are recomputed when the list is opened, filtered or sorted, and once per second,
 //! rather than on every frame.
 
-use super::filter::Filter;
-use super::list::ListState;
-use super::panes::pods::COLUMNS;
-use super::panes::{filter_and_sort, sortable_names};
 use crate::Model;
-use pitstop_domain::text::natural_cmp;
+use crate::filter::Filter;
+use crate::list::ListState;
+use crate::panes::pods::COLUMNS;
+use crate::panes::{filter_and_sort, sortable_names};
+use pitstop_domain::base::text::natural_cmp;
 use pitstop_domain::{NodeName, OpId, PodKey, PodRow, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -110,7 +110,7 @@ impl PodBrowser {
                 let is_owned = |pod: &&PodRow| {
                     let owned = pod.owner.as_ref().and_then(|owner| moved.owners.get(&owner.uid));
                     let of_app = || {
-                        let app = pitstop_domain::apps::Application::from_pod(pod)?;
+                        let app = pitstop_domain::cluster::apps::Application::from_pod(pod)?;
                         moved.owners.values().find(|owned| owned.app.as_ref() == Some(&app))
                     };
                     owned

@@ -1,7 +1,7 @@
 //! Finds the pod whose state explains a blocked drain or a stuck rolling update. It is rarely the pod that has to be evicted.
 
 use crate::{Model, blocks};
-use pitstop_domain::run::{EvictionStatus, PodProgress};
+use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
 use pitstop_domain::{BudgetKey, PodKey, PodRow, RunView};
 
 /// Returns the pod of `budget` that most likely keeps it from allowing a disruption: a failing one, or else one that is not Ready.

@@ -1,8 +1,8 @@
 //! Table cells as text spans with semantic tones. The view maps each tone to a style.
 
-use super::glyph::Glyphs;
+use crate::glyph::Glyphs;
 use pitstop_domain::Stamp;
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
 use serde::{Deserialize, Serialize};
 
 /// The semantic style of a span of text.

@@ -1,8 +1,8 @@
 //! Tracks the pods that this console's drains evict, and whether they have been replaced.
 
 use crate::Model;
-use pitstop_domain::apps::Application;
-use pitstop_domain::drain::classify;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::{ClusterState, NodeName, PodClass, PodKey, PodRow, RunView, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

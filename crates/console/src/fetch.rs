@@ -1,7 +1,7 @@
 //! Content that a page loads on demand: descriptions, YAML, run reports, the run history and check results.
 
-use super::history::RunHistory;
-use pitstop_domain::detail::{ObjectDetail, ObjectRef};
+use crate::history::RunHistory;
+use pitstop_domain::cluster::detail::{ObjectDetail, ObjectRef};
 use pitstop_domain::{Gate, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ pub enum FetchRequest {
     Describe(ObjectRef),
     Yaml(ObjectRef),
     Report(RunId),
-    HostLog(pitstop_domain::NodeName, pitstop_domain::startup::HostLog),
+    HostLog(pitstop_domain::NodeName, pitstop_domain::health::startup::HostLog),
     History,
     /// Evaluates the checks of `pitstop check`. With `hosts`, also logs in to every host.
     Checks {

@@ -7,7 +7,7 @@
 //! matches a label with exactly that key. Everything after `-l` is one selector, exactly as for kubectl.
 
 use pitstop_domain::Labels;
-use pitstop_domain::selector::{self, Selector};
+use pitstop_domain::base::selector::{self, Selector};
 use regex::{Regex, RegexBuilder};
 
 /// A parsed row filter. The default matches every row.

@@ -3,15 +3,13 @@
 //!
 //! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
-use super::dialog::{Toggle, VERDICT};
-use crate::dialog::IMPACT;
+use crate::dialog::{IMPACT, Toggle, VERDICT};
 use crate::{Fact, FactTone, Model};
-use pitstop_domain::drain::classify;
-use pitstop_domain::forecast::NodeForecast;
-use pitstop_domain::forecast::{ForecastInput, blocking_findings, forecast};
-use pitstop_domain::forecast::{Victim, WarningKind};
-use pitstop_domain::pod_wait::PodWait;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, Victim, WarningKind, forecast};
+use pitstop_domain::forecast::pod_class::classify;
+use pitstop_domain::forecast::pod_wait::PodWait;
+use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
     BudgetKey, DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodKey, PodRow,
     Replacement, TableKind,
@@ -305,7 +303,7 @@ fn summarize(
 mod tests {
     use super::*;
     use crate::samples;
-    use pitstop_domain::feed::{Delta, Observation};
+    use pitstop_domain::cluster::feed::{Delta, Observation};
 
     fn summarize_node(model: &Model, node: &str) -> DrainSummary {
         summarize_drain(model, &[node.into()], &DrainOptions::default())
@@ -347,7 +345,7 @@ mod tests {
     #[test]
     fn reports_unknown_before_pods_are_listed() {
         let mut model = samples::model();
-        model.known.cluster = pitstop_domain::cluster::ClusterState::default();
+        model.known.cluster = pitstop_domain::cluster::state::ClusterState::default();
         let summary = summarize_node(&model, "worker-1");
         assert!(summary.is_unknown && summary.impact_fact().text.contains("not loaded yet"));
     }

@@ -1,9 +1,8 @@
 //! What the console shows about a run that is stopping, or that was handed over by or to its user.
 
-use pitstop_domain::run::RunView;
-
 use crate::model::Model;
 use crate::msg::UnfinishedRun;
+use pitstop_domain::run::progress::RunView;
 
 /// Returns the unfinished run that left the maintenance lock behind, if it is known.
 pub fn run_behind_lock(model: &Model) -> Option<&UnfinishedRun> {

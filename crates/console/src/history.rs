@@ -1,9 +1,9 @@
 //! Run history read from the journals, and the typical step durations derived from it.
 
 use crate::Model;
-use pitstop_domain::block_log::BlockTotal;
-use pitstop_domain::run::{Estimate, TypicalDurations};
-use pitstop_domain::upgrade::PastUpgrade;
+use pitstop_domain::health::upgrade::PastUpgrade;
+use pitstop_domain::observe::block_log::BlockTotal;
+use pitstop_domain::run::progress::{Estimate, TypicalDurations};
 use pitstop_domain::{RunId, RunState, RunView, Stamp, StepKind, StepState, StepView};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

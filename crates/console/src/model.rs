@@ -1,26 +1,26 @@
 //! The console's state. Only `update` changes it, and the view reads it.
 
-use super::background::BackgroundRun;
-use super::evicted::EvictedPods;
-use super::glyph::{self, Glyphs};
-use super::history::RunHistory;
-use super::keymap::Preset;
-use super::list::{ListState, Query};
-use super::page::PageState;
-use super::panes::OrderCache;
-use super::rolling_update::RollWatch;
-use super::stalled::StalledDrain;
-use super::tail::LogTail;
+use crate::background::BackgroundRun;
+use crate::evicted::EvictedPods;
+use crate::glyph::{self, Glyphs};
+use crate::history::RunHistory;
+use crate::keymap::Preset;
+use crate::list::{ListState, Query};
+use crate::page::PageState;
+use crate::panes::OrderCache;
+use crate::rolling_update::RollWatch;
+use crate::stalled::StalledDrain;
+use crate::tail::LogTail;
 use crate::{Command, Dialog, MouseTarget, UnfinishedRun};
-use pitstop_domain::access::AccessReview;
-use pitstop_domain::detail::PodDetail;
-use pitstop_domain::etcd::Quorum;
-use pitstop_domain::finding::Finding;
-use pitstop_domain::host::RebootNeed;
-use pitstop_domain::notice::Cause;
-use pitstop_domain::power::PowerReading;
-use pitstop_domain::rollout::Rollouts;
-use pitstop_domain::usage::UsageReading;
+use pitstop_domain::cluster::detail::PodDetail;
+use pitstop_domain::cluster::etcd::Quorum;
+use pitstop_domain::cluster::host::RebootNeed;
+use pitstop_domain::cluster::power::PowerReading;
+use pitstop_domain::cluster::usage::UsageReading;
+use pitstop_domain::cluster::workload_rollout::Rollouts;
+use pitstop_domain::health::finding::Finding;
+use pitstop_domain::run::access::AccessReview;
+use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
     Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
     LockChoice, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunView, Source,
@@ -133,7 +133,7 @@ pub struct ClusterData {
     #[serde(default)]
     pub findings: Vec<Finding>,
     #[serde(default)]
-    pub etcd_history: pitstop_domain::etcd::history::EtcdHistory,
+    pub etcd_history: pitstop_domain::cluster::etcd::history::EtcdHistory,
     #[serde(default)]
     pub startups: crate::startup::Startups,
     /// The nodes that an earlier process has saved, until they are shown or the API server lists the current ones.

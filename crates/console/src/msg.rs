@@ -1,19 +1,19 @@
 //! The messages that the console core receives and the effects that it returns, as plain data.
 
-use super::fetch::{Content, FetchRequest};
-use super::history::RunHistory;
-use super::mouse::Gesture;
-use super::preflight::PreflightResult;
-use super::tail::LogUpdate;
+use crate::fetch::{Content, FetchRequest};
+use crate::history::RunHistory;
+use crate::mouse::Gesture;
+use crate::preflight::PreflightResult;
+use crate::tail::LogUpdate;
 use crate::{Key, MouseTarget};
-use pitstop_domain::access::AccessReview;
-use pitstop_domain::detail::PodDetail;
-use pitstop_domain::finding::Finding;
-use pitstop_domain::host::RebootNeed;
-use pitstop_domain::power::PowerReading;
-use pitstop_domain::review::TakeoverReviews;
-use pitstop_domain::run::RunPosition;
-use pitstop_domain::usage::UsageReading;
+use pitstop_domain::cluster::detail::PodDetail;
+use pitstop_domain::cluster::host::RebootNeed;
+use pitstop_domain::cluster::power::PowerReading;
+use pitstop_domain::cluster::usage::UsageReading;
+use pitstop_domain::health::finding::Finding;
+use pitstop_domain::run::access::AccessReview;
+use pitstop_domain::run::remote::RunPosition;
+use pitstop_domain::run::review::TakeoverReviews;
 use pitstop_domain::{
     Actor, Analysis, BudgetKey, EtcdView, Failure, Generation, HostFacts, LeftoverChange, LeftoverState,
     Liveness, LogLine, NodeName, Notice, Observation, OpId, Permit, PodKey, Rehearsal, Request,
@@ -113,7 +113,7 @@ pub enum Msg {
     #[serde(rename = "need")]
     RebootNeed(Generation, NodeName, RebootNeed),
     Power(Generation, NodeName, PowerReading),
-    Traced(Generation, NodeName, pitstop_domain::startup::StartupChain),
+    Traced(Generation, NodeName, pitstop_domain::health::startup::StartupChain),
     /// The nodes that an earlier process saved, and when it did.
     SavedNodes(Generation, Vec<pitstop_domain::NodeRow>, Stamp),
     #[serde(rename = "past")]
@@ -146,7 +146,10 @@ pub enum Msg {
     ForeignRun(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
     /// What the forecast needs to know about the pods that a rolling update evicts next. Recordings omit it.
-    InspectedAhead(Generation, #[serde(skip)] pitstop_domain::Shared<pitstop_domain::forecast::Inspection>),
+    InspectedAhead(
+        Generation,
+        #[serde(skip)] pitstop_domain::Shared<pitstop_domain::cluster::inspection::Inspection>,
+    ),
     /// The preflight of a request has finished.
     Prepared(Generation, Box<Request>, PreflightResult),
     /// The result of polling the metrics API.

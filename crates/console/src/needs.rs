@@ -1,9 +1,9 @@
 //! What the console knows about pending reboots.
 
 use crate::Model;
-use pitstop_domain::feed::Absence;
-use pitstop_domain::host::RebootNeed;
-use pitstop_domain::roll::Selection;
+use pitstop_domain::cluster::feed::Absence;
+use pitstop_domain::cluster::host::RebootNeed;
+use pitstop_domain::run::roll::Selection;
 use pitstop_domain::{Liveness, NodeRow, Source};
 
 /// Returns whether hosts are reached through pods, so that querying them is a change.

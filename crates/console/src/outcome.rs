@@ -1,10 +1,10 @@
 //! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems remain.
 
 use crate::Model;
-use pitstop_domain::checklist::regressions;
-use pitstop_domain::kinds::Kind;
-use pitstop_domain::run::{RunResult, WarningSource};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::health::checklist::regressions;
+use pitstop_domain::run::kinds::Kind;
+use pitstop_domain::run::result::{RunResult, WarningSource};
 use pitstop_domain::{NodeName, NodeScope, Readiness, RunState, RunView, StepKind, TableKind};
 
 const MAX_LISTED_PODS: usize = 3;
@@ -111,7 +111,7 @@ fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Ite
 
 fn success_message(model: &Model, run: &RunView, result: &RunResult) -> String {
     if run.state != RunState::Done {
-        return pitstop_domain::undo::describe_no_leftovers(run).to_owned();
+        return pitstop_domain::run::undo::describe_no_leftovers(run).to_owned();
     }
     let text = result.summary().to_owned();
     let runs_elsewhere = run.kind == Kind::Drain && model.evicted_pods.contains_key(&run.op);

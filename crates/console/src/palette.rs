@@ -1,10 +1,11 @@
 //! Parses and completes input in the command palette.
 
-use super::browse::BrowseScope;
-use super::model::Theme;
-use super::panes;
-use crate::{Command, Model, Pane};
-use pitstop_domain::kinds::Kind;
+use crate::browse::BrowseScope;
+use crate::model::Theme;
+use crate::{Command, Model, Pane, panes};
+use ArgumentKind as T;
+use Command as C;
+use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{BudgetKey, NodeName, OpId, Version};
 
 /// A parsed line of palette input.
@@ -55,9 +56,6 @@ const fn entry(
 ) -> PaletteCommand {
     PaletteCommand { name, argument, command, help }
 }
-
-use ArgumentKind as T;
-use Command as C;
 
 const COMMANDS: &[PaletteCommand] = &[
     entry("cordon", T::Node, Some(C::Run(Kind::Cordon)), "mark a node as unschedulable"),

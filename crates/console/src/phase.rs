@@ -2,11 +2,10 @@
 //!
 //! The table, header, sorting and filtering all share these states.
 
-pub use pitstop_domain::feed::SourceState;
-
 use crate::{Model, Tone};
-use pitstop_domain::etcd::Quorum;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::etcd::Quorum;
+use pitstop_domain::cluster::feed::SourceState;
 use pitstop_domain::{
     EtcdView, NodeName, NodeRow, Readiness, RunState, RunView, Source, Stamp, StepKind, StepState, StepView,
 };
@@ -106,8 +105,9 @@ fn phase_from_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     match view.step.kind {
         StepKind::Drain => {
             let progress = view.progress.as_ref();
-            let count =
-                |get: fn(&pitstop_domain::run::Progress) -> Option<u64>| progress.and_then(get).unwrap_or(0);
+            let count = |get: fn(&pitstop_domain::run::progress::Progress) -> Option<u64>| {
+                progress.and_then(get).unwrap_or(0)
+            };
             Some(NodePhase::Draining { done: count(|p| p.done), total: count(|p| p.total) })
         }
         StepKind::Reboot if !view.request_sent => None,
@@ -136,11 +136,11 @@ pub fn planned_outage(model: &Model, node: &NodeName) -> Option<&'static str> {
 
 /// Returns whether no part of the cluster responds, which suggests a problem with this machine's own connection.
 pub fn is_isolated(model: &Model) -> bool {
-    pitstop_domain::assessment::is_isolated(&model.known.cluster, &model.known.sources, model.now)
+    pitstop_domain::health::assessment::is_isolated(&model.known.cluster, &model.known.sources, model.now)
 }
 
 /// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to extend.
-pub fn extendable_step(model: &Model) -> Option<(pitstop_domain::ids::OpId, usize)> {
+pub fn extendable_step(model: &Model) -> Option<(pitstop_domain::base::ids::OpId, usize)> {
     let run = model.open_run()?;
     let index = run.current()?;
     let view = run.steps.get(index)?;
@@ -151,7 +151,7 @@ pub fn extendable_step(model: &Model) -> Option<(pitstop_domain::ids::OpId, usiz
 pub fn boot_time(model: &Model, row: &NodeRow) -> Option<Stamp> {
     let facts = model.known.hosts.get(&row.name);
     let current_facts = facts.filter(|facts| row.boot_id.is_empty() || facts.boot_id == row.boot_id);
-    current_facts.map(pitstop_domain::host::HostFacts::boot_time).or(row.booted)
+    current_facts.map(pitstop_domain::cluster::host::HostFacts::boot_time).or(row.booted)
 }
 
 /// Summarizes the etcd quorum. If no member responds, the summary includes the last known quorum.

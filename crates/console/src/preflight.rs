@@ -1,9 +1,8 @@
 //! The preflight result that the confirmation dialog shows.
 
-use super::dialog::VERDICT;
-use crate::dialog::HINT;
+use crate::dialog::{HINT, VERDICT};
 use crate::{ConfirmDialog, Dialog, Effect, Fact, FactTone, Model};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{Failure, Request, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! The domain infers the update from the cluster. This module tracks how far the console has passed it on to three
 //! places, so that nothing is repeated: the banner, the log pane and the state directory.
 
-use pitstop_domain::rolling_update::UpdateTarget;
+use pitstop_domain::observe::watched_update::UpdateTarget;
 use pitstop_domain::{ClusterState, Failure, RollPace, RollStage, RollingUpdate, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

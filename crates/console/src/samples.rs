@@ -1,10 +1,10 @@
 //! Sample rows and models for the console's tests.
 
-use super::model::Setup;
-use super::update::update;
+use crate::model::Setup;
+use crate::update::update;
 use crate::{Model, Msg};
-use pitstop_domain::budget;
-use pitstop_domain::pod::sample_of;
+use pitstop_domain::cluster::budget;
+use pitstop_domain::cluster::pod::sample_of;
 use pitstop_domain::{
     Amount, BudgetConstraint, BudgetRow, Delta, EtcdView, Generation, Level, LogLine, MemberHealth,
     MemberRow, MemberStatus, NodeName, NodeRow, Observation, Origin, PodRow, Readiness, Shared, Stamp,
@@ -150,7 +150,10 @@ pub fn unfinished_run(node: &str) -> crate::msg::UnfinishedRun {
         at: NOW,
         context: "lab".into(),
         holder: "ann@desk".into(),
-        request: pitstop_domain::guard::Request::new(pitstop_domain::plan::Kind::Reboot, vec![node.into()]),
+        request: pitstop_domain::run::guard::Request::new(
+            pitstop_domain::run::kinds::Kind::Reboot,
+            vec![node.into()],
+        ),
         reboot_requested: false,
         undo: vec![format!("uncordon {node}, if this run cordoned it (kubectl uncordon {node})")],
         handed_over: false,

@@ -2,8 +2,8 @@
 
 use crate::history::slow_step_warning;
 use crate::model::Model;
-use pitstop_domain::assessment::Service;
-use pitstop_domain::rolling_update::NodePhase;
+use pitstop_domain::health::assessment::Service;
+use pitstop_domain::observe::watched_update::NodePhase;
 use pitstop_domain::{NodeName, RunState, RunView, StepKind, StepState};
 use std::time::Duration;
 

@@ -1,11 +1,10 @@
 //! Detects runs that need user intervention while a step is still running: none of the drain's remaining pods can be
 //! evicted, and waiting will not unblock all of them.
 
-use super::panes;
-use crate::Model;
-use pitstop_domain::drain::classify;
+use crate::{Model, panes};
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::remedy::PodToMove;
-use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     BudgetKey, NodeName, OpId, PodClass, PodRow, Remedy, RunState, RunView, Stamp, StepKind, StepState,
     Waiting,

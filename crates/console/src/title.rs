@@ -1,7 +1,7 @@
 //! Builds the terminal's window title.
 
 use crate::Model;
-use pitstop_domain::notice::headline;
+use pitstop_domain::run::notice::headline;
 use pitstop_domain::{RunState, RunView};
 
 /// Returns a title with the status of the most urgent run, or else of the rolling update, followed by the context.

@@ -2,8 +2,8 @@
 //!
 //! All nodes use the same source, so that their figures can be compared.
 
-use super::model::Model;
-use pitstop_domain::usage::NodeUsage;
+use crate::model::Model;
+use pitstop_domain::cluster::usage::NodeUsage;
 use pitstop_domain::{NodeRow, TableKind};
 
 /// An amount of a resource, and the node's allocatable amount.

@@ -2,127 +2,71 @@
 //!
 //! This crate is pure, with no I/O, clock, async code or terminal access. Backends fill in its types, the engine
 //! evaluates them and the console renders them. Backends sanitize all strings before storing them in rows.
+//!
+//! Each top-level module is a layer, and imports only those that follow it in this list: [`run`], [`observe`], [`remedy`],
+//! [`health`], [`forecast`], [`cluster`], [`base`].
 
-pub mod assessment;
-pub mod impact;
-pub mod startup;
 #[macro_use]
 mod macros;
 
-pub mod access;
-pub mod actor;
-pub mod apps;
-pub mod baseline;
-pub mod block_log;
-pub mod boot;
-pub mod budget;
-pub mod change;
-pub mod chart;
-pub mod checklist;
+pub mod base;
 pub mod cluster;
-pub mod command;
-pub mod comparison;
-pub mod config;
-pub mod decode;
-pub mod detail;
-pub mod drain;
-pub mod drift;
-pub mod etcd;
-pub mod eviction;
-pub mod failure;
-pub mod feed;
-pub mod finding;
 pub mod forecast;
-pub mod gate;
-pub mod guard;
-pub mod host;
-pub mod ids;
-pub mod job;
-pub mod kinds;
-mod labels;
-pub mod leftover;
-pub mod lock;
-pub mod log;
-pub mod mark;
-pub mod node;
-pub mod notice;
-pub mod operators;
-pub mod placement;
-pub mod plan;
-pub mod pod;
-pub mod pod_wait;
-pub mod power;
-pub mod probe;
-pub mod rehearsal;
+pub mod health;
+pub mod observe;
 pub mod remedy;
-pub mod restore;
-pub mod resume;
-pub mod review;
-pub mod roll;
-pub mod rolling_update;
-pub mod rollout;
 pub mod run;
-pub mod secret;
-pub mod selector;
-pub mod shared;
-pub mod shell;
-pub mod state_diff;
-pub mod table;
-pub mod text;
-pub mod time;
-pub mod typo;
-pub mod undo;
-pub mod upgrade;
-pub mod usage;
-pub mod version;
-pub mod wave;
-pub mod window;
 
-pub use actor::Actor;
-pub use baseline::Baseline;
-pub use budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-pub use change::{BudgetSpec, Change, TemporaryChange};
-pub use checklist::ExpectedComponent;
-pub use cluster::{ClusterState, Pods};
-pub use command::CommandTarget;
-pub use config::{DrainOptions, Policy};
-pub use drain::PodClass;
-pub use etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
-pub use failure::{Failure, FailureKind};
-pub use feed::{Delta, Liveness, Observation, Row, Source, TableKind};
-pub use finding::Severity;
-pub use forecast::{DrainVerdict, Expectation, Forecast, Replacement};
-pub use gate::{Gate, GateId, Offender, Verdict};
-pub use guard::{ConfirmLevel, Confirmation, GuardInput, Permit, PermitPurpose, Request};
-pub use host::{HostFacts, HostFinding, LoginFailure, SshPrompt, UnknownHost};
-pub use ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId, Text};
-pub use kinds::{KindRules, LockUse, NodeScope};
-pub use labels::Labels;
-pub use leftover::{LeftoverChange, LeftoverState};
-pub use lock::{LeaseRow, LockChoice};
-pub use log::{Level, LogLine, Origin};
-pub use node::{NodeRow, Readiness};
-pub use notice::Notice;
-pub use operators::Operator;
-pub use placement::VolumeRow;
-pub use plan::{Kind, Plan, Step, StepKind};
-pub use pod::{PodPhase, PodRow};
-pub use power::NextBoot;
-pub use probe::{ProbeReading, ProbeSpec, ProbeTarget, ReportTrigger};
-pub use rehearsal::Rehearsal;
+// Short paths for the other crates. Code in this crate imports from the defining module.
+pub use base::command::CommandTarget;
+pub use base::failure::{Failure, FailureKind, LoginFailure};
+pub use base::ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId, Text};
+pub use base::labels::Labels;
+pub use base::log::{Level, LogLine, Origin};
+pub use base::offender::Offender;
+pub use base::shared::Shared;
+pub use base::table::{Row, Table};
+pub use base::time::Stamp;
+pub use base::version::Version;
+pub use cluster::actor::Actor;
+pub use cluster::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
+pub use cluster::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
+pub use cluster::feed::{Delta, Liveness, Observation, Source, TableKind};
+pub use cluster::host::{HostFacts, HostFinding, SshPrompt, UnknownHost};
+pub use cluster::lock::{LeaseRow, LockChoice};
+pub use cluster::node::{NodeRow, Readiness};
+pub use cluster::operators::Operator;
+pub use cluster::pod::{PodPhase, PodRow};
+pub use cluster::power::NextBoot;
+pub use cluster::scheduling::VolumeRow;
+pub use cluster::state::{ClusterState, Pods};
+pub use cluster::temporary_change::{BudgetSpec, TemporaryChange};
+pub use forecast::drain::{DrainVerdict, Expectation, Forecast, Replacement};
+pub use forecast::options::DrainOptions;
+pub use forecast::pod_class::PodClass;
+pub use forecast::wave::WebhookBackends;
+pub use health::baseline::Baseline;
+pub use health::checklist::ExpectedComponent;
+pub use health::finding::Severity;
+pub use health::gate::{Gate, GateId, Verdict};
+pub use health::probe::{ProbeReading, ProbeSpec, ProbeTarget, ReportTrigger};
+pub use health::upgrade::Upgrade;
+pub use observe::watched_update::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate};
 pub use remedy::{Analysis, Remedy, Resolution, Waiting};
-pub use roll::{Brake, NodeRunView, Roll, RollAction, RollGroup, RollNode, RollOptions, RollView};
-pub use rolling_update::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate};
+pub use run::change::Change;
+pub use run::config::Policy;
+pub use run::guard::{ConfirmLevel, Confirmation, GuardInput, Permit, PermitPurpose, Request};
+pub use run::kinds::{Kind, KindRules, LockUse, NodeScope};
+pub use run::leftover::{LeftoverChange, LeftoverState};
+pub use run::notice::Notice;
+pub use run::plan::{Plan, Step, StepKind};
 pub use run::policy::{Attendance, Mode};
-pub use run::{
-    Caveat, Exit, Hold, HoldReason, Outcome, Progress, RunChange, RunCommand, RunEvent, RunResult, RunState,
-    RunView, SkipReason, StepState, StepView,
+pub use run::progress::{
+    Caveat, Hold, HoldReason, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, RunView,
+    SkipReason, StepState, StepView,
 };
-pub use shared::Shared;
-pub use table::Table;
-pub use time::Stamp;
-pub use undo::Leftover;
-pub use upgrade::Upgrade;
-pub use version::Version;
-pub use wave::WebhookBackends;
-pub use window::WindowState;
+pub use run::rehearsal::Rehearsal;
+pub use run::result::{Exit, RunResult};
+pub use run::roll::{Brake, NodeRunView, Roll, RollAction, RollGroup, RollNode, RollOptions, RollView};
+pub use run::undo::Leftover;
+pub use run::window::WindowState;

@@ -36,7 +36,7 @@ macro_rules! impl_display {
 /// Implements `Row` for a type, given the name and type of its key field.
 macro_rules! impl_row {
     ($type:ty, $field:ident, $key:ty) => {
-        impl $crate::Row for $type {
+        impl $crate::base::table::Row for $type {
             type Key = $key;
 
             fn key(&self) -> &$key {

@@ -1,7 +1,6 @@
 //! Fixtures shared by the engine's unit tests.
 
-use crate::setup::settings::BackupOptions;
-use crate::setup::settings::{Settings, Timing};
+use crate::setup::settings::{BackupOptions, Settings, Timing};
 use pitstop_domain::{NodeName, NodeRow, Step, StepKind};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +14,7 @@ pub(crate) fn node(name: &str, role: &str) -> NodeRow {
         boot_id: "boot-1".into(),
         machine_id: "machine-1".into(),
         address: Some("10.0.0.11".into()),
-        ..pitstop_domain::node::sample()
+        ..pitstop_domain::cluster::node::sample()
     }
 }
 
@@ -31,7 +30,7 @@ pub(crate) fn settings() -> Settings {
         timing: Timing::default(),
         service: crate::setup::service::ServiceOptions::default(),
         components: Vec::new(),
-        confirm: pitstop_domain::config::ConfirmMode::default(),
+        confirm: pitstop_domain::run::config::ConfirmMode::default(),
         runner: None,
     }
 }

@@ -1,9 +1,9 @@
 //! Parses VolumeAttachments, which record the node that a volume is attached to.
 
-use super::{Meta, Wire, nullable, sanitize_owned};
-use crate::domain::feed::Row;
-use crate::domain::ids::NodeName;
-use crate::domain::secret::redact;
+use crate::{Meta, Wire, nullable, sanitize_owned};
+use pitstop_domain::base::ids::NodeName;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::table::Row;
 use serde::Deserialize;
 
 /// The fields of a VolumeAttachment that pitstop uses.

@@ -1,9 +1,9 @@
 //! Converts PodDisruptionBudgets to rows.
 
-use super::selector::{SelectorWire, parse_selector};
-use super::{Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_owned};
-use crate::domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-use crate::domain::ids::BudgetKey;
+use crate::selector::{SelectorWire, parse_selector};
+use crate::{Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_owned};
+use pitstop_domain::base::ids::BudgetKey;
+use pitstop_domain::cluster::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Converts `CSINode` objects to rows that hold each node's volume attachment limits.
 
-use super::{Meta, Wire, nullable, sanitize_owned};
-use crate::domain::placement::SlotRow;
+use crate::{Meta, Wire, nullable, sanitize_owned};
+use pitstop_domain::cluster::scheduling::SlotRow;
 use serde::Deserialize;
 
 /// The fields of a `CSINode` that pitstop uses.

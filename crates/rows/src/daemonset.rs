@@ -1,7 +1,7 @@
 //! Parses DaemonSets, recording only that they exist.
 
-use super::{Meta, Wire, sanitize_owned};
-use crate::domain::feed::Row;
+use crate::{Meta, Wire, sanitize_owned};
+use pitstop_domain::base::table::Row;
 use serde::Deserialize;
 
 /// The fields of a DaemonSet that pitstop uses.

@@ -1,10 +1,10 @@
 //! Converts Events to log lines. Most node and PDB events are kept, but pod events only if they are warnings or concern
 //! scheduling and eviction.
 
-use super::{Meta, Wire, nullable, sanitize_owned, time};
-use crate::domain::feed::Row;
-use crate::domain::log::{Level, LogLine, Origin};
-use crate::domain::time::Stamp;
+use crate::{Meta, Wire, nullable, sanitize_owned, time};
+use pitstop_domain::base::log::{Level, LogLine, Origin};
+use pitstop_domain::base::table::Row;
+use pitstop_domain::base::time::Stamp;
 use serde::Deserialize;
 
 /// The reasons of Normal pod events that are logged: the pod was scheduled, stopped or evicted.

@@ -1,7 +1,7 @@
 //! Converts Jobs to rows.
 
-use super::{Meta, Wire, WireCondition, nullable, sanitize_owned};
-use crate::domain::job::{FailureAction, FailureMatch, FailureRule, JobRow};
+use crate::{Meta, Wire, WireCondition, nullable, sanitize_owned};
+use pitstop_domain::cluster::job::{FailureAction, FailureMatch, FailureRule, JobRow};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

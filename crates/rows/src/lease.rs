@@ -1,12 +1,12 @@
 //! Parses Leases: kubelet heartbeats, leader election and the maintenance lock.
 
-use super::node::FullMeta;
-use super::{Wire, nullable, sanitize_owned, time};
-use crate::domain::actor::Leader;
-use crate::domain::feed::Row;
-use crate::domain::ids::NodeName;
-use crate::domain::lock::LeaseRow;
-use crate::domain::time::Stamp;
+use crate::node::FullMeta;
+use crate::{Wire, nullable, sanitize_owned, time};
+use pitstop_domain::base::ids::NodeName;
+use pitstop_domain::base::table::Row;
+use pitstop_domain::base::time::Stamp;
+use pitstop_domain::cluster::actor::Leader;
+use pitstop_domain::cluster::lock::LeaseRow;
 use serde::Deserialize;
 use std::time::Duration;
 

@@ -35,13 +35,11 @@ pub use rules::{AffinityWire, TolerationWire, daemon_placement};
 pub use usage::UsageWire;
 pub use volume::VolumeWire;
 
-use crate::domain::{Labels, PodRow, Table};
-use pitstop_domain as domain;
-
-use crate::domain::feed::Row;
-use crate::domain::ids::Text;
-use crate::domain::text::sanitize;
-use crate::domain::time::Stamp;
+use pitstop_domain::base::ids::Text;
+use pitstop_domain::base::table::Row;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::time::Stamp;
+use pitstop_domain::{Labels, PodRow, Table};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;

@@ -1,17 +1,17 @@
 //! Converts Nodes to rows and determines who cordoned them.
 
-use super::quantity::{Quantities, parse_amounts, parse_milli};
-use super::{
+use crate::quantity::{Quantities, parse_amounts, parse_milli};
+use crate::{
     Annotations, Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned, time,
 };
-use crate::domain::Labels;
-use crate::domain::ids::NodeName;
-use crate::domain::mark::{self, NodeMark};
-use crate::domain::node::condition::NodeCondition;
-use crate::domain::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
-use crate::domain::node::{CordonNote, NodeRow, Readiness, annotation};
-use crate::domain::roll::brakes;
-use crate::domain::time::Stamp;
+use pitstop_domain::Labels;
+use pitstop_domain::base::ids::NodeName;
+use pitstop_domain::base::time::Stamp;
+use pitstop_domain::cluster::mark::{self, NodeMark};
+use pitstop_domain::cluster::node::condition::NodeCondition;
+use pitstop_domain::cluster::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
+use pitstop_domain::cluster::node::{CordonNote, NodeRow, Readiness, annotation};
+use pitstop_domain::run::roll::brakes;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Parses the annotations and readiness gates of a Pod.
 
-use super::sanitize_owned;
-use crate::domain::ids::Text;
-use crate::domain::pod::{DisruptionMarker, READINESS_GATES_NOT_READY};
+use crate::sanitize_owned;
+use pitstop_domain::base::ids::Text;
+use pitstop_domain::cluster::pod::{DisruptionMarker, READINESS_GATES_NOT_READY};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -47,8 +47,8 @@ pub(crate) fn describe_readiness_gates(message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::pod::PodRow;
     use crate::{PodWire, Wire};
+    use pitstop_domain::cluster::pod::PodRow;
     use serde_json::{Value, json};
 
     fn parse_row(pod: Value) -> PodRow {

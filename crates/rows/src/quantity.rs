@@ -1,6 +1,6 @@
 //! Parses resource quantities as defined in `apimachinery/pkg/api/resource`.
 
-use crate::domain::placement::ResourceAmounts;
+use pitstop_domain::cluster::scheduling::ResourceAmounts;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -1,14 +1,15 @@
 //! Parses the tolerations, affinities and topology spread constraints of pods, and the node affinity of volumes.
 
-use super::selector::{RequirementWire, SelectorWire, parse_selector};
-use super::{nullable, sanitize_labels, sanitize_owned};
-use crate::domain::Labels;
-use crate::domain::ids::Text;
-use crate::domain::placement::{
-    DaemonPlacement, NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
+use crate::selector::{RequirementWire, SelectorWire, parse_selector};
+use crate::{nullable, sanitize_labels, sanitize_owned};
+use pitstop_domain::Labels;
+use pitstop_domain::base::ids::Text;
+use pitstop_domain::base::selector::Selector;
+use pitstop_domain::base::shared::Shared;
+use pitstop_domain::cluster::daemon_set::DaemonPlacement;
+use pitstop_domain::cluster::scheduling::{
+    NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
 };
-use crate::domain::selector::Selector;
-use crate::domain::shared::Shared;
 use serde::Deserialize;
 
 /// Tolerations that admission adds to every pod. They do not affect where it can be scheduled.
@@ -246,7 +247,7 @@ fn selector_with_label_keys(wire: Option<SelectorWire>, keys: Vec<String>, label
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::selector::SelectorOperator;
+    use pitstop_domain::base::selector::SelectorOperator;
     use serde_json::{Value, json};
 
     fn parse_rules(tolerations: Value, affinity: Value, spread: Value) -> Option<Shared<SchedulingRules>> {

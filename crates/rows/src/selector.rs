@@ -1,8 +1,8 @@
 //! Parses label selectors and the requirements that they share with node affinity.
 
-use super::{nullable, sanitize_all, sanitize_labels, sanitize_owned};
-use crate::domain::Labels;
-use crate::domain::selector::{Requirement, Selector, SelectorOperator};
+use crate::{nullable, sanitize_all, sanitize_labels, sanitize_owned};
+use pitstop_domain::Labels;
+use pitstop_domain::base::selector::{Requirement, Selector, SelectorOperator};
 use serde::Deserialize;
 
 /// A label selector.

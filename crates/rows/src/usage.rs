@@ -1,9 +1,9 @@
 //! Converts the `NodeMetrics` objects of the metrics API.
 
-use super::quantity::{Quantities, parse_milli};
-use super::{nullable, time};
-use crate::domain::usage::NodeUsage;
-use crate::domain::{NodeName, Stamp, Text};
+use crate::quantity::{Quantities, parse_milli};
+use crate::{nullable, time};
+use pitstop_domain::cluster::usage::NodeUsage;
+use pitstop_domain::{NodeName, Stamp, Text};
 use serde::Deserialize;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Converts PersistentVolumes to rows, keeping only those with a node affinity or with a driver that may limit
 //! attachments per node.
 
-use super::rules::TermsWire;
-use super::{Meta, Wire, nullable, sanitize_owned};
-use crate::domain::placement::VolumeRow;
+use crate::rules::TermsWire;
+use crate::{Meta, Wire, nullable, sanitize_owned};
+use pitstop_domain::cluster::scheduling::VolumeRow;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::notifier::Notifier;
 use pitstop::console::model::{Model, Setup};
-use pitstop::domain::notice::Cause;
+use pitstop::domain::run::notice::Cause;
 use pitstop::tui::app::run_event_loop;
 use pitstop::tui::control::{FrameBoundary, TerminalControl};
 use pitstop::tui::{ConnectBackends, ConsoleOptions};

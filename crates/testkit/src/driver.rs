@@ -1,6 +1,6 @@
 //! Follows a run in a test, and sends it commands.
 
-use pitstop::domain::run::StepView;
+use pitstop::domain::run::progress::StepView;
 use pitstop::domain::{
     NodeName, Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepKind, StepState,
 };

@@ -149,7 +149,7 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         timing: Timing::default(),
         service: pitstop::engine::service::ServiceOptions::default(),
         components: Vec::new(),
-        confirm: pitstop::domain::config::ConfirmMode::default(),
+        confirm: pitstop::domain::run::config::ConfirmMode::default(),
         runner: None,
     };
     Backends {

@@ -3,8 +3,8 @@
 use crate::ports::free_port;
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
-use pitstop::domain::etcd::EtcdView;
-use pitstop::domain::ids::NodeName;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::etcd::EtcdView;
 use pitstop::sim::tls::{Authority, Pair, Subject};
 use std::fmt::Write as _;
 use std::io::Write as _;

@@ -1,10 +1,11 @@
 //! Compares the drain prediction for a run with the actual outcome.
 
 use crate::env::TestEnv;
-use pitstop::domain::forecast::DrainVerdict;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunView, StepState};
+use pitstop::domain::forecast::drain::DrainVerdict;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunView, StepState};
 use pitstop::engine::forecast::{DrainForecast, forecast};
 
 /// Returns the prediction for a drain or reboot request, and asserts that computing it writes nothing.

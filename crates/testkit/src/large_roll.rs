@@ -5,7 +5,7 @@ use crate::env::TestEnv;
 use http::{Method, Request as HttpRequest};
 use kube::client::Body;
 use pitstop::backend::kube::Cluster;
-use pitstop::domain::roll::MaxUnavailable;
+use pitstop::domain::run::roll::MaxUnavailable;
 use pitstop::domain::{GateId, Kind, Request, RollOptions, RunChange, RunCommand, RunId, RunState, RunView};
 use pitstop::engine::remote_runs::prepare_takeover;
 use pitstop::engine::{Backends, PlanInput, Run, RunnerIdentity, journal};

@@ -1,9 +1,9 @@
 //! Creates permits for tests.
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Permit, Request, grant};
+use pitstop::domain::run::kinds::Kind;
 
 /// Returns a permit for a run on `nodes`, as `--yes` would grant it.
 pub fn permit(kind: Kind, nodes: &[&str]) -> Permit {

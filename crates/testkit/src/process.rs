@@ -4,7 +4,7 @@ use crate::auditor::Audit;
 use crate::facts::{expect_intent, summarize, write_of};
 use crate::history::{Fact, Goal, ProcessNumber, RunNumber, Write};
 use kube::client::Body;
-use pitstop::domain::run::Departure;
+use pitstop::domain::run::result::Departure;
 use pitstop::domain::{
     Attendance, Kind, Remedy, Request, RollAction, RunChange, RunEvent, RunId, RunResult, RunView,
 };

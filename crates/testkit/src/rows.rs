@@ -1,8 +1,8 @@
 //! Node rows and permits for backend tests.
 
 pub use crate::permits::permit;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::node::{NodeRow, Readiness};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::node::{NodeRow, Readiness};
 
 /// Returns a Ready control-plane node with the given address.
 pub fn node(name: &str, address: &str) -> NodeRow {

@@ -4,18 +4,21 @@ use crate::User;
 use crate::env::{HOLDER, TestEnv};
 use crate::test_case::{ExpectedState as Expected, TestAction, TestCase};
 use crate::witness::EvictionChecker;
-use pitstop::domain::config::{DrainOptions, Policy};
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::StepKind;
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
-use pitstop::domain::time::parse_duration;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::base::time::parse_duration;
+use pitstop::domain::forecast::options::DrainOptions;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{
+    Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView,
+};
 use pitstop::engine::forecast::forecast;
 use pitstop::engine::{PlanInput, Run};
+use pitstop::sim;
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::event::is_match;
 use pitstop::sim::store::resources::{LEASES, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS};
-use pitstop::sim::{self};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;

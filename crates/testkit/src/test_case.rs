@@ -1,8 +1,9 @@
 //! The schema of the TOML scenario files. Unknown keys are rejected.
 
-use pitstop::domain::lock::LockChoice;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::RunState;
+use pitstop::domain::cluster::lock::LockChoice;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::RunState;
 use pitstop::sim::scenario::Action;
 use serde::Deserialize;
 use std::collections::BTreeMap;

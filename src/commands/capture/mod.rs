@@ -6,12 +6,11 @@
 mod pack;
 mod timing;
 
-use crate::backend::Cluster;
-use crate::backend::clock;
+use super::headless::{Exit, print_line, print_notice};
 use crate::backend::kube::extract::{EVENT_SOURCE, Extracted, ListSource, POD_SOURCE, SOURCES};
 use crate::backend::state_file::write_atomic;
-use crate::commands::headless::{Exit, print_line, print_notice};
-use crate::domain::text::pluralize;
+use crate::backend::{Cluster, clock};
+use crate::domain::base::text::pluralize;
 use crate::domain::{Failure, FailureKind};
 use crate::sim::scenario::captured::{FORMAT_VERSION, Header, Unknown};
 use pack::Packer;

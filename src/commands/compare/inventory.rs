@@ -4,8 +4,8 @@
 
 use crate::backend::kube::{node_row, pod_row};
 use crate::domain::Readiness;
-use crate::domain::comparison::{Area, Fields, Inventory};
-use crate::domain::text::{join, sanitize};
+use crate::domain::base::text::{join, sanitize};
+use crate::domain::observe::comparison::{Area, Fields, Inventory};
 use crate::sim::scenario::captured::Capture;
 use crate::sim::world::read::{items, name, namespace, text};
 use serde_json::Value;

@@ -2,14 +2,13 @@
 
 mod inventory;
 
-use crate::backend::input_file;
+use super::capture;
+use super::headless::{Exit, Format, print_json, print_line, print_notice};
 use crate::backend::probe::Prober;
-use crate::backend::{Cluster, Dialer};
-use crate::commands::capture;
-use crate::commands::headless::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::comparison::{Area, Difference, Fields, Inventory, compare};
-use crate::domain::decode::decode;
-use crate::domain::text::{pluralize, sanitize};
+use crate::backend::{Cluster, Dialer, input_file};
+use crate::domain::base::decode::decode;
+use crate::domain::base::text::{pluralize, sanitize};
+use crate::domain::observe::comparison::{Area, Difference, Fields, Inventory, compare};
 use crate::domain::{Failure, FailureKind, ProbeSpec, ProbeTarget};
 use crate::sim::scenario::captured::{Capture, is_capture};
 use inventory::build_inventory;

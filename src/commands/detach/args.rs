@@ -1,8 +1,9 @@
 //! Refuses the arguments that cannot work in a Job, or that must not be stored in one.
 
 use crate::cli::{GlobalFlags, RunArgs};
-use crate::domain::secret::redact;
-use crate::domain::{Failure, FailureKind, ProbeTarget, shell};
+use crate::domain::base::secret::redact;
+use crate::domain::base::shell;
+use crate::domain::{Failure, FailureKind, ProbeTarget};
 use std::net::IpAddr;
 
 const SECRET_HINT: &str = "anyone who can read the Job sees its arguments";

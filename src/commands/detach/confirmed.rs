@@ -3,8 +3,8 @@
 //! The record can only make a runner refuse. It grants nothing, and supplies no command or destination.
 
 use crate::backend::clock::now;
-use crate::domain::etcd::parse_version;
-use crate::domain::text::{abbreviate, join, pluralize, sanitize};
+use crate::domain::base::text::{abbreviate, join, pluralize, sanitize};
+use crate::domain::base::version::parse_version;
 use crate::domain::{Failure, FailureKind, NodeName, Plan, Stamp};
 use crate::engine::prepare::find_later_obstacles;
 use crate::engine::{Backends, Prepared, RunSpec};

@@ -5,8 +5,8 @@
 use super::template::Template;
 use crate::backend::Cluster;
 use crate::backend::kube::{NodeImage, pod_row};
-use crate::domain::placement::SchedulingModel;
-use crate::domain::text::abbreviate;
+use crate::domain::base::text::abbreviate;
+use crate::domain::forecast::placement::SchedulingModel;
 use crate::domain::{ClusterState, Failure, FailureKind, NodeName};
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -23,7 +23,7 @@ use super::headless::{Exit, Format, plan, print_json, print_line, print_notice};
 use crate::backend::kube::JobKey;
 use crate::cli::DetachFlags;
 use crate::cmd;
-use crate::domain::text::join;
+use crate::domain::base::text::join;
 use crate::domain::{Failure, FailureKind, Permit, Policy, Request, RunId};
 use crate::engine::{Backends, Caller, Prepared, prepare, run_id};
 use confirmed::Confirmed;

@@ -10,7 +10,7 @@ use crate::cli::DetachFlags;
 use crate::commands::headless::run::RunOptions;
 use crate::commands::headless::takeover::confirm_detached_resume;
 use crate::commands::headless::{Exit, print_notice};
-use crate::domain::secret::redact;
+use crate::domain::base::secret::redact;
 use crate::domain::{Failure, FailureKind, Permit, Policy};
 use crate::engine::session::Proposal;
 use crate::engine::session::job::Resumption;

@@ -3,7 +3,7 @@
 use super::template::CONTAINER;
 use crate::backend::kube::JobKey;
 use crate::commands::headless::Exit;
-use crate::domain::text::sanitize;
+use crate::domain::base::text::sanitize;
 use crate::domain::{Failure, FailureKind, Outcome, RunId, RunState, StepKind, StepState};
 use crate::engine::{Backends, Record, remote_runs};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use super::confirmed::{VERSION, is_incompatible};
 use crate::backend::kube::JobKey;
 use crate::backend::{Cluster, Error};
 use crate::cmd;
-use crate::domain::text::{join, sanitize};
+use crate::domain::base::text::{join, sanitize};
 use crate::domain::{Failure, FailureKind, RunId};
 use serde_json::{Value, json};
 

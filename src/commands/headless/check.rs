@@ -9,12 +9,13 @@
 //! system-critical pods, networking, DNS or etcd.
 
 use super::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::assessment::{Observations, Problem, ProblemKind, assess};
-use crate::domain::finding::{Finding, collect_findings};
-use crate::domain::gate::explain_hint;
-use crate::domain::text::pluralize;
-use crate::domain::{ClusterState, Failure, Gate, GateId, Stamp, Verdict};
-use crate::domain::{Liveness, Source, etcd::history::EtcdHistory, startup::NodeReports};
+use crate::domain::base::text::pluralize;
+use crate::domain::cluster::etcd::history::EtcdHistory;
+use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess};
+use crate::domain::health::finding::{Finding, collect_findings};
+use crate::domain::health::gate::explain_hint;
+use crate::domain::health::startup::NodeReports;
+use crate::domain::{ClusterState, Failure, Gate, GateId, Liveness, Source, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
@@ -136,7 +137,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
                 print_notice(&format!(
                     "first cause: {}{}",
                     cause.text,
-                    crate::domain::text::prefixed("; ", cause.details.first())
+                    crate::domain::base::text::prefixed("; ", cause.details.first())
                 ));
             }
             for finding in &all_findings {

@@ -4,10 +4,10 @@ use super::prompt::{self, LinePrompt};
 use super::run::{RunOptions, attached};
 use super::summary::{Summary, name_nodes};
 use super::{Exit, Format, print_json, print_line};
-use crate::domain::guard::{grant_control, required_control_level};
-use crate::domain::run::Departure;
+use crate::domain::run::guard::{grant_control, required_control_level};
 use crate::domain::run::policy::effect;
-use crate::domain::undo::plan_undo;
+use crate::domain::run::result::Departure;
+use crate::domain::run::undo::plan_undo;
 use crate::domain::{
     Attendance, ConfirmLevel, Confirmation, Failure, FailureKind, Permit, Policy, RunCommand, RunResult,
     RunView,

@@ -1,7 +1,7 @@
 //! Formats a drain forecast as text, or as JSON with stable field names.
 
 use super::text::{width, wrap_labeled};
-use crate::domain::forecast::{DrainBlock, NodeForecast};
+use crate::domain::forecast::drain::{DrainBlock, NodeForecast};
 use crate::domain::{DrainVerdict, Expectation, Forecast, PodClass, PodKey, Replacement};
 use crate::engine::DrainForecast;
 use crate::engine::forecast::{describe_pod, summarize_pods};
@@ -86,7 +86,7 @@ struct VictimJson {
 }
 
 impl VictimJson {
-    fn new(victim: &crate::domain::forecast::Victim) -> Self {
+    fn new(victim: &crate::domain::forecast::drain::Victim) -> Self {
         Self {
             pod: victim.pod.to_string(),
             node: victim.node.to_string(),

@@ -1,10 +1,9 @@
 //! `pitstop runs handover`: stops a run after its current step so that a colleague can resume it.
 
 use super::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::guard::grant_for;
+use crate::domain::run::guard::grant_for;
 use crate::domain::{Confirmation, Failure, GuardInput, Kind, Permit, PermitPurpose, Policy, Request};
-use crate::engine::handover;
-use crate::engine::{Backends, Record};
+use crate::engine::{Backends, Record, handover};
 
 /// Requests a handover, waits for the run to stop and prints the command that resumes it.
 pub async fn hand_over(

@@ -3,10 +3,9 @@
 use super::{Exit, Format, print_json, print_line};
 use crate::config::Config;
 use crate::domain::Failure;
-use crate::domain::etcd::discovery::Discovery;
-use crate::engine::Backends;
-use crate::engine::locate_etcd;
+use crate::domain::cluster::etcd::discovery::Discovery;
 use crate::engine::node_cache::restore;
+use crate::engine::{Backends, locate_etcd};
 use serde::Serialize;
 
 /// Information that is available without a cluster connection.

@@ -1,8 +1,8 @@
 //! Replaces the findings that an interrupted run explains with a single finding about that run.
 
 use super::summary::name_nodes;
-use crate::domain::finding::Finding;
-use crate::domain::resume::resume_blocker;
+use crate::domain::health::finding::Finding;
+use crate::domain::run::resume::resume_blocker;
 use crate::domain::{ClusterState, GateId, NodeName, Offender, RunId, RunState, RunView, Stamp};
 use crate::engine::{Backends, Record, remote_runs};
 
@@ -86,7 +86,8 @@ fn merge_run(
 fn describe(record: &Record, view: &RunView) -> String {
     let ended = if record.state() == RunState::Failed { "failed" } else { "was interrupted" };
     let step = view.current().and_then(|index| view.steps.get(index));
-    let step = step.map(|step| format!(" at \"{}\"", crate::domain::run::text::step_name(&step.step)));
+    let step =
+        step.map(|step| format!(" at \"{}\"", crate::domain::run::progress::text::step_name(&step.step)));
     let nodes =
         if view.nodes.is_empty() { String::new() } else { format!(" of {}", name_nodes(&view.nodes)) };
     format!("is unfinished: the {}{nodes} {ended}{}", view.operation_name(), step.unwrap_or_default())

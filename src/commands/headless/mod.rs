@@ -38,7 +38,7 @@ pub mod watch;
 
 pub use crate::domain::Exit;
 
-use crate::domain::text::is_unprintable;
+use crate::domain::base::text::is_unprintable;
 use crate::domain::{Failure, FailureKind};
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! Describes the impact of a reboot without a drain (`--no-drain`).
 
-use crate::domain::text::pluralize;
+use crate::domain::base::text::pluralize;
 use crate::domain::{Failure, PodRow, Request};
 use crate::engine::Backends;
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 //! Delivery never blocks the run. Failures are logged.
 
 use crate::backend::notifier::Notifier;
-use crate::domain::notice::{for_change, headline, is_urgent};
+use crate::domain::run::notice::{for_change, headline, is_urgent};
 use crate::domain::{Notice, RunChange, RunView};
 use std::io::{IsTerminal, Write};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::control::confirm;
 use super::run::RunOptions;
 use super::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::run::job_of_holder;
+use crate::domain::run::remote::job_of_holder;
 use crate::domain::{Failure, Kind, Policy, RunCommand};
 use crate::engine::{Backends, Record, remote_runs};
 use std::collections::BTreeMap;

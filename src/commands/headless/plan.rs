@@ -4,18 +4,17 @@ use super::forecast::{self, ForecastJson};
 use super::summary::Summary;
 use super::text::{format_step, width, wrap_labeled};
 use super::{Exit, Format, no_drain, preview, print_json, print_line};
-use crate::domain::checklist::summary;
-use crate::domain::gate::explain_hint;
-use crate::domain::upgrade::AvailableUpgrades;
+use crate::domain::health::checklist::summary;
+use crate::domain::health::gate::explain_hint;
+use crate::domain::health::upgrade::AvailableUpgrades;
 use crate::domain::{
     ConfirmLevel, ExpectedComponent, Failure, Gate, GateId, Kind, NodeName, Plan, Policy, Request, Verdict,
 };
-use crate::engine::checklist;
 use crate::engine::plan::estimate::RollEstimate;
 use crate::engine::plan::select::prepare_selected;
 use crate::engine::prepare::Readiness;
 use crate::engine::simulations::annotate_plan;
-use crate::engine::{Backends, Caller, DrainForecast, Prepared, UpgradePlan};
+use crate::engine::{Backends, Caller, DrainForecast, Prepared, UpgradePlan, checklist};
 use serde::Serialize;
 
 /// How a preview is printed and judged.

@@ -3,7 +3,7 @@
 use super::text::{width, wrap_labeled};
 use super::{Format, print_line};
 use crate::backend::Cluster;
-use crate::domain::text::pluralize;
+use crate::domain::base::text::pluralize;
 use crate::domain::{BudgetRow, Failure, Kind, NodeName, PodRow, Request};
 use futures::future::try_join_all;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Formats probe readings as lines whenever their verdict changes.
 
 use super::text::format_time;
-use crate::domain::probe::ProbeVerdict;
+use crate::domain::health::probe::ProbeVerdict;
 use crate::domain::{ProbeReading, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! `pitstop runs report` and `pitstop runs list --pdbs`.
 
 use super::{Exit, Format, print_json, print_line, print_notice};
-use crate::domain::block_log::BlockTotal;
-use crate::domain::time::format_duration;
+use crate::domain::base::time::format_duration;
+use crate::domain::observe::block_log::BlockTotal;
 use crate::domain::{Failure, RunId};
 use crate::engine::report::{self, Detail, Summary};
 use crate::engine::{Record, journal, rolling_updates};

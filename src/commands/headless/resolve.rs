@@ -7,8 +7,8 @@ use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
 use super::text::{width, wrap_command, wrap_labeled};
 use super::{Exit, Format, print_json, print_line};
-use crate::domain::guard::required_level;
 use crate::domain::remedy::{Met, Offer, PodToMove};
+use crate::domain::run::guard::required_level;
 use crate::domain::{
     Analysis, BudgetKey, ConfirmLevel, DrainOptions, Failure, FailureKind, GuardInput, Policy, Remedy,
     Request,
@@ -111,7 +111,7 @@ struct OfferJson<'a> {
 struct ResolveJson<'a> {
     context: &'a str,
     budget: &'a BudgetKey,
-    at: crate::domain::time::Stamp,
+    at: crate::domain::base::time::Stamp,
     blocked: bool,
     summary: &'a str,
     findings: Vec<FindingJson<'a>>,
@@ -262,7 +262,7 @@ fn format_analysis(
         offers.iter().partition(|it| is_verbose || it.offer.first_unmet().is_none() || it.offer.is_forbidden);
     lines.extend(listed.into_iter().flat_map(|offer| format_offer(offer, is_verbose)));
     if !folded.is_empty() {
-        let names = crate::domain::text::join(folded.iter().map(|it| it.offer.remedy), ", ");
+        let names = crate::domain::base::text::join(folded.iter().map(|it| it.offer.remedy), ", ");
         lines.extend(wrap_labeled(
             "  unavailable: ",
             &format!("{names} (for the reasons, add --verbose)"),

@@ -4,14 +4,13 @@ use super::{Exit, Format, print_json, print_line, print_notice};
 use crate::backend::Error;
 use crate::backend::store::encryption::plaintext_path;
 use crate::backend::store::{SnapshotFile, newest_verified, verify};
-use crate::domain::etcd::discovery::{Discovery, EtcdLocation};
-use crate::domain::restore::{
+use crate::domain::base::text::{format_bytes, sanitize};
+use crate::domain::cluster::etcd::discovery::{Discovery, EtcdLocation};
+use crate::domain::health::restore::{
     Peer, RestoreGuide, RestoreSource, RestoreStep, quorum_guard, quorum_warning, restore_guide,
 };
-use crate::domain::text::{format_bytes, sanitize};
 use crate::domain::{EtcdView, Failure, FailureKind, NodeName, NodeRow};
-use crate::engine::{Backends, Settings};
-use crate::engine::{journal, locate_etcd, node_cache};
+use crate::engine::{Backends, Settings, journal, locate_etcd, node_cache};
 use futures::future::join_all;
 use serde::Serialize;
 use std::collections::BTreeSet;

@@ -2,9 +2,9 @@
 
 use super::text::{check_label, width, wrap_labeled};
 use crate::backend::clock::now;
-use crate::domain::etcd::discovery::Distribution;
-use crate::domain::text::pluralize;
-use crate::domain::upgrade::{describe_previous_upgrade, summarize_changes};
+use crate::domain::base::text::pluralize;
+use crate::domain::cluster::etcd::discovery::Distribution;
+use crate::domain::health::upgrade::{describe_previous_upgrade, summarize_changes};
 use crate::domain::{Expectation, NodeName, Plan, PodClass, Replacement, RollAction, RollGroup, RollNode};
 use crate::engine::forecast::format_pod_line;
 use crate::engine::simulations::past_upgrades;
@@ -77,7 +77,7 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
             };
             section.push((
                 &node.node,
-                format!("! {}: {}", pod.pod, crate::domain::text::join(&pod.warnings, "; ")),
+                format!("! {}: {}", pod.pod, crate::domain::base::text::join(&pod.warnings, "; ")),
             ));
         }
     }

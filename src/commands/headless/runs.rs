@@ -2,17 +2,17 @@
 
 use super::{Exit, Format, print_error, print_json, print_line, text};
 use crate::backend::clock::now;
-use crate::domain::resume::resume_blocker;
-use crate::domain::run::text::step_name;
-use crate::domain::run::{RunResult, uncordon_reminder};
-use crate::domain::text::{pluralize, prefixed};
-use crate::domain::time::format_duration;
-use crate::domain::undo::patch_outcomes;
+use crate::domain::base::text::{pluralize, prefixed};
+use crate::domain::base::time::format_duration;
+use crate::domain::run::progress::text::step_name;
+use crate::domain::run::progress::uncordon_reminder;
+use crate::domain::run::result::RunResult;
+use crate::domain::run::resume::resume_blocker;
+use crate::domain::run::undo::patch_outcomes;
 use crate::domain::{
     Failure, LeftoverChange, LeftoverState, Outcome, Plan, RunState, RunView, Stamp, StepKind, StepState,
 };
-use crate::engine::Record;
-use crate::engine::journal;
+use crate::engine::{Record, journal};
 use futures::future::BoxFuture;
 use serde::Serialize;
 
@@ -46,7 +46,7 @@ impl From<&LeftoverChange> for LeftoverJson {
 struct RunJson<'a> {
     id: &'a str,
     kind: String,
-    nodes: &'a [crate::domain::ids::NodeName],
+    nodes: &'a [crate::domain::base::ids::NodeName],
     state: &'static str,
     step: Option<&'static str>,
     started: Stamp,
@@ -234,7 +234,7 @@ pub async fn show(
             StepState::Ended(outcome, took) => {
                 format!(
                     "{} ({})",
-                    crate::domain::run::text::describe_outcome(outcome),
+                    crate::domain::run::progress::text::describe_outcome(outcome),
                     format_duration(*took)
                 )
             }

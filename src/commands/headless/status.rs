@@ -4,7 +4,7 @@ use super::text::{width, wrap_labeled};
 use super::{print_line, print_notice, printable, write_line};
 use crate::backend::kube::LoginEvent;
 use crate::domain::Failure;
-use crate::domain::time::format_timer;
+use crate::domain::base::time::format_timer;
 use clap::builder::styling::{AnsiColor, Style};
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};

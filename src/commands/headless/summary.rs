@@ -1,10 +1,10 @@
 //! Builds the summary that precedes a confirmation and a plan: what the run does, what it affects and how long it takes.
 
 use super::text::{check_label, width, wrap_labeled};
-use crate::domain::guard::causes_outage;
-use crate::domain::run::TypicalDurations;
-use crate::domain::text::pluralize;
-use crate::domain::upgrade::summarize_changes;
+use crate::domain::base::text::pluralize;
+use crate::domain::health::upgrade::summarize_changes;
+use crate::domain::run::guard::causes_outage;
+use crate::domain::run::progress::TypicalDurations;
 use crate::domain::{
     BudgetKey, Expectation, Forecast, GateId, Kind, NodeName, Plan, RollAction, RunView, Step, StepKind,
     Verdict,
@@ -39,7 +39,7 @@ impl Summary {
             Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context));
         summary.add("Nodes", prepared.selection.clone());
         if let Some(forecast) = &prepared.forecast {
-            summary.rows.extend(crate::domain::forecast::digest(
+            summary.rows.extend(crate::domain::forecast::drain::digest(
                 &forecast.nodes,
                 &forecast.cluster,
                 &forecast.balanced,

@@ -1,6 +1,6 @@
 //! Human-readable formatting of errors, times, checks and plan steps.
 
-use crate::domain::time::format_duration;
+use crate::domain::base::time::format_duration;
 use crate::domain::{Failure, Gate, GateId, Stamp, Step, StepKind, Verdict};
 use std::fmt::Write;
 
@@ -192,7 +192,7 @@ pub fn format_step(number: usize, step: &Step, is_verbose: bool) -> Vec<String> 
     let width = width();
     let what =
         step.not_applicable.as_ref().map_or_else(|| step.what.clone(), |reason| format!("skipped: {reason}"));
-    let name = crate::domain::run::text::step_name(step);
+    let name = crate::domain::run::progress::text::step_name(step);
     let mut lines = wrap_labeled(&format!("{number:>2}. {name:<17} "), &what, width);
     if step.not_applicable.is_some() {
         return lines;

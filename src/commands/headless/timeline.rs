@@ -2,7 +2,7 @@
 
 use super::probe_output::ProbeFormatter;
 use super::text::format_time;
-use crate::domain::run::text::{self, LogEntry};
+use crate::domain::run::progress::text::{self, LogEntry};
 use crate::domain::{GateId, Level, Progress, RunChange, RunEvent, RunId, RunState, RunView, Stamp, Verdict};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -178,7 +178,8 @@ fn format_entry(run: &RunView, at: Stamp, entry: &LogEntry) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::plan::{Kind, Plan, Step, StepKind};
+    use crate::domain::run::kinds::Kind;
+    use crate::domain::run::plan::{Plan, Step, StepKind};
 
     #[test]
     fn prints_throttled_progress_later_and_repeats_long_waits() {
@@ -186,7 +187,8 @@ mod tests {
         let plan = Plan::new(Kind::Drain, vec!["worker-1".into()], steps);
         let mut timeline = TimelineFormatter::default();
         let mut emit = |at: i64, change| {
-            let event = RunEvent { op: crate::domain::ids::OpId(1), run: "r".into(), at: Stamp(at), change };
+            let event =
+                RunEvent { op: crate::domain::base::ids::OpId(1), run: "r".into(), at: Stamp(at), change };
             timeline.format_event(&event).len()
         };
         let progress = |text: &str| RunChange::Progressed {

@@ -8,15 +8,14 @@ mod operator;
 mod sandbox;
 mod text;
 
+use super::RunFlags;
+use super::headless::{Exit, print_json, print_line, print_notice};
 use crate::backend::clock;
 use crate::cli::{Action, Output};
-use crate::commands::RunFlags;
-use crate::commands::headless::{Exit, print_json, print_line, print_notice};
-use crate::domain::rehearsal::SimulatedRun;
-use crate::domain::text::sanitize;
+use crate::domain::base::text::sanitize;
+use crate::domain::run::rehearsal::SimulatedRun;
 use crate::domain::{Failure, FailureKind, Kind, LockChoice, Rehearsal};
-use crate::engine::Settings;
-use crate::engine::simulations;
+use crate::engine::{Settings, simulations};
 use crate::sim::Scenario;
 use parking_lot::Mutex;
 use sandbox::RehearsalCluster;
@@ -139,7 +138,7 @@ fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
         {
             let why = format!("the simulated drain finished, but the forecast is that it {block}");
             let avoid = vec!["trust the forecast, and resolve that block first".to_owned()];
-            run.person.push(crate::domain::rehearsal::Intervention {
+            run.person.push(crate::domain::run::rehearsal::Intervention {
                 at: std::time::Duration::ZERO,
                 node: None,
                 step: crate::domain::StepKind::Predict,
@@ -176,9 +175,9 @@ fn summarize_trials(simulation: &Simulation, mut trials: Vec<Trial>) -> Result<R
     let slow = trials.get((times * 9).div_ceil(10).saturating_sub(1)).map(|(_, trial)| trial.took);
     let middle = (times / 2).min(times.saturating_sub(1));
     let (nodes, trial) = trials.get(middle).cloned().ok_or_else(|| simulation_error("no trials were run"))?;
-    let mut other_blocks: Vec<crate::domain::rehearsal::RehearsedBlock> = Vec::new();
+    let mut other_blocks: Vec<crate::domain::run::rehearsal::RehearsedBlock> = Vec::new();
     for block in trials.iter().flat_map(|(_, trial)| &trial.blocks) {
-        let is_same = |other: &crate::domain::rehearsal::RehearsedBlock| {
+        let is_same = |other: &crate::domain::run::rehearsal::RehearsedBlock| {
             other.node == block.node && other.budget == block.budget
         };
         if trial.blocks.iter().any(is_same) {

@@ -1,8 +1,8 @@
 //! Monitors the simulated cluster during a run, recording unschedulable pods and each PDB's lowest healthy count.
 
 use crate::backend::clock;
-use crate::domain::rehearsal::{BudgetLow, UnschedulablePod};
-use crate::domain::text::sanitize;
+use crate::domain::base::text::sanitize;
+use crate::domain::run::rehearsal::{BudgetLow, UnschedulablePod};
 use crate::domain::{BudgetKey, Stamp};
 use crate::sim::store::Change;
 use crate::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS};

@@ -4,19 +4,15 @@
 use super::monitor::ClusterMonitor;
 use super::sandbox::RehearsalCluster;
 use crate::backend::clock;
-use crate::domain::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
+use crate::domain::base::time::format_duration;
 use crate::domain::remedy::Met;
-use crate::domain::time::format_duration;
+use crate::domain::run::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
 use crate::domain::{
     Attendance, BudgetKey, Confirmation, Failure, FailureKind, Kind, Outcome, Policy, Remedy, Request,
     RunCommand, RunEvent, RunState, StepState,
 };
-use crate::engine::Backends;
-use crate::engine::PlanInput;
-use crate::engine::resolve;
-use crate::engine::session::Proposal;
-use crate::engine::session::{self, Attendant, Launch};
-use crate::engine::{Caller, prepare};
+use crate::engine::session::{self, Attendant, Launch, Proposal};
+use crate::engine::{Backends, Caller, PlanInput, prepare, resolve};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;

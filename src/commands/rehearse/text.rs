@@ -1,8 +1,8 @@
 //! Formats a simulation result as text.
 
-use crate::domain::rehearsal::{BudgetLow, RehearsedBlock, SimulatedRun, StepRecord};
-use crate::domain::text::pluralize;
-use crate::domain::time::{format_duration, format_timer};
+use crate::domain::base::text::pluralize;
+use crate::domain::base::time::{format_duration, format_timer};
+use crate::domain::run::rehearsal::{BudgetLow, RehearsedBlock, SimulatedRun, StepRecord};
 use crate::domain::{Rehearsal, RunState, StepKind};
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::backend::kube::JobKey;
 use crate::cli::GlobalFlags;
 use crate::commands::headless::print_notice;
 use crate::config::{self, Config};
-use crate::domain::guard::grant;
+use crate::domain::run::guard::grant;
 use crate::domain::{Confirmation, Failure, FailureKind, GuardInput, Kind, Policy, Request};
 use crate::engine::RunnerIdentity;
 use crate::setup::{Environment, kube_options, read_only_glob};

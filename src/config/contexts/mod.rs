@@ -4,8 +4,8 @@
 
 use super::probe::matches_context;
 use super::{ClusterConfig, Config};
-use crate::domain::text::{matches_glob, sanitize};
-use crate::domain::typo::is_equivalent;
+use crate::domain::base::text::{matches_glob, sanitize};
+use crate::domain::base::typo::is_equivalent;
 use crate::domain::{Failure, FailureKind};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -323,7 +323,7 @@ impl Review<'_> {
 
     fn finish(mut self) -> MissedSafeguards {
         for (safeguard, names) in self.unknown {
-            let names = crate::domain::text::abbreviate(names, 3);
+            let names = crate::domain::base::text::abbreviate(names, 3);
             self.missed.elsewhere.push(sanitize(&format!("{safeguard} ({names})")));
         }
         self.missed

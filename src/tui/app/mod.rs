@@ -5,15 +5,12 @@
 
 mod subprocess;
 
-use super::ConsoleOptions;
 use super::background::{BackgroundDetector, BackgroundReply};
 use super::child::NodeShell;
 use super::control::{FrameBoundary, TerminalControl};
 use super::executor::{Executor, TaskResult};
-use super::input;
-use super::plugins;
-use super::recordings;
 use super::secret::MaskedField;
+use super::{ConsoleOptions, input, plugins, recordings};
 use crate::backend::clock::now;
 use crate::backend::kube::capture_plugin_output;
 use crate::backend::notifier::Notifier;
@@ -427,7 +424,7 @@ where
 
 fn trace_line(line: &LogLine) {
     let op = line.op.map(|op| op.0);
-    let node = line.node.as_ref().map(crate::domain::ids::NodeName::as_str);
+    let node = line.node.as_ref().map(crate::domain::base::ids::NodeName::as_str);
     match line.level {
         Level::Info => tracing::info!(op, node, "{}", line.text),
         Level::Warn => tracing::warn!(op, node, "{}", line.text),

@@ -2,7 +2,7 @@
 
 use super::Executor;
 use crate::console::{Effect, Model};
-use crate::domain::startup::NodeReports;
+use crate::domain::health::startup::NodeReports;
 
 impl Executor {
     pub(super) fn execute_host_effect(&self, effect: Effect, model: &Model) {

@@ -16,11 +16,10 @@ use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
     Permit, Request, RunChange, RunCommand, RunId, Source,
 };
-use crate::engine;
 use crate::engine::report::{Detail, render_report, run_report};
 use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::setup::hosts::HostAccess;
-use crate::engine::{Backends, Caller, Run};
+use crate::engine::{self, Backends, Caller, Run};
 use futures::FutureExt as _;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -462,7 +461,7 @@ async fn run_blocking<T: Send + 'static>(
 /// Forwards a run's events to the event loop. Reports the run as lost if the channel closes before its final event.
 async fn forward_run_events(
     op: OpId,
-    mut events: mpsc::Receiver<crate::domain::run::RunEvent>,
+    mut events: mpsc::Receiver<crate::domain::run::progress::RunEvent>,
     tx: mpsc::Sender<Msg>,
 ) {
     let mut has_finished = false;

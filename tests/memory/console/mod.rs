@@ -11,10 +11,10 @@ mod ssh;
 
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
-use pitstop::domain::command::CommandTarget;
-use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::ids::OpId;
-use pitstop::domain::run::{RunState, StepState};
+use pitstop::domain::base::command::CommandTarget;
+use pitstop::domain::base::failure::{Failure, FailureKind};
+use pitstop::domain::base::ids::OpId;
+use pitstop::domain::run::progress::{RunState, StepState};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::NODES;
 use pitstop::tui::ConnectBackends;
@@ -239,15 +239,15 @@ fn rings_bell_after_long_wait_and_immediately_on_failure() {
 
 /// Starts a reboot of `node` as another user would from a separate process.
 async fn start_other_users_run(env: &TestEnv, node: &str) -> pitstop::engine::Run {
-    use pitstop::domain::guard::{Confirmation, Request};
+    use pitstop::domain::run::guard::{Confirmation, Request};
 
     let mut backends = env.backends.clone();
     backends.settings.holder = "bob@there".to_owned();
     backends.settings.state_dir = env.dir.path().join("bob");
     let request = Request {
-        drain: pitstop::domain::config::DrainOptions::default(),
-        lock: pitstop::domain::lock::LockChoice::Take,
-        ..Request::new(pitstop::domain::plan::Kind::Reboot, vec![node.into()])
+        drain: pitstop::domain::forecast::options::DrainOptions::default(),
+        lock: pitstop::domain::cluster::lock::LockChoice::Take,
+        ..Request::new(pitstop::domain::run::kinds::Kind::Reboot, vec![node.into()])
     };
     User::new(&backends).confirming(Confirmation::Typed(node.to_owned())).begin(&request).await.run
 }

@@ -4,9 +4,9 @@ use super::fixture::{
     Fixture, RawResponse, WAIT_TIMEOUT, has_controllers, report_unchecked, set_has_controllers, with_fixture,
 };
 use pitstop::backend::kube::RefusalClass;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::ids::{BudgetKey, PodKey};
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::base::ids::{BudgetKey, PodKey};
+use pitstop::domain::run::kinds::Kind;
 use serde_json::{Value, json};
 use std::time::Duration;
 

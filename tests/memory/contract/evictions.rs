@@ -2,8 +2,8 @@
 
 use super::fixture::{WAIT_TIMEOUT, with_fixture};
 use pitstop::backend::kube::{Eviction, RefusalClass};
-use pitstop::domain::ids::PodKey;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::ids::PodKey;
+use pitstop::domain::run::kinds::Kind;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,9 +1,9 @@
 //! Contract tests for cordoning: the patch and its annotations, attribution and conflict detection.
 
 use super::fixture::{Fixture, with_fixture};
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::node::{CordonNote, NodeRow};
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::cluster::node::{CordonNote, NodeRow};
+use pitstop::domain::run::kinds::Kind;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 

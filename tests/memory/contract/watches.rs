@@ -3,9 +3,9 @@
 use super::fixture::{WAIT_TIMEOUT, report_unchecked, with_fixture};
 use futures::StreamExt as _;
 use pitstop::backend::kube::{Eviction, observe};
-use pitstop::domain::feed::{Delta, Liveness, Observation};
-use pitstop::domain::ids::Generation;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::ids::Generation;
+use pitstop::domain::cluster::feed::{Delta, Liveness, Observation};
+use pitstop::domain::run::kinds::Kind;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;

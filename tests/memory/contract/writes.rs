@@ -2,7 +2,7 @@
 
 use super::fixture::with_fixture;
 use pitstop::backend::kube::{LeaseClaim, LeaseError};
-use pitstop::domain::plan::Kind;
+use pitstop::domain::run::kinds::Kind;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! How `check` and refused runs report a full etcd.
 
 use super::runs::FULL;
-use pitstop::domain::config::Policy;
-use pitstop::domain::finding::collect_findings;
-use pitstop::domain::guard::{GuardInput, Request, required_level};
-use pitstop::domain::plan::Kind;
-use pitstop::domain::run::{Outcome, RunChange};
+use pitstop::domain::health::finding::collect_findings;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{GuardInput, Request, required_level};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::progress::{Outcome, RunChange};
 use pitstop::engine::PlanInput;
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop_testkit::User;

@@ -3,10 +3,11 @@
 mod findings;
 mod runs;
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::{GuardInput, Request, required_level};
-use pitstop::domain::plan::{Kind, Plan, StepKind};
+use pitstop::domain::base::failure::Failure;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{GuardInput, Request, required_level};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::{Plan, StepKind};
 use pitstop::engine::{PlanInput, plan};
 use pitstop_testkit::env::TestEnv;
 

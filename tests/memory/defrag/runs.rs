@@ -1,12 +1,13 @@
 //! Defragmentation runs against the simulator: full databases, disk space and the control plane.
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::guard::{GuardInput, Request, required_level};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::leftover::LeftoverState;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState, text};
+use pitstop::domain::base::failure::{Failure, FailureKind};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{GuardInput, Request, required_level};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::leftover::LeftoverState;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunState, RunView, StepState, text};
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::{PlanInput, Run, leftovers};
 use pitstop::proto::AlarmType;
@@ -167,7 +168,10 @@ async fn keeps_the_alarm_while_a_member_is_over_its_quota_and_resumes_after_a_de
     .await;
     run.assert_denied(StepKind::Disarm, "still over its quota");
     assert!(
-        run.record(&stage).changes.iter().all(|one| one.change != pitstop::domain::undo::defrag::disarm())
+        run.record(&stage)
+            .changes
+            .iter()
+            .all(|one| one.change != pitstop::domain::run::undo::defrag::disarm())
     );
     stage.sim.ensemble().write(512, 588);
     resumed(&stage, &run).await.assert_done();

@@ -7,10 +7,10 @@ mod verification;
 
 use fixture::{Chart, IMAGE};
 use pitstop::commands::detach::Launched;
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::gate::{GateId, Verdict};
-use pitstop::domain::run::RunState;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::health::gate::{GateId, Verdict};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::progress::RunState;
 use pitstop::engine::remote_runs;
 use pitstop::sim::api::faults::{Connection, RequestFilter};
 use pitstop::sim::store::resources::{CRON_JOBS, JOBS, NAMESPACES, NODES};

@@ -3,8 +3,8 @@
 use super::REBOOT;
 use super::fixture::{Chart, variable};
 use pitstop::commands::detach::{Launched, verify};
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::window::{Window, Windows};
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::run::window::{Window, Windows};
 use pitstop::engine::setup::health_options::HealthCheck;
 use pitstop::engine::{Backends, CommandSpec, RebootMethod};
 use pitstop::sim::api::faults::RequestFilter;

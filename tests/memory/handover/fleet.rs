@@ -2,16 +2,15 @@
 
 use super::network::Network;
 use super::{bobs_backends, find_record};
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::roll::{MaxUnavailable, RollOptions};
-use pitstop::domain::run::RunState;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::progress::RunState;
+use pitstop::domain::run::roll::{MaxUnavailable, RollOptions};
 use pitstop::engine::PlanInput;
 use pitstop::sim::store::resources::CONFIG_MAPS;
-use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use pitstop_testkit::sized;
+use pitstop_testkit::{User, sized};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]

@@ -5,14 +5,15 @@ use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::backend::host::Via;
 use pitstop::backend::{Dialer, Hosts};
-use pitstop::domain::upgrade::Upgrade;
+use pitstop::domain::health::upgrade::Upgrade;
 use pitstop::domain::{
     FailureKind, GateId, Kind, NodeName, Outcome, Policy, Request, RollAction, RunState, RunView, StepKind,
     StepState, TemporaryChange, Verdict,
 };
+use pitstop::engine::prepare;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::setup::hosts::HostAccess;
-use pitstop::engine::{Backends, Caller, CommandSpec, Prepared, prepare};
+use pitstop::engine::{Backends, Caller, CommandSpec, Prepared};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS};
 use pitstop_testkit::User;
@@ -381,7 +382,7 @@ async fn members_that_do_not_run_in_pods_are_reached_through_host_pods() {
     let etcd = env.backends.etcd.as_ref().expect("a client");
     let mut location = etcd.location().expect("discovered");
     location.pods.clear();
-    etcd.set_discovery(pitstop::domain::etcd::discovery::Discovery::Found(location));
+    etcd.set_discovery(pitstop::domain::cluster::etcd::discovery::Discovery::Found(location));
     assert_done(&env, &run(&env, &reboot("cp-1")).await);
     assert_final_state(&env, "cp-1", 1, "no etcd pods").await;
 }

@@ -3,8 +3,8 @@
 use super::network::Network;
 use super::spec::SMALL;
 use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
-use pitstop::domain::node::annotation::REBOOT_INEFFECTIVE;
-use pitstop::domain::run::RunResult;
+use pitstop::domain::cluster::node::annotation::REBOOT_INEFFECTIVE;
+use pitstop::domain::run::result::RunResult;
 use pitstop::domain::{
     FailureKind, Kind, LockChoice, NodeName, Outcome, Policy, Request, RollOptions, RunState, RunView,
     StepKind, StepState,

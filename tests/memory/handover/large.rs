@@ -2,7 +2,7 @@
 //!
 //! Two nodes are really rebooted. The other 498 would take minutes, so they are completed in the journal only.
 
-use pitstop::domain::time::format_duration;
+use pitstop::domain::base::time::format_duration;
 use pitstop::domain::{NodeRunView, OpId, Outcome, RunChange, RunEvent, RunId, RunState, Stamp};
 use pitstop::engine::journal::{self, JournalCopy, JournalPacker};
 use pitstop_testkit::large_roll::{LargeRoll, completed};

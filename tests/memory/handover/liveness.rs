@@ -3,11 +3,12 @@
 use super::network::Network;
 use super::spec::{SMALL, request};
 use super::{assert_final_state, bobs_backends, find_record, modify_journal_copies, start_run, take_over};
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::{Confirmation, GuardInput, grant};
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::RunState;
+use pitstop::domain::base::failure::Failure;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, grant};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::RunState;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::{Backends, handover, remote_runs};
 use pitstop::sim::store::resources::LEASES;

@@ -2,10 +2,11 @@
 
 use super::spec::approved;
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::roll::RollOptions;
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
+use pitstop::domain::run::roll::RollOptions;
 use pitstop::engine::Backends;
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::report::{RunReport, render_markdown};

@@ -2,7 +2,7 @@
 
 use super::network::Network;
 use super::{bobs_backends, find_record, start_run, take_over};
-use pitstop::domain::node::annotation::REBOOT_REQUESTED;
+use pitstop::domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop::domain::{GateId, Kind, Request, RunState, RunView, StepKind};
 use pitstop::sim::store::resources::NODES;
 use pitstop_testkit::User;

@@ -2,11 +2,12 @@
 //! immediately.
 
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::roll::RollOptions;
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, StepState};
+use pitstop::domain::run::roll::RollOptions;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -3,14 +3,16 @@
 mod replicas;
 
 use crate::captured::capture_to_string;
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunState};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunState};
 use pitstop::domain::{ClusterState, GateId};
 use pitstop::engine::gate::{GateInput, evaluate_checks};
+use pitstop::engine::prepare;
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Caller, Prepared, prepare};
+use pitstop::engine::{Caller, Prepared};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::api::webhook::Webhook;
 use pitstop::sim::store::resources::{

@@ -1,9 +1,9 @@
 //! Tests that an application whose replicas are all on the drained nodes stays available.
 
 use super::{accepting, cluster_as, drain, plan, pods_on, run};
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::roll::{MaxUnavailable, RollOptions};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::roll::{MaxUnavailable, RollOptions};
 use pitstop::engine::Caller;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS};
 use pitstop_testkit::env::TestEnv;

@@ -3,10 +3,10 @@
 use super::{Fixture, dialer};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
 use pitstop::backend::kube::{Cluster, KubeOptions};
-use pitstop::domain::etcd::MemberHealth;
-use pitstop::domain::etcd::discovery::discover;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::cluster::etcd::MemberHealth;
+use pitstop::domain::cluster::etcd::discovery::discover;
+use pitstop::domain::run::kinds::Kind;
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::host::Sudo;
 use pitstop_testkit::rows;
@@ -148,6 +148,6 @@ async fn reads_certificates_from_another_host_when_one_hangs() {
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd 2/3, can lose 0"), "{view:#?}");
 }
 
-fn rows_permit(kind: Kind) -> pitstop::domain::guard::Permit {
+fn rows_permit(kind: Kind) -> pitstop::domain::run::guard::Permit {
     rows::permit(kind, &[])
 }

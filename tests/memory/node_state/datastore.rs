@@ -3,9 +3,10 @@
 use super::*;
 use pitstop::backend::Dialer;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
-use pitstop::domain::run::{Outcome, StepState};
+use pitstop::domain::run::progress::{Outcome, StepState};
+use pitstop::engine::Caller;
+use pitstop::engine::prepare;
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Caller, prepare};
 
 const NODES_IN_ORDER: [&str; 3] = ["cp-1", NODE, "worker-2"];
 

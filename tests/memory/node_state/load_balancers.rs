@@ -1,7 +1,7 @@
 //! A node leaves the load balancers before its pods stop, and returns to them however its maintenance ends.
 
 use super::*;
-use pitstop::domain::node::load_balancer::EXCLUDE_LABEL;
+use pitstop::domain::cluster::node::load_balancer::EXCLUDE_LABEL;
 use pitstop::engine::{Caller, prepare};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::SERVICES;

@@ -1,7 +1,7 @@
 //! Each of a run's marks is removed or reported, whatever another user does to its cordon.
 
 use super::*;
-use pitstop::domain::node::load_balancer::EXCLUDE_LABEL;
+use pitstop::domain::cluster::node::load_balancer::EXCLUDE_LABEL;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 
 /// Returns the keys of the label and the annotations that a reboot sets.

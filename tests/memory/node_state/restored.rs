@@ -1,7 +1,7 @@
 //! A node that returns worse than it was stays cordoned, and no other node starts.
 
 use super::*;
-use pitstop::domain::gate::Verdict;
+use pitstop::domain::health::gate::Verdict;
 use pitstop::sim::store::resources::{DAEMON_SETS, PODS};
 
 /// Breaks something in the simulated cluster.

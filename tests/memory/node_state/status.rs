@@ -1,7 +1,7 @@
 //! Events and conditions show a maintenance on its node, and those of other tools count as their marks.
 
 use super::*;
-use pitstop::domain::gate::Verdict;
+use pitstop::domain::health::gate::Verdict;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::EVENTS;
 use tokio::time::Instant;

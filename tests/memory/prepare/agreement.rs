@@ -2,10 +2,10 @@
 
 use super::{Start, forget_host_key, plan, request, roll, run, upgrade};
 use pitstop::backend::clock::now;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::roll::RollAction;
-use pitstop::domain::window::{Window, Windows};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::roll::RollAction;
+use pitstop::domain::run::window::{Window, Windows};
 use pitstop::engine::Backends;
 use pitstop::engine::prepare::Readiness;
 use pitstop::sim::store::resources::LEASES;

@@ -4,15 +4,18 @@ use super::{assert_refused, plan, request, roll, upgrade};
 use futures::FutureExt as _;
 use pitstop::backend::etcd::EtcdOptions;
 use pitstop::backend::{Dialer, Etcd, Stream};
-use pitstop::domain::checklist::{ComponentSpec, ExpectedCount};
-use pitstop::domain::placement::{DaemonPlacement, Toleration};
+use pitstop::domain::base::selector;
+use pitstop::domain::cluster::daemon_set::DaemonPlacement;
+use pitstop::domain::cluster::scheduling::Toleration;
+use pitstop::domain::health::checklist::{ComponentSpec, ExpectedCount};
 use pitstop::domain::{
     Gate, GateId, Kind, Outcome, Policy, Request, RollAction, RunChange, RunState, RunView, StepKind,
-    StepState, Verdict, selector,
+    StepState, Verdict,
 };
 use pitstop::engine::gate::{evaluate_checks, host_access};
+use pitstop::engine::prepare;
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Backends, Caller, CommandSpec, GateInput, RebootMethod, checklist, prepare};
+use pitstop::engine::{Backends, Caller, CommandSpec, GateInput, RebootMethod, checklist};
 use pitstop::sim::store::resources::{DAEMON_SETS, NODES};
 use pitstop_testkit::User;
 use pitstop_testkit::console::{block_on_paused, run_console, with_console_sized};

@@ -2,9 +2,9 @@
 
 use super::{assert_refused, plan, request, roll};
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::roll::RollAction;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::roll::RollAction;
 use pitstop::engine::Backends;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::service::CommandSpec;

@@ -3,15 +3,16 @@
 mod oncall;
 
 use crate::resolve::fixture::{Fixture, SCENARIO};
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::failure::Failure;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::health::upgrade::Upgrade;
 use pitstop::domain::remedy::Remedy;
-use pitstop::domain::roll::{RollAction, RollOptions};
-use pitstop::domain::run::{RunChange, RunState};
-use pitstop::domain::upgrade::Upgrade;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunState};
+use pitstop::domain::run::roll::{RollAction, RollOptions};
 use pitstop::engine::{Caller, prepare};
 use pitstop::sim::store::resources::LEASES;
 use pitstop_testkit::User;

@@ -2,12 +2,13 @@
 
 use super::Audit;
 use crate::resolve::fixture::{Fixture, SCENARIO, assert_done, run_to_end};
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::remedy::{Analysis, Remedy};
-use pitstop::domain::run::{RunChange, RunState};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunState};
 use pitstop::engine::{Caller, prepare};
 use pitstop::sim::store::resources::{CONFIG_MAPS, DEPLOYMENTS, LEASES};
 use pitstop_testkit::env::TestEnv;

@@ -1,11 +1,12 @@
 //! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI does.
 
-use pitstop::domain::config::DrainOptions;
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::{BudgetKey, NodeName};
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::ids::{BudgetKey, NodeName};
+use pitstop::domain::forecast::options::DrainOptions;
 use pitstop::domain::remedy::{Analysis, Remedy, Resolution};
-use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunState, RunView, StepState};
 use pitstop::engine::Run;
 use pitstop::engine::resolve::diagnose_budget;
 use pitstop::sim::store::Resource;

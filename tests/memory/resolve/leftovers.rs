@@ -1,13 +1,13 @@
 //! Tests that the temporary changes left by a killed process can be reverted from its journal.
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
-use pitstop::domain::change::TemporaryChange;
-use pitstop::domain::leftover::LeftoverState;
-use pitstop::domain::plan::StepKind;
+use pitstop::domain::cluster::temporary_change::TemporaryChange;
 use pitstop::domain::remedy::Remedy;
-use pitstop::domain::run::{Outcome, RunChange, RunState, RunView};
-use pitstop::domain::state_diff::StateDiff;
-use pitstop::domain::undo::plan_undo;
+use pitstop::domain::run::leftover::LeftoverState;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunState, RunView};
+use pitstop::domain::run::state_diff::StateDiff;
+use pitstop::domain::run::undo::plan_undo;
 use pitstop::engine::{change_status, journal};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::Span;

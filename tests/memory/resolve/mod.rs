@@ -8,12 +8,13 @@ mod recheck;
 mod safety;
 
 use fixture::{Fixture, assert_done, outcome, run_to_end};
-use pitstop::domain::config::DrainOptions;
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::forecast::options::DrainOptions;
 use pitstop::domain::remedy::{BlockClass, Remedy};
-use pitstop::domain::run::{Outcome, RunChange, RunState};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunState};
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;

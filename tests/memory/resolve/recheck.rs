@@ -1,11 +1,12 @@
 //! Tests that remedies recheck the cluster before acting, handle timeouts and pass skip requests to the right drain.
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::ids::NodeName;
 use pitstop::domain::remedy::Remedy;
-use pitstop::domain::run::{Outcome, RunState};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunState};
 use pitstop::engine::Run;
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -37,7 +38,7 @@ async fn waits_for_replacement_to_become_ready() {
 }
 
 /// Chooses `remedy` while the PDB blocks, then runs it after the PDB has started to allow a disruption.
-async fn run_after_unblock(remedy: Remedy) -> (Fixture, pitstop::domain::run::RunView) {
+async fn run_after_unblock(remedy: Remedy) -> (Fixture, pitstop::domain::run::progress::RunView) {
     let fixture = fixture_with("replicas = 3\nbudget = { max_unavailable = 0 }");
     fixture.cordon_node_of("a", "x");
     let resolution = fixture.choose("a/x", remedy).await;

@@ -1,13 +1,14 @@
 //! Remedies against the simulated cluster: data, foreign cordons, missing replacements, and the verdict on waiting.
 
 use super::fixture::{Fixture, assert_done, outcome, parse_key, run_to_end};
-use pitstop::domain::config::DrainOptions;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::forecast::Expectation;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::forecast::drain::Expectation;
+use pitstop::domain::forecast::options::DrainOptions;
 use pitstop::domain::remedy::{Remedy, Waiting};
-use pitstop::domain::run::{Outcome, RunState};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunState};
 use pitstop::engine::forecast::forecast;
 use pitstop::engine::resolve::preview_diagnosis;
 use pitstop::sim::store::resources::{NODES, PODS};

@@ -1,7 +1,7 @@
 //! Tests for the pause annotation, the exclude label and approvals, under the roles of an earlier release.
 
 use super::*;
-use pitstop::domain::upgrade::Upgrade;
+use pitstop::domain::health::upgrade::Upgrade;
 use pitstop::domain::{Brake, Failure, Outcome, StepState};
 use pitstop::engine::{Caller, Prepared, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};

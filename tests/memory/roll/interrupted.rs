@@ -3,9 +3,9 @@
 use super::*;
 use crate::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
-use pitstop::domain::time::Stamp;
-use pitstop::domain::upgrade::Upgrade;
-use pitstop::domain::window::{Window, Windows};
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::health::upgrade::Upgrade;
+use pitstop::domain::run::window::{Window, Windows};
 use pitstop::engine::Backends;
 use pitstop::engine::journal::Record;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};

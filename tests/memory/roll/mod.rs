@@ -6,19 +6,18 @@ mod node_runs;
 mod upgrade;
 mod watch;
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, Request};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::roll::{PauseRole, RollAction, RollOptions};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
-use pitstop::engine::journal;
-use pitstop::engine::session::{self};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, Request};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
+use pitstop::domain::run::roll::{PauseRole, RollAction, RollOptions};
+use pitstop::engine::{journal, session};
 use pitstop_testkit::driver::describe_run;
 use pitstop_testkit::env::TestEnv;
-use pitstop_testkit::sized;
 use pitstop_testkit::witness::EvictionChecker;
-use pitstop_testkit::{RunDriver, User};
+use pitstop_testkit::{RunDriver, User, sized};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -130,7 +129,7 @@ async fn fleet_roll_respects_unavailability_limits() {
 }
 
 fn node_outcome<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
-    let is_node_run = |step: &&pitstop::domain::run::StepView| {
+    let is_node_run = |step: &&pitstop::domain::run::progress::StepView| {
         step.step.kind == StepKind::NodeRun
             && !step.is_undo
             && step.step.node.as_ref().is_some_and(|name| name.as_str() == node)

@@ -2,8 +2,8 @@
 
 use super::*;
 use pitstop::backend::clock::now;
-use pitstop::domain::time::Stamp;
-use pitstop::domain::window::{Window, Windows};
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::run::window::{Window, Windows};
 use pitstop::engine::service::CommandSpec;
 use pitstop::sim::scenario::{Action, Span};
 use pitstop::sim::store::resources::JOBS;

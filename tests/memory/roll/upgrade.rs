@@ -2,8 +2,7 @@
 
 use super::*;
 use pitstop::backend::clock::now;
-use pitstop::domain::upgrade::Upgrade;
-use pitstop::domain::upgrade::describe_previous_upgrade;
+use pitstop::domain::health::upgrade::{Upgrade, describe_previous_upgrade};
 use pitstop::engine::simulations::past_upgrades;
 use pitstop::sim::host::{HostFaults, UpgradeFault};
 use pitstop::sim::scenario::Action;

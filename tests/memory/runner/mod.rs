@@ -15,7 +15,7 @@ mod wrap_up;
 
 use job::{TestJob, WAIT};
 use pitstop::commands::headless::Exit;
-use pitstop::domain::guard::grant_for;
+use pitstop::domain::run::guard::grant_for;
 use pitstop::domain::{
     Confirmation, GuardInput, LeaseRow, Outcome, Permit, PermitPurpose, Policy, RunChange, RunEvent, RunState,
 };

@@ -6,7 +6,7 @@ use super::{
     reboots,
 };
 use pitstop::commands::headless::Exit;
-use pitstop::domain::notice::Cause;
+use pitstop::domain::run::notice::Cause;
 use pitstop::domain::{FailureKind, Notice, Policy, RunChange, RunEvent};
 use pitstop::engine::Backends;
 use pitstop::engine::session::job::watchdog::Watchdog;

@@ -1,8 +1,9 @@
 //! Tests that aborting a drain accounts for evictions in flight and for pods that are already evicted.
 
 use super::start;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunChange, RunCommand, RunState};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunCommand, RunState};
 use pitstop::engine::journal;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop_testkit::env::TestEnv;

@@ -1,14 +1,13 @@
 //! Tests for which steps of an interactive run wait for confirmation.
 
 use StepKind::{Backup, Cordon, Defragment, DeleteNode, Drain, Provision, Reboot, RemoveMember, Uncordon};
-use pitstop::domain::config::ConfirmMode;
-use pitstop::domain::guard::{Confirmation, Request};
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunChange, RunCommand, RunState};
-use pitstop_testkit::User;
-
-use pitstop_testkit::RunDriver;
+use pitstop::domain::run::config::ConfirmMode;
+use pitstop::domain::run::guard::{Confirmation, Request};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunChange, RunCommand, RunState};
 use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::{RunDriver, User};
 
 async fn start_interactive(env: &TestEnv, kind: Kind, node: Option<&str>) -> RunDriver {
     let request = Request::new(kind, node.into_iter().map(Into::into).collect());

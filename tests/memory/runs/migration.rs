@@ -3,10 +3,10 @@
 
 use pitstop::backend::clock::now;
 use pitstop::backend::dial::Dialer;
-use pitstop::domain::guard::{Confirmation, Request};
-use pitstop::domain::plan::Kind;
-use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ReportTrigger};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
+use pitstop::domain::health::probe::{ProbeSpec, ProbeTarget, ReportTrigger};
+use pitstop::domain::run::guard::{Confirmation, Request};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, StepState};
 use pitstop::engine::probe::ProbeRunner;
 use pitstop::engine::{CommandSpec, PlanInput, journal, plan};
 use pitstop::sim::api::faults::ServiceFault;

@@ -7,11 +7,12 @@ mod replacement;
 
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, SshOptions};
-use pitstop::domain::gate::Verdict;
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::health::gate::Verdict;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, RunView};
 use pitstop::engine::{Backends, journal};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{LEASES, NODES};

@@ -1,11 +1,11 @@
 //! Tests that the advice of a replacement works when a second problem is present.
 
 use super::start;
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::Failure;
-use pitstop::domain::guard::{GuardInput, Request, required_level};
-use pitstop::domain::plan::Kind;
-use pitstop::domain::run::RunChange;
+use pitstop::domain::base::failure::Failure;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{GuardInput, Request, required_level};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::progress::RunChange;
 use pitstop::engine::PlanInput;
 use pitstop::sim::store::resources::NODES;
 use pitstop_testkit::env::TestEnv;

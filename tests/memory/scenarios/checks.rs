@@ -1,7 +1,7 @@
 //! Tests that `pitstop check` reports exactly the objects that a scenario makes unhealthy.
 
-use pitstop::domain::finding::collect_findings;
-use pitstop::domain::gate::{Gate, Verdict};
+use pitstop::domain::health::finding::collect_findings;
+use pitstop::domain::health::gate::{Gate, Verdict};
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 //! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its own
 //! implementation of PDB accounting and scheduling.
 
-use pitstop::domain::forecast::{DrainVerdict, Expectation, Forecast, Replacement};
-use pitstop::domain::guard::Request;
-use pitstop::domain::run::{RunState, RunView};
+use pitstop::domain::forecast::drain::{DrainVerdict, Expectation, Forecast, Replacement};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::progress::{RunState, RunView};
 use pitstop::engine::forecast::{DrainForecast, forecast};
 use pitstop::sim::store::resources::PODS;
 use pitstop_testkit::User;

@@ -4,8 +4,8 @@
 use axum::body::Body;
 use axum::response::Response;
 use pitstop::backend::kube::Cluster;
-use pitstop::domain::finding::collect_findings;
-use pitstop::domain::gate::Verdict;
+use pitstop::domain::health::finding::collect_findings;
+use pitstop::domain::health::gate::Verdict;
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};

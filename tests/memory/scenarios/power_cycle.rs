@@ -1,10 +1,11 @@
 //! Tests the lock and the final check of a power cycle. The real steps run on the simulated cluster, without a BMC.
 
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunState, RunView, StepState};
 use pitstop::engine::PlanInput;
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::LEASES;

@@ -1,10 +1,11 @@
 //! Tests for contention on the maintenance lock, with real clients and one in-memory API server.
 
 use pitstop::backend::kube::{Cluster, HeldLease, LeaseClaim, LeaseError};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Permit, Request, grant};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
 use pitstop::engine::Backends;
 use pitstop::sim::{self, Pace, Scenario};
 use pitstop_testkit::User;

@@ -1,13 +1,13 @@
 //! Tests the shipped RBAC roles against the requests that pitstop makes. The simulated API server enforces the roles.
 
-use pitstop::domain::config::Policy;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::gate::Verdict;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
-use pitstop::domain::ids::Generation;
-use pitstop::domain::lock::LockChoice;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::run::{RunChange, RunState};
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::base::ids::Generation;
+use pitstop::domain::cluster::lock::LockChoice;
+use pitstop::domain::health::gate::Verdict;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::progress::{RunChange, RunState};
 use pitstop::engine::PlanInput;
 use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop_testkit::User;
@@ -91,9 +91,10 @@ fn viewer_role_can_read_but_not_write() {
         assert_eq!(forbidden_requests(&env), Vec::<String>::new());
         assert_eq!(execute_run(&env, Kind::Cordon, "worker-1").await, RunState::Failed);
         assert_eq!(forbidden_requests(&env), ["patch nodes"]);
-        let permissions = pitstop::domain::access::required(Kind::Cordon, LockChoice::Take);
+        let permissions = pitstop::domain::run::access::required(Kind::Cordon, LockChoice::Take);
         let reviews = env.backends.cluster.review_permissions(permissions).await.expect("answers");
-        let reason = pitstop::domain::access::denial_reason(&reviews, Kind::Cordon).expect("not allowed");
+        let reason =
+            pitstop::domain::run::access::denial_reason(&reviews, Kind::Cordon).expect("not allowed");
         assert!(reason.contains("no permission to patch nodes"), "{reason}");
     });
 }
@@ -114,7 +115,7 @@ fn read_only_is_enforced_by_guard_and_client() {
         env.backends.cluster = env.backends.cluster.read_only();
         let permit = grant(&Policy::default(), &request, guard_input, flag()).expect("a permit");
         let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("reading is allowed");
-        let note = pitstop::domain::node::CordonNote {
+        let note = pitstop::domain::cluster::node::CordonNote {
             run: None,
             holder: "ann@desk".into(),
             since: None,
@@ -126,7 +127,7 @@ fn read_only_is_enforced_by_guard_and_client() {
         assert_eq!(error.kind, FailureKind::Denied);
         assert!(error.to_string().contains("read-only"), "{error}");
         assert!(
-            env.backends.cluster.review_permissions(pitstop::domain::access::all()).await.is_ok(),
+            env.backends.cluster.review_permissions(pitstop::domain::run::access::all()).await.is_ok(),
             "a query is not a change"
         );
     });

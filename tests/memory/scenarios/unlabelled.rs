@@ -1,10 +1,11 @@
 //! Tests for clusters whose control-plane nodes have no role label, as in some custom distributions.
 
 use super::roles::{block_on_paused, new_request};
-use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{GuardInput, required_level};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{GuardInput, required_level};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
 use pitstop::engine::{PlanInput, plan};
 use pitstop::sim::store::resources::NODES;
 use pitstop_testkit::env::TestEnv;

@@ -3,18 +3,18 @@
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
 use pitstop::console::msg::Msg;
-use pitstop::domain::budget::{self, Amount, BudgetConstraint, BudgetRow};
-use pitstop::domain::config::Policy;
-use pitstop::domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
-use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::feed::{Delta, Liveness, Observation, Source};
-use pitstop::domain::ids::{Generation, NodeName, PodKey};
-use pitstop::domain::log::{Level, LogLine, Origin};
-use pitstop::domain::node::{CordonNote, NodeRow, Readiness};
-use pitstop::domain::placement::ResourceAmounts;
-use pitstop::domain::pod::{PodRow, sample_of};
-use pitstop::domain::shared::Shared;
-use pitstop::domain::usage::{NodeUsage, UsageReading};
+use pitstop::domain::base::failure::{Failure, FailureKind};
+use pitstop::domain::base::ids::{Generation, NodeName, PodKey};
+use pitstop::domain::base::log::{Level, LogLine, Origin};
+use pitstop::domain::base::shared::Shared;
+use pitstop::domain::cluster::budget::{self, Amount, BudgetConstraint, BudgetRow};
+use pitstop::domain::cluster::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
+use pitstop::domain::cluster::feed::{Delta, Liveness, Observation, Source};
+use pitstop::domain::cluster::node::{CordonNote, NodeRow, Readiness};
+use pitstop::domain::cluster::pod::{PodRow, sample_of};
+use pitstop::domain::cluster::scheduling::ResourceAmounts;
+use pitstop::domain::cluster::usage::{NodeUsage, UsageReading};
+use pitstop::domain::run::config::Policy;
 use std::time::Duration;
 
 /// The generation of the first connection.

@@ -12,7 +12,7 @@ use pitstop::console::model::{Appearance, Model, Theme};
 use pitstop::console::msg::{Effect, Msg};
 use pitstop::console::update::update;
 use pitstop::console::view::draw;
-use pitstop::domain::time::Stamp;
+use pitstop::domain::base::time::Stamp;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier};

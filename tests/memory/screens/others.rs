@@ -4,12 +4,12 @@ use super::cluster::{FIRST_GENERATION, connected};
 use super::{ago, send};
 use pitstop::console::model::Model;
 use pitstop::console::msg::{Msg, UnfinishedRun};
-use pitstop::domain::access;
-use pitstop::domain::guard::Request;
-use pitstop::domain::ids::RunId;
-use pitstop::domain::leftover::{LeftoverChange, LeftoverState};
-use pitstop::domain::lock::LeaseRow;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::ids::RunId;
+use pitstop::domain::cluster::lock::LeaseRow;
+use pitstop::domain::run::access;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::leftover::{LeftoverChange, LeftoverState};
 use std::time::Duration;
 
 /// Returns a model in which another user holds the maintenance lock. The lock is stale unless `is_alive` is set.

@@ -3,10 +3,11 @@
 use super::runs::{emit, rebooting};
 use super::{NOW, ago};
 use pitstop::console::model::Model;
-use pitstop::domain::gate::{Gate, Offender};
-use pitstop::domain::probe::{Bar, Digest, ProbeReading, ProbeVerdict, ReportTrigger};
-use pitstop::domain::run::{RunChange, RunState};
-use pitstop::domain::time::Stamp;
+use pitstop::domain::base::offender::Offender;
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::health::gate::Gate;
+use pitstop::domain::health::probe::{Bar, Digest, ProbeReading, ProbeVerdict, ReportTrigger};
+use pitstop::domain::run::progress::{RunChange, RunState};
 
 fn digest(total: u64, failed: u64, p95_ms: u64) -> Digest {
     let reason = (failed > 0).then(|| "connection refused".to_owned());

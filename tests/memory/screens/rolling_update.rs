@@ -4,13 +4,13 @@ use super::cluster::{FIRST_GENERATION, node, pod};
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
 use pitstop::console::msg::Msg;
-use pitstop::domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
-use pitstop::domain::feed::{Delta, Liveness, Observation, Source};
-use pitstop::domain::ids::{BudgetKey, NodeName};
-use pitstop::domain::node::{CordonNote, NodeRow, Readiness};
-use pitstop::domain::pod::PodRow;
-use pitstop::domain::selector::Selector;
-use pitstop::domain::time::Stamp;
+use pitstop::domain::base::ids::{BudgetKey, NodeName};
+use pitstop::domain::base::selector::Selector;
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::cluster::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
+use pitstop::domain::cluster::feed::{Delta, Liveness, Observation, Source};
+use pitstop::domain::cluster::node::{CordonNote, NodeRow, Readiness};
+use pitstop::domain::cluster::pod::PodRow;
 
 /// Builds a model by simulating a rolling update. Its clock starts 40 minutes before `NOW`.
 struct UpdateBuilder {

@@ -4,16 +4,18 @@ use super::cluster::{FIRST_GENERATION, etcd_led_by, loaded};
 use super::{NOW, ago, send};
 use pitstop::console::model::Model;
 use pitstop::console::msg::Msg;
-use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::feed::{Delta, Observation};
-use pitstop::domain::gate::{Gate, Verdict};
-use pitstop::domain::ids::{NodeName, OpId, RunId};
-use pitstop::domain::lock::LeaseRow;
-use pitstop::domain::node::{CordonNote, NodeRow};
-use pitstop::domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop::domain::run::{EvictionStatus, PodProgress};
-use pitstop::domain::run::{Outcome, Progress, RunChange, RunEvent, RunState};
-use pitstop::domain::time::Stamp;
+use pitstop::domain::base::failure::{Failure, FailureKind};
+use pitstop::domain::base::ids::{NodeName, OpId, RunId};
+use pitstop::domain::base::time::Stamp;
+use pitstop::domain::cluster::feed::{Delta, Observation};
+use pitstop::domain::cluster::lock::LeaseRow;
+use pitstop::domain::cluster::node::{CordonNote, NodeRow};
+use pitstop::domain::health::gate::{Gate, Verdict};
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::{Plan, Step, StepKind};
+use pitstop::domain::run::progress::{
+    EvictionStatus, Outcome, PodProgress, Progress, RunChange, RunEvent, RunState,
+};
 use pitstop::domain::{BudgetKey, PodKey};
 use std::time::Duration;
 

@@ -3,15 +3,14 @@
 
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia};
-use pitstop::domain::etcd::MemberHealth;
-use pitstop::domain::etcd::discovery::{ControlPod, discover};
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::node::NodeRow;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::etcd::MemberHealth;
+use pitstop::domain::cluster::etcd::discovery::{ControlPod, discover};
+use pitstop::domain::cluster::node::NodeRow;
+use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
-use pitstop_testkit::require;
-use pitstop_testkit::rows;
+use pitstop_testkit::{require, rows};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio_util::sync::CancellationToken;
@@ -85,7 +84,7 @@ async fn reads_status_from_health_ports_without_certificate() {
 
     let view = etcd.fetch_status().await.expect("without a certificate");
     assert_eq!(view.access, "health port, command");
-    let nodes_by_id = |view: &pitstop::domain::etcd::EtcdView| -> BTreeMap<u64, Option<NodeName>> {
+    let nodes_by_id = |view: &pitstop::domain::cluster::etcd::EtcdView| -> BTreeMap<u64, Option<NodeName>> {
         view.members.iter().map(|member| (member.id, member.node.clone())).collect()
     };
     assert_eq!(nodes_by_id(&view), nodes_by_id(&expected));

@@ -2,15 +2,14 @@
 
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use pitstop::domain::etcd::EtcdView;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunState, RunView};
-use pitstop_testkit::User;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::cluster::etcd::EtcdView;
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunState, RunView};
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
-use pitstop_testkit::require;
-use pitstop_testkit::rows;
+use pitstop_testkit::{User, require, rows};
 
 /// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised NOSPACE.
 async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {

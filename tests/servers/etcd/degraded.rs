@@ -2,18 +2,18 @@
 
 use super::reboot::env_with_real_etcd;
 use pitstop::backend::etcd::Etcd;
-use pitstop::domain::cluster::ClusterState;
-use pitstop::domain::config::Policy;
-use pitstop::domain::etcd::{EtcdView, parse_version};
-use pitstop::domain::failure::{Failure, FailureKind};
-use pitstop::domain::gate::{Gate, Verdict};
-use pitstop::domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::failure::{Failure, FailureKind};
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::base::version::parse_version;
+use pitstop::domain::cluster::etcd::EtcdView;
+use pitstop::domain::cluster::state::ClusterState;
+use pitstop::domain::health::gate::{Gate, Verdict};
+use pitstop::domain::run::config::Policy;
+use pitstop::domain::run::guard::{ConfirmLevel, GuardInput, Request, required_level};
+use pitstop::domain::run::kinds::Kind;
 use pitstop::engine::plan_upgrade;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
-use pitstop_testkit::require;
-use pitstop_testkit::rows;
+use pitstop_testkit::{require, rows};
 use std::time::Duration;
 
 /// Returns the confirmation that rebooting `node` requires, or the reason why it is denied.

@@ -1,11 +1,10 @@
 //! Tests a production-sized snapshot against etcd's own tools and a real restore.
 
 use pitstop::backend::store;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
 use pitstop_testkit::ports::free_port;
-use pitstop_testkit::require;
-use pitstop_testkit::rows;
+use pitstop_testkit::{require, rows};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;

@@ -3,7 +3,7 @@
 use futures::stream::{self, BoxStream};
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};
-use pitstop::domain::ids::NodeName;
+use pitstop::domain::base::ids::NodeName;
 use pitstop::proto::cluster_server::{Cluster, ClusterServer};
 use pitstop::proto::maintenance_server::{Maintenance, MaintenanceServer};
 use pitstop::proto::{

@@ -14,16 +14,15 @@ use mock::{SnapshotFault, serve_mock};
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia, observe_etcd};
 use pitstop::backend::store;
-use pitstop::domain::etcd::{EtcdUpdate, MemberHealth};
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::feed::Liveness;
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::Kind;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::etcd::{EtcdUpdate, MemberHealth};
+use pitstop::domain::cluster::feed::Liveness;
+use pitstop::domain::run::kinds::Kind;
 use pitstop::sim::tls::Authority;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count, issue_client_cert, write_pair};
 use pitstop_testkit::ports::free_port;
-use pitstop_testkit::require;
-use pitstop_testkit::rows;
+use pitstop_testkit::{require, rows};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
@@ -183,7 +182,7 @@ async fn reports_lost_quorum_and_still_takes_snapshot() {
     let etcd = members.etcd();
     members.stop(1);
     members.stop(2);
-    let has_lost_quorum = |view: &pitstop::domain::etcd::EtcdView| {
+    let has_lost_quorum = |view: &pitstop::domain::cluster::etcd::EtcdView| {
         view.quorum().is_some_and(|quorum| quorum.margin().is_none()) && view.leader().is_none()
     };
     let view = members.wait_until(&etcd, |view| has_lost_quorum(view) && healthy_count(view) == 0).await;

@@ -3,16 +3,16 @@
 
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use pitstop::backend::etcd::Etcd;
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunState, RunView};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunState, RunView};
 use pitstop::engine::Timing;
 use pitstop::sim::machine::Machine;
 use pitstop::sim::pace::Pace;
-use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
-use pitstop_testkit::require;
+use pitstop_testkit::{User, require};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::{Server, options, wait_until};
 use pitstop::backend::clock::{ago, now, rfc3339};
 use pitstop::backend::monitoring::Silence;
-use pitstop::domain::guard::grant;
+use pitstop::domain::run::guard::grant;
 use pitstop::domain::{Confirmation, GuardInput, Kind, Policy, Request, RunId, Verdict};
 use pitstop::engine::PlanInput;
 use pitstop::engine::health::check_alerts;

@@ -7,11 +7,11 @@ pub mod redfish;
 use pitstop::backend::Clearance;
 use pitstop::backend::error::Error;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
-use pitstop::domain::ids::NodeName;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::power::{NextBoot, PowerState};
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::power::{NextBoot, PowerState};
+use pitstop::domain::run::guard::{Confirmation, GuardInput, Permit, Request, grant};
+use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::rows;
 use redfish::{Quirks, ResetTypeListing};
 use std::os::unix::fs::PermissionsExt;
@@ -285,12 +285,12 @@ async fn falls_back_to_off_and_on_if_cycle_is_unsupported() {
 #[test]
 fn power_cycle_requires_typed_name_and_single_node() {
     let request = |nodes: &[&str]| Request {
-        drain: pitstop::domain::config::DrainOptions::default(),
-        lock: pitstop::domain::lock::LockChoice::default(),
+        drain: pitstop::domain::forecast::options::DrainOptions::default(),
+        lock: pitstop::domain::cluster::lock::LockChoice::default(),
         ..Request::new(Kind::PowerCycle, nodes.iter().map(|node| NodeName::from(*node)).collect())
     };
     let guard_input = GuardInput::default();
-    let policy = pitstop::domain::config::Policy::default();
+    let policy = pitstop::domain::run::config::Policy::default();
     let refused =
         grant(&policy, &request(&["cp-1"]), guard_input, Confirmation::Key).expect_err("a key is not enough");
     assert_eq!(refused.hint.as_deref(), Some("type cp-1"));

@@ -5,8 +5,8 @@ use super::server::{Server, read_public_key, run_program};
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{Hosts, OpenSsh, SshOptions};
-use pitstop::domain::host::SshPrompt;
-use pitstop::domain::node::NodeRow;
+use pitstop::domain::cluster::host::SshPrompt;
+use pitstop::domain::cluster::node::NodeRow;
 use pitstop_testkit::require;
 use std::time::Duration;
 

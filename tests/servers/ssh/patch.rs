@@ -4,7 +4,7 @@ use super::systems::StubHost;
 use super::test_node;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{PatchLaunch, PatchProcess, patch_directory};
-use pitstop::domain::plan::Kind;
+use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::require;
 use pitstop_testkit::rows::permit;
 use std::os::unix::fs::PermissionsExt;

@@ -5,10 +5,9 @@ use super::test_node;
 use pitstop::backend::Clearance;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::RebootResponse;
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::plan::Kind;
-use pitstop_testkit::require;
-use pitstop_testkit::rows;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::run::kinds::Kind;
+use pitstop_testkit::{require, rows};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 

@@ -4,8 +4,8 @@ use super::server::{Server, generate_key, read_public_key, run_checked};
 use super::{test_node, whoami};
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, OpenSsh, SshOptions};
-use pitstop::domain::failure::FailureKind;
-use pitstop::domain::host::SshPrompt;
+use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::cluster::host::SshPrompt;
 use pitstop_testkit::require;
 use std::path::PathBuf;
 

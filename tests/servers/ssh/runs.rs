@@ -3,17 +3,17 @@
 
 use super::machine::{RebootBehavior, SshHost};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
-use pitstop::domain::guard::Request;
-use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::run::{RunState, RunView};
+use pitstop::domain::run::guard::Request;
+use pitstop::domain::run::kinds::Kind;
+use pitstop::domain::run::plan::StepKind;
+use pitstop::domain::run::progress::{RunState, RunView};
 use pitstop::engine::Timing;
 use pitstop::engine::journal::{self, Record};
 use pitstop::sim::machine::{Machine, RebootOutcome};
 use pitstop::sim::pace::Pace;
 use pitstop::sim::store::resources::{LEASES, NODES};
-use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use pitstop_testkit::require;
+use pitstop_testkit::{User, require};
 use serde_json::json;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 
 use super::server::{Server, run_program};
 use super::test_node;
-use pitstop::domain::host::Privilege;
+use pitstop::domain::cluster::host::Privilege;
 use pitstop_testkit::require;
 
 const REBOOT: &str = "/usr/bin/systemctl reboot";

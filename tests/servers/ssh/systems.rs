@@ -3,8 +3,8 @@
 
 use super::server::Server;
 use super::test_node;
-use pitstop::domain::host::{HostFinding, RebootRequirement};
-use pitstop::domain::node::NodeRow;
+use pitstop::domain::cluster::host::{HostFinding, RebootRequirement};
+use pitstop::domain::cluster::node::NodeRow;
 use pitstop_testkit::require;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;

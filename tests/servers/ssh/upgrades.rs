@@ -3,8 +3,8 @@
 
 use super::systems::StubHost;
 use super::test_node;
-use pitstop::domain::plan::Kind;
-use pitstop::domain::upgrade::{HostSoftware, PackageManager};
+use pitstop::domain::health::upgrade::{HostSoftware, PackageManager};
+use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::require;
 use pitstop_testkit::rows::permit;
 

@@ -3,7 +3,7 @@
 use super::options::CertFiles;
 use crate::http::tls::config_builder;
 use crate::{Error, Hosts, Result};
-use pitstop_domain::etcd::discovery::EtcdLocation;
+use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::{NodeName, NodeRow};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

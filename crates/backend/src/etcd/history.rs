@@ -2,9 +2,8 @@
 //! for the second.
 
 use super::Etcd;
-use pitstop_domain::EtcdView;
-use pitstop_domain::Stamp;
-use pitstop_domain::etcd::peers::Recovery;
+use pitstop_domain::cluster::etcd::peers::Recovery;
+use pitstop_domain::{EtcdView, Stamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use super::status::REQUEST_TIMEOUT;
 use super::{Etcd, MemberSlot};
 use crate::{Error, Result};
 use futures::future::join_all;
-use pitstop_domain::etcd::{HashReading, KeyspaceHash};
+use pitstop_domain::cluster::etcd::{HashReading, KeyspaceHash};
 use pitstop_domain::{Change, EtcdView, FailureKind, MemberRow, NodeName, Permit};
 use pitstop_etcd_api::{HashKvRequest, MoveLeaderRequest, RangeRequest};
 use std::sync::Arc;

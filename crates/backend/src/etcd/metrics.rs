@@ -3,7 +3,7 @@
 //! The names come from etcd's `server/etcdserver/metrics.go`, `server/storage/mvcc/metrics.go` and
 //! `etcdhttp/health.go`.
 
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{MemberStatus, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;

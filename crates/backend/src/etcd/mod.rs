@@ -35,7 +35,7 @@ use crate::{Cluster, Dialer, Error, Hosts, Result};
 use connect::{MemberConnection, PendingConnection};
 use options::{EtcdRoute, Transports};
 use parking_lot::{Mutex, MutexGuard};
-use pitstop_domain::etcd::discovery::{Discovery, Distribution, EtcdLocation};
+use pitstop_domain::cluster::etcd::discovery::{Discovery, Distribution, EtcdLocation};
 use pitstop_domain::{NodeName, NodeRow, PodKey};
 use slots::MemberEndpoint;
 use std::collections::{BTreeMap, BTreeSet};

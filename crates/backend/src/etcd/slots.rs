@@ -3,7 +3,7 @@
 use super::options::{EtcdOptions, EtcdRoute};
 use crate::dial::joined;
 use crate::host::split_address;
-use pitstop_domain::etcd::discovery::EtcdLocation;
+use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::{NodeName, NodeRow, PodKey};
 use std::collections::BTreeMap;
 
@@ -100,7 +100,7 @@ pub(super) fn with_port(address: &str, port: u16) -> String {
 mod tests {
     use super::super::view::tests::row;
     use super::*;
-    use pitstop_domain::etcd::discovery::{Discovery, discover};
+    use pitstop_domain::cluster::etcd::discovery::{Discovery, discover};
 
     fn addresses(route: EtcdRoute, location: Option<&EtcdLocation>) -> Vec<(String, String)> {
         let nodes = [row("cp-1", "10.0.0.1"), row("cp-2", "fd00::2")];
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn reaches_external_etcd_through_control_plane() {
-        let pod = pitstop_domain::etcd::discovery::ControlPod {
+        let pod = pitstop_domain::cluster::etcd::discovery::ControlPod {
             labels: [("component".to_owned(), "kube-apiserver".to_owned())].into(),
             args: vec!["--etcd-servers=https://10.9.0.1:2379,https://10.9.0.2:2379".to_owned()],
             ..Default::default()

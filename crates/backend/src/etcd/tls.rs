@@ -6,7 +6,7 @@ use super::connect::staggered;
 use super::credentials::Credentials;
 use crate::{Error, Hosts, Result};
 use futures::stream::StreamExt as _;
-use pitstop_domain::host::suggest_host_pod;
+use pitstop_domain::cluster::host::suggest_host_pod;
 use pitstop_domain::{FailureKind, NodeRow};
 use rustls::ClientConfig;
 use std::sync::Arc;

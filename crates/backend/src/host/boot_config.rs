@@ -7,7 +7,7 @@
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
 use crate::Result;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{HostFinding, NodeRow};
 
 /// The standalone kubelet's unit. Swap is only checked for this unit, because the distributions that bundle a kubelet

@@ -6,7 +6,7 @@
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::Result;
 use pitstop_domain::HostFinding;
-use pitstop_domain::text::format_bytes;
+use pitstop_domain::base::text::format_bytes;
 
 /// Free space in bytes below which a reboot is blocked.
 const MIN_FREE_BYTES: u64 = 4 * 1024 * 1024;

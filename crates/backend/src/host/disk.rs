@@ -2,7 +2,7 @@
 
 use super::Hosts;
 use crate::{Error, Result};
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{FailureKind, NodeRow};
 
 impl Hosts {

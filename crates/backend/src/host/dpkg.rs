@@ -7,7 +7,7 @@ use super::readiness::finding;
 use super::{HostTarget, Hosts};
 use crate::{Error, Result};
 use pitstop_domain::HostFinding;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 
 const CHECK: &str = "package-state";
 const QUERY: [&str; 4] = ["dpkg-query", "-W", "-f", r"${Package} ${Version} ${db:Status-Abbrev}\n"];

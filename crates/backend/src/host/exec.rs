@@ -4,7 +4,7 @@ use super::transport::{CommandEnd, OutputChunk, RunningCommand};
 use super::{CommandOutput, HostTarget, Hosts, quote};
 use crate::{Error, Result};
 use futures::future::BoxFuture;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{FailureKind, NodeRow};
 use std::time::Duration;
 use tokio::time::timeout;

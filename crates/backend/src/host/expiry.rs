@@ -9,8 +9,8 @@
 use super::{HostTarget, Hosts};
 use crate::Result;
 use Renewal::{AtStart, ByKubelet, Manual, Never};
-use pitstop_domain::text::sanitize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{HostFinding, NodeRow, Stamp};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

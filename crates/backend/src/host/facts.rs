@@ -1,9 +1,8 @@
 //! Reads a host's boot ID, machine ID, uptime, kernel version and operating system.
 
 use super::{HostTarget, Hosts};
-use crate::clock;
-use crate::{Error, Result};
-use pitstop_domain::text::sanitize;
+use crate::{Error, Result, clock};
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{HostFacts, NodeRow};
 use std::time::Duration;
 

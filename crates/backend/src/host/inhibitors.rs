@@ -6,7 +6,7 @@ use super::CommandOutput;
 use super::readiness::{finding, successful_stdout};
 use crate::Result;
 use pitstop_domain::HostFinding;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 
 /// The operations that can be inhibited (`systemd-inhibit --what`).
 const LOCK_TYPES: [&str; 8] = [

@@ -4,7 +4,7 @@ use super::keys::fingerprint;
 use super::known_hosts::HostNames;
 use super::tokens::SshTokens;
 use crate::process::{self, ProcessError};
-use pitstop_domain::shell;
+use pitstop_domain::base::shell;
 use russh::keys::PublicKey;
 use std::time::Duration;
 

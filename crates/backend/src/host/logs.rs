@@ -3,9 +3,9 @@
 use super::startup::KUBELET_UNITS;
 use super::{HostTarget, Hosts};
 use crate::{Error, Result};
-use pitstop_domain::secret::redact;
-use pitstop_domain::startup::{HostLog, error_lines};
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::health::startup::{HostLog, error_lines};
 use pitstop_domain::{FailureKind, NodeRow};
 
 const POD_LOGS: &str = "/var/log/pods";

@@ -1,7 +1,7 @@
 //! Turns the output of a long-running host command into log lines.
 
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 
 /// Returns a line as a terminal would finally show it, sanitized and without secrets.
 ///

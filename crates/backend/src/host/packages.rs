@@ -10,8 +10,8 @@
 use super::readiness::{finding, successful_stdout};
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::Result;
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{HostFinding, NodeRow};
 
 /// Programs that modify packages, excluding daemons. Names are truncated to the kernel's limit of 15 characters.

@@ -6,8 +6,8 @@ use super::readiness::REBOOT_COMMAND;
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::Result;
 use pitstop_domain::NodeRow;
-use pitstop_domain::host::Privilege;
-use pitstop_domain::text::{matches_glob, sanitize};
+use pitstop_domain::base::text::{matches_glob, sanitize};
+use pitstop_domain::cluster::host::Privilege;
 
 /// The prefixes that start an entry in the output of `sudo -l -l`.
 const ENTRY_HEADERS: [&str; 3] = ["Sudoers entry:", "LDAP Role:", "SSSD Role:"];

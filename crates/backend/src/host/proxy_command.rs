@@ -1,8 +1,7 @@
 //! Support for `ProxyCommand`, which carries the connection over the stdin and stdout of a program such as a cloud
 //! provider's tunnel.
 
-use crate::Stream;
-use crate::process;
+use crate::{Stream, process};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader, copy, duplex, split};
@@ -38,7 +37,7 @@ fn log_stderr(stderr: ChildStderr) {
     tokio::spawn(async move {
         let mut lines = BufReader::new(stderr).lines();
         while let Ok(Some(line)) = lines.next_line().await {
-            tracing::info!(line = pitstop_domain::secret::redact(&line), "ProxyCommand");
+            tracing::info!(line = pitstop_domain::base::secret::redact(&line), "ProxyCommand");
         }
     });
 }

@@ -1,7 +1,7 @@
 //! Quotes arguments into a command line for the shell that sshd starts.
 
 use crate::{Error, Result};
-use pitstop_domain::shell;
+use pitstop_domain::base::shell;
 
 /// Joins `argv` so that a POSIX shell splits it back into the same arguments. Fails if it is empty or contains a NUL
 /// byte.

@@ -4,10 +4,9 @@
 //! systemd-logind's `/run/systemd/shutdown/scheduled`.
 
 use super::{CommandOutput, HostTarget, Hosts, inhibitors};
-use crate::clock;
-use crate::{Error, Result};
-use pitstop_domain::host::{HostReadiness, Privilege};
-use pitstop_domain::text::sanitize;
+use crate::{Error, Result, clock};
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::host::{HostReadiness, Privilege};
 use pitstop_domain::{HostFinding, NodeRow};
 use std::time::Duration;
 use tokio::net::lookup_host;

@@ -6,10 +6,9 @@
 //! is parsed instead of the exit status.
 
 use super::{CommandOutput, HostTarget, Hosts};
-use crate::Result;
-use crate::clock;
-use pitstop_domain::host::{RebootNeed, RebootRequirement};
-use pitstop_domain::text::{pluralize, sanitize};
+use crate::{Result, clock};
+use pitstop_domain::base::text::{pluralize, sanitize};
+use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::{FailureKind, NodeRow, Stamp};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

@@ -2,9 +2,11 @@
 
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::{Error, Result};
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
-use pitstop_domain::upgrade::{HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile};
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::health::upgrade::{
+    HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile,
+};
 use pitstop_domain::{FailureKind, NodeRow, Version};
 
 const REPOSITORY_PATHS: [&str; 4] =

@@ -5,7 +5,7 @@ use super::{HostTarget, Hosts};
 use crate::clock::now;
 use crate::{Error, Result};
 use pitstop_domain::NodeRow;
-use pitstop_domain::startup::{
+use pitstop_domain::health::startup::{
     HostLog, NodeReports, ServerReading, StartupChain, StartupReading, UnitReading, error_lines,
 };
 use std::time::Duration;

@@ -5,12 +5,13 @@
 use super::exec::collect;
 use super::transport::{Input, OutputChunk, RunningCommand};
 use super::{HostTarget, Hosts, quote};
+use crate::store::format_file_timestamp;
+use crate::store::part::sidecar_path;
 use crate::store::verify::{Checksum, Verifier as _};
-use crate::store::{format_file_timestamp, part::sidecar_path};
 use crate::{Error, Result, clock};
 use futures::SinkExt as _;
 use futures::future::{Either, select};
-use pitstop_domain::text::format_bytes;
+use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 use std::path::{Path, PathBuf};
 use std::pin::pin;

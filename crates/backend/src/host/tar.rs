@@ -153,7 +153,7 @@ impl TarValidator {
 
 fn parse_nul_terminated(bytes: &[u8]) -> String {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
-    pitstop_domain::text::sanitize(&String::from_utf8_lossy(&bytes[..end]))
+    pitstop_domain::base::text::sanitize(&String::from_utf8_lossy(&bytes[..end]))
 }
 
 fn parse_name(header: &[u8]) -> String {
@@ -167,7 +167,7 @@ fn parse_name(header: &[u8]) -> String {
 fn parse_pax_path(records: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(records);
     let mut paths = text.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix("path="));
-    paths.next().map(pitstop_domain::text::sanitize)
+    paths.next().map(pitstop_domain::base::text::sanitize)
 }
 
 /// Returns the content size from a header, or `None` if `block` is not a valid header.

@@ -5,8 +5,8 @@
 use super::output::display_line;
 use super::{CommandOutput, Hosts};
 use crate::{Clearance, Error, Result};
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{Change, NodeRow, Permit, RunId};
 
 /// The state of a transient systemd unit.

@@ -8,8 +8,8 @@ use crate::Result;
 use crate::error::affix;
 use k8s_openapi::api::authentication::v1::SelfSubjectReviewStatus;
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewStatus;
-use pitstop_domain::access::{AccessReview, AccessRule, Permission};
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::run::access::{AccessReview, AccessRule, Permission};
 use serde::de::IgnoredAny;
 use serde_json::json;
 

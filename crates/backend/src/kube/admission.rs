@@ -6,7 +6,7 @@ use super::shapes::{ConfigurationWire, Items, KubeObject};
 use crate::{Error, Result};
 use futures::future::try_join_all;
 use pitstop_domain::WebhookBackends;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;

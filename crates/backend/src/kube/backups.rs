@@ -4,10 +4,9 @@ use super::Cluster;
 use super::rows::{Meta, nullable};
 use super::shapes::{Items, KubeObject, ObjectStatus, WorkloadObject, WorkloadSpec};
 use crate::Result;
-use pitstop_domain::Labels;
-use pitstop_domain::Stamp;
-use pitstop_domain::etcd::scheduled::{BackupJobSummary, ScheduledBackup};
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::etcd::scheduled::{BackupJobSummary, ScheduledBackup};
+use pitstop_domain::{Labels, Stamp};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

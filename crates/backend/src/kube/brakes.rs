@@ -1,20 +1,17 @@
 //! Reads the annotations that pause a roll or approve its next node.
 
-use super::Cluster;
-use super::lease::lock_scope;
-use super::lease::{LEASE_NAME, lease_path};
+use super::lease::{LEASE_NAME, lease_path, lock_scope};
 use super::request::{ApiRequest, path};
 use super::rows::{Annotations, HandoverWire, LeaseWire, sanitize_owned};
 use super::shapes::KubeObject;
 use super::transport::retry_on_conflict;
-use super::watch;
+use super::{Cluster, watch};
 use crate::{Error, Result};
 use futures::StreamExt as _;
-use pitstop_domain::Delta;
-use pitstop_domain::roll::brakes::{
+use pitstop_domain::run::roll::brakes::{
     APPROVE_ANNOTATION, Form, PAUSE_ANNOTATION, Pause, RUN_PAUSE_ANNOTATION, is_engaged,
 };
-use pitstop_domain::{Change, FailureKind, NodeName, Permit, RunId};
+use pitstop_domain::{Change, Delta, FailureKind, NodeName, Permit, RunId};
 use serde::de::IgnoredAny;
 use serde_json::json;
 

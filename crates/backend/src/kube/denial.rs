@@ -4,7 +4,7 @@
 //! recognized by the text that the API server wraps them in (`webhook/errors/statuserror.go`,
 //! `policy/validating/dispatcher.go`, `api/errors.NewForbidden`).
 
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 
 /// A request that was rejected during admission.
 #[derive(Debug, Clone, PartialEq, Eq)]

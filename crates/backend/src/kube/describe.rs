@@ -6,9 +6,9 @@ use super::Cluster;
 use super::request::{ApiRequest, core_path, node_path, path};
 use super::rows::EventWire;
 use crate::{Error, Result};
-use pitstop_domain::detail::{Condition, ObjectDetail, ObjectEvent, ObjectRef};
-use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
-use pitstop_domain::text::{is_unprintable, sanitize};
+use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
+use pitstop_domain::base::text::{is_unprintable, sanitize};
+use pitstop_domain::cluster::detail::{Condition, ObjectDetail, ObjectEvent, ObjectRef};
 use pitstop_domain::{FailureKind, Stamp};
 use serde_json::Value;
 

@@ -4,8 +4,8 @@ use super::Cluster;
 use super::request::{ApiRequest, core_path};
 use super::rows::{EventWire, Wire as _};
 use crate::Result;
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{Level, LogLine, PodPhase, PodRow};
 use std::time::Duration;
 

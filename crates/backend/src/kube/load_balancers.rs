@@ -6,7 +6,7 @@ use super::rows::{NodeWire, Wire as _, sanitize_owned};
 use super::shapes::KubeObject;
 use super::transport::retry_on_conflict;
 use crate::{Error, Result};
-use pitstop_domain::node::load_balancer::{BalancedService, EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
+use pitstop_domain::cluster::node::load_balancer::{BalancedService, EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
 use serde::Deserialize;
 use serde_json::json;

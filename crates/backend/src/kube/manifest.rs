@@ -4,7 +4,7 @@ use super::Cluster;
 use super::request::core_path;
 use crate::Result;
 use pitstop_domain::PodKey;
-use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
+use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
 use serde_json::{Value, json};
 
 /// A manifest that recreates a pod.

@@ -102,15 +102,15 @@ use crate::{Error, Result};
 use api_error::ClientIdentity;
 use endpoints::{Route, Routes};
 use futures::stream::BoxStream;
-use pitstop_domain::cluster::infer_control_plane_roles;
-use pitstop_domain::job::JobRow;
-use pitstop_domain::placement::SlotRow;
+use pitstop_domain::cluster::job::JobRow;
+use pitstop_domain::cluster::scheduling::SlotRow;
+use pitstop_domain::cluster::state::infer_control_plane_roles;
 use pitstop_domain::{
     BudgetRow, CommandTarget, Delta, LeaseRow, NodeName, NodeRow, PodRow, RunId, Stamp, VolumeRow,
 };
 use pitstop_rows as rows;
+use pitstop_rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};
 use request::{core_path, node_path};
-use rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -326,7 +326,7 @@ impl Cluster {
             git_version: String,
         }
         let version: VersionInfo = self.get("read the server version", "", "/version".into()).await?;
-        Ok(pitstop_domain::text::sanitize(&version.git_version))
+        Ok(pitstop_domain::base::text::sanitize(&version.git_version))
     }
 
     /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
@@ -451,7 +451,7 @@ impl Cluster {
     pub async fn fetch_bound_volume(&self, namespace: &str, claim: &str) -> Result<Option<String>> {
         let url = core_path(namespace, &["persistentvolumeclaims", claim]);
         let claim: serde_json::Value = self.get("read PersistentVolumeClaim", claim, url).await?;
-        Ok(claim["spec"]["volumeName"].as_str().map(pitstop_domain::text::sanitize))
+        Ok(claim["spec"]["volumeName"].as_str().map(pitstop_domain::base::text::sanitize))
     }
 
     /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.

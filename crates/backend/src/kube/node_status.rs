@@ -5,7 +5,7 @@ use super::request::{ApiRequest, core_path, node_path};
 use super::rows::{FIELD_MANAGER, NodeWire, Wire as _};
 use super::transport::retry_on_conflict;
 use crate::{Result, clock};
-use pitstop_domain::node::condition::{DRAINED, MAINTENANCE_IN_PROGRESS, OWN_REASON_PREFIX};
+use pitstop_domain::cluster::node::condition::{DRAINED, MAINTENANCE_IN_PROGRESS, OWN_REASON_PREFIX};
 use pitstop_domain::{Change, NodeName, NodeRow, Permit};
 use serde_json::{Value, json};
 use std::time::Duration;

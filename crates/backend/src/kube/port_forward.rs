@@ -1,12 +1,11 @@
 //! Opens streams to pod ports through the API server and the kubelet, without binding a local port.
 
-use super::Cluster;
-use super::api_error;
 use super::request::{ApiRequest, core_path};
+use super::{Cluster, api_error};
 use crate::pipe::ExplainedStream;
 use crate::{Error, Result, Stream};
-use ::kube::Api;
 use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
 use pitstop_domain::{FailureKind, PodKey};
 use std::time::Duration;
 
@@ -40,7 +39,8 @@ impl Cluster {
         let no_stream = || Error::unexpected(OP, pod, "no stream was opened");
         let stream = forwarder.take_stream(port).ok_or_else(no_stream)?;
         let error = forwarder.take_error(port).ok_or_else(no_stream)?;
-        let reason = async move { error.await.map(|message| pitstop_domain::text::sanitize(message.trim())) };
+        let reason =
+            async move { error.await.map(|message| pitstop_domain::base::text::sanitize(message.trim())) };
         Ok(Box::new(ExplainedStream::new(stream, reason, AbortOnDrop(forwarder))))
     }
 

@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::{ApiRequest, node_path};
 use crate::Result;
-use pitstop_domain::node::annotation::REBOOT_INEFFECTIVE;
+use pitstop_domain::cluster::node::annotation::REBOOT_INEFFECTIVE;
 use pitstop_domain::{Change, NodeName, Permit};
 use serde_json::{Value, json};
 

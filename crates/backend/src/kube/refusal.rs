@@ -6,7 +6,7 @@
 use super::api_error::{ApiStatus, StatusCause};
 use super::denial::Denial;
 use crate::Error;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{BudgetKey, FailureKind, PodKey};
 
 /// The reason that an eviction was refused. Each calls for different handling.

@@ -5,9 +5,8 @@ use super::rows::{Annotations, EventWire, LeaseWire, daemon_placement, sanitize_
 use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
 use super::transport::decode;
 use super::{Cluster, kured, lease};
-use crate::Result;
-use crate::clock;
-use pitstop_domain::actor::{DaemonRow, Leader};
+use crate::{Result, clock};
+use pitstop_domain::cluster::actor::{DaemonRow, Leader};
 use pitstop_domain::{Actor, NodeName, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -206,9 +205,9 @@ mod tests {
             event("kubelet", 1, "47:25", "47:25"),
             event("kubelet", 1, "52:14", "52:14"),
         ];
-        let since = pitstop_domain::time::Stamp::parse("2026-12-18T00:50:00Z").unwrap();
+        let since = pitstop_domain::base::time::Stamp::parse("2026-12-18T00:50:00Z").unwrap();
         let counts = count_transitions(&events, since)[&NodeName::from("worker-2")];
         assert_eq!((counts.total, counts.recent), (2, 1));
-        assert_eq!(Some(counts.last), pitstop_domain::time::Stamp::parse("2026-12-18T00:52:14Z"));
+        assert_eq!(Some(counts.last), pitstop_domain::base::time::Stamp::parse("2026-12-18T00:52:14Z"));
     }
 }

@@ -5,7 +5,8 @@ use super::Cluster;
 use super::request::{ApiRequest, node_path};
 use super::transport::retry_on_conflict;
 use crate::Result;
-use pitstop_domain::change::{OUT_OF_SERVICE, SCHEDULED_TAINT};
+use pitstop_domain::cluster::node::OUT_OF_SERVICE;
+use pitstop_domain::cluster::temporary_change::SCHEDULED_TAINT;
 use pitstop_domain::{Change, NodeName, Permit};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use super::Cluster;
 use axum::body::Body;
 use axum::response::Response;
-use pitstop_domain::guard::grant;
+use pitstop_domain::run::guard::grant;
 use pitstop_domain::{Confirmation, GuardInput, Kind, Permit, PodKey, Policy, Request};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -95,7 +95,7 @@ pub(super) fn pod_key(name: &str, uid: &str) -> PodKey {
 
 /// Grants a permit to apply `remedy` to a PDB.
 pub(super) fn resolve_permit(
-    budget: pitstop_domain::ids::BudgetKey,
+    budget: pitstop_domain::base::ids::BudgetKey,
     remedy: pitstop_domain::remedy::Remedy,
 ) -> Permit {
     let targets = Vec::new();

@@ -8,7 +8,7 @@ use super::transport::decode;
 use crate::Result;
 use crate::clock::now;
 use pitstop_domain::FailureKind;
-use pitstop_domain::usage::{NodeUsage, POLL_INTERVAL};
+use pitstop_domain::cluster::usage::{NodeUsage, POLL_INTERVAL};
 
 impl Cluster {
     /// Lists the usage of the nodes that have a recent sample, sorted by name. Fails if no node has one.

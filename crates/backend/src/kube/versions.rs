@@ -8,7 +8,7 @@ use super::shapes::{
 };
 use super::transport::ApiResponse;
 use crate::Result;
-use pitstop_domain::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
+use pitstop_domain::health::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
 use pitstop_domain::{FailureKind, NodeRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

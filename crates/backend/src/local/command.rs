@@ -5,9 +5,9 @@ use crate::host::is_host_name;
 use crate::kube::CommandKubeconfig;
 use crate::{Error, Result, process};
 use pitstop_domain::FailureKind;
-use pitstop_domain::command::CommandTarget;
-use pitstop_domain::secret::redact;
-use pitstop_domain::shell::placeholder;
+use pitstop_domain::base::command::CommandTarget;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::shell::placeholder;
 use std::sync::Arc;
 use tokio::process::{Child, Command};
 

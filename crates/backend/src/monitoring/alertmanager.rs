@@ -7,7 +7,7 @@ use crate::{Cluster, Error, Result};
 use futures::FutureExt;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
 use pitstop_domain::{Change, NodeName, NodeRow, Permit, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use crate::kube::MAX_SERVICE_BYTES;
 use crate::{Cluster, Error, Result};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::{BodyExt as _, Limited};
-use pitstop_domain::secret::redact;
+use pitstop_domain::base::secret::redact;
 use pitstop_domain::{FailureKind, ProbeTarget};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -72,7 +72,7 @@ impl fmt::Display for SilenceRule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pitstop_domain::text::join;
+    use pitstop_domain::base::text::join;
 
     #[test]
     fn fills_in_the_node() {

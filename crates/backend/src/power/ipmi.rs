@@ -4,8 +4,8 @@
 use super::{Machine, PowerAction, Protocol};
 use crate::process::{self, ProcessError};
 use crate::{Error, Result};
-use pitstop_domain::power::PowerState;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::{FailureKind, NextBoot};
 use std::process::Output;
 use std::time::Duration;

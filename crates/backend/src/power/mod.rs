@@ -8,10 +8,9 @@ mod ipmi;
 mod redfish;
 mod tls;
 
-use super::local;
-use crate::{Clearance, Error, Result};
-use pitstop_domain::command::CommandTarget;
-use pitstop_domain::power::PowerState;
+use crate::{Clearance, Error, Result, local};
+use pitstop_domain::base::command::CommandTarget;
+use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
 use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Bytes;
-use pitstop_domain::power::PowerState;
+use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::{FailureKind, NextBoot};
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
@@ -78,7 +78,7 @@ fn parse_power_state(system: &Value) -> PowerState {
     match system["PowerState"].as_str() {
         Some("On") => PowerState::On,
         Some("Off") => PowerState::Off,
-        Some(other) => PowerState::Other(pitstop_domain::text::sanitize(other)),
+        Some(other) => PowerState::Other(pitstop_domain::base::text::sanitize(other)),
         None => PowerState::Other("not reported".to_owned()),
     }
 }

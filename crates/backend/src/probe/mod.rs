@@ -8,16 +8,15 @@
 mod dns;
 mod http;
 
-use super::clock::now;
+use crate::clock::now;
 use crate::{Cluster, Dialer};
 use futures::future::BoxFuture;
-use pitstop_domain::probe::Sample;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::probe::Sample;
 use pitstop_domain::{Failure, FailureKind, ProbeSpec, ProbeTarget};
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::time::Instant;
 
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -147,9 +146,11 @@ fn describe_io_error(error: &io::Error) -> FailureReason {
         }
         E::HostUnreachable | E::NetworkUnreachable => "no route to host".to_owned(),
         E::TimedOut => "connection timed out".to_owned(),
-        E::InvalidData => format!("TLS: {}", pitstop_domain::text::sanitize(&inner.unwrap_or_default())),
+        E::InvalidData => {
+            format!("TLS: {}", pitstop_domain::base::text::sanitize(&inner.unwrap_or_default()))
+        }
         _ if inner.as_ref().is_some_and(|text| text.contains("lookup")) => "DNS lookup failed".to_owned(),
-        kind => inner.map_or_else(|| kind.to_string(), |text| pitstop_domain::text::sanitize(&text)),
+        kind => inner.map_or_else(|| kind.to_string(), |text| pitstop_domain::base::text::sanitize(&text)),
     }
 }
 

@@ -187,10 +187,10 @@ mod tests {
     use super::super::part::sidecar_path;
     use super::super::{newest_verified, verify};
     use super::*;
-    use pitstop_domain::config::Policy;
-    use pitstop_domain::guard::{Confirmation, GuardInput, Request, grant};
+    use pitstop_domain::run::config::Policy;
+    use pitstop_domain::run::guard::{Confirmation, GuardInput, Request, grant};
 
-    use pitstop_domain::plan::Kind;
+    use pitstop_domain::run::kinds::Kind;
 
     #[test]
     fn parses_recipients_and_rejects_secret_keys() {

@@ -51,7 +51,7 @@ pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>> {
     listed.sort_by_key(|item| match item {
         SnapshotEntry::Snapshot(file) => (0, std::cmp::Reverse(file.meta.taken), file.path.clone()),
         SnapshotEntry::Invalid(path, _) => {
-            (1, std::cmp::Reverse(pitstop_domain::time::Stamp::default()), path.clone())
+            (1, std::cmp::Reverse(pitstop_domain::base::time::Stamp::default()), path.clone())
         }
     });
     Ok(listed)
@@ -76,7 +76,7 @@ pub(super) mod tests {
     use super::super::verify::tests::snapshot;
     use super::*;
     use crate::store::verify::{self, Verifier as _};
-    use pitstop_domain::time::Stamp;
+    use pitstop_domain::base::time::Stamp;
 
     pub(in super::super) async fn write_snapshot(dir: &Path, name: &str, taken: i64) -> PathBuf {
         let mut part = PartFile::create(dir, name).await.expect("create");

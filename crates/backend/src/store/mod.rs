@@ -19,7 +19,7 @@ pub use list::{SnapshotEntry, list, newest_verified};
 pub use remote::{Location, S3Options, Upload};
 pub use verify::verify;
 
-use pitstop_domain::etcd::discovery::EtcdLocation;
+use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -2,8 +2,7 @@
 
 use super::part::PartFile;
 use super::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
-use crate::Result;
-use crate::clock;
+use crate::{Result, clock};
 use pitstop_domain::{Change, NodeName, Permit};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -57,10 +56,10 @@ pub async fn store(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pitstop_domain::config::Policy;
-    use pitstop_domain::guard::{Confirmation, GuardInput, Request, grant};
+    use pitstop_domain::run::config::Policy;
+    use pitstop_domain::run::guard::{Confirmation, GuardInput, Request, grant};
 
-    use pitstop_domain::plan::Kind;
+    use pitstop_domain::run::kinds::Kind;
 
     #[tokio::test]
     async fn stores_config_map_as_kubectl_manifest() {

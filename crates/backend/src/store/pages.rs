@@ -5,8 +5,8 @@
 //! which make up nearly all of the file, are discarded immediately.
 
 use super::verify::{MAGIC, MAX_PAGE_SIZE};
-use pitstop_domain::etcd::stored::StoredMembers;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::etcd::stored::StoredMembers;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

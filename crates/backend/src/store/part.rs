@@ -5,7 +5,7 @@ use super::verify::{Checksum, Verifier};
 use super::writer::Writer;
 use crate::state_file::{create_private_dir, with_suffix};
 use crate::{Error, Result};
-use pitstop_domain::text::format_bytes;
+use pitstop_domain::base::text::format_bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Write};

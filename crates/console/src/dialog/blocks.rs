@@ -3,9 +3,9 @@
 use super::confirm::{capture_targets, foreign_lock, guard_input};
 use super::{Choice, ConfirmDialog, Fact, FactTone, Prompt, Toggle};
 use crate::Model;
-use pitstop_domain::guard::required_batch_level;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::remedy::BlockClass;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::run::guard::required_batch_level;
 use pitstop_domain::{BudgetKey, Failure, LockChoice, NodeName, Remedy, Request};
 
 /// The remedies chosen for the PDBs that block a node.
@@ -39,8 +39,9 @@ pub fn build(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Confirm
     }));
     let title = format!("Resolve {} on {node}?", pluralize(remedies.len(), "blocking PDB"));
     let mut remedies = remedies.into_iter();
-    let request =
-        remedies.next().unwrap_or_else(|| Request::new(pitstop_domain::plan::Kind::Resolve, Vec::new()));
+    let request = remedies
+        .next()
+        .unwrap_or_else(|| Request::new(pitstop_domain::run::kinds::Kind::Resolve, Vec::new()));
     Ok(ConfirmDialog {
         level,
         title,

@@ -1,17 +1,18 @@
 //! The confirmation dialog shown before a run starts: its targets, its impact and the confirmation it requires.
 
-use super::{Choice, ConfirmDialog, Fact, FactTone, NodeSnapshot, Prompt, Toggle, etcd, host};
+use super::{
+    COMMAND, Choice, ConfirmDialog, Fact, FactTone, IMPACT, NodeSnapshot, Prompt, Toggle, etcd, host,
+};
 use crate::Model;
-use crate::dialog::COMMAND;
-use crate::dialog::IMPACT;
 use crate::forecast::{DrainSummary, summarize_drain};
-use crate::phase::{SourceState, describe_quorum, node_phase, source_state};
-use pitstop_domain::access;
-use pitstop_domain::assessment::{Problem, ProblemKind};
-use pitstop_domain::guard::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, required_level};
-use pitstop_domain::kinds::Kind;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
+use crate::phase::{describe_quorum, node_phase, source_state};
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::feed::SourceState;
+use pitstop_domain::health::assessment::{Problem, ProblemKind};
+use pitstop_domain::run::access;
+use pitstop_domain::run::guard::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, required_level};
+use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{
     DrainOptions, Failure, FailureKind, GuardInput, LockChoice, LockUse, NodeName, NodeRow, Request,
     Resolution, RunState, RunView, Source,
@@ -417,9 +418,9 @@ fn equivalent_command(request: &Request) -> String {
         (_, Some(_)) => super::roll::equivalent_command(request),
         _ => {
             let objects = request.nodes.iter().map(NodeName::as_str).chain(request.to.as_deref());
-            pitstop_domain::command::render(
+            pitstop_domain::base::command::render(
                 &format!("{} {{}}", rules.command),
-                &[pitstop_domain::command::Argument::list(objects)],
+                &[pitstop_domain::base::command::Argument::list(objects)],
             )
         }
     };
@@ -471,7 +472,7 @@ pub fn with_option_toggled(
         Toggle::Force => drain.force ^= true,
         Toggle::DisableEviction => drain.disable_eviction ^= true,
         Toggle::WaitForPods => {
-            drain.wait = drain.wait.is_none().then(pitstop_domain::pod_wait::PodWait::auto);
+            drain.wait = drain.wait.is_none().then(pitstop_domain::forecast::pod_wait::PodWait::auto);
         }
     }
     let previous = &confirm.request;

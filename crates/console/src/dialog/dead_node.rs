@@ -1,18 +1,17 @@
 //! The menu of remedies for a node that is down.
 
-use pitstop_domain::ids::{BudgetKey, NodeName};
-use pitstop_domain::kinds::Kind;
-use pitstop_domain::node::Readiness;
-use pitstop_domain::remedy::budgets_on_dead_nodes;
-use pitstop_domain::run::RunState;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_rounded;
-use serde::{Deserialize, Serialize};
-
 use super::{Fact, FactTone, VERDICT};
 use crate::alarm::{affected_node, is_unreachable};
 use crate::model::{Model, Pane};
 use crate::panes;
+use pitstop_domain::base::ids::{BudgetKey, NodeName};
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_rounded;
+use pitstop_domain::cluster::node::Readiness;
+use pitstop_domain::remedy::budgets_on_dead_nodes;
+use pitstop_domain::run::kinds::Kind;
+use pitstop_domain::run::progress::RunState;
+use serde::{Deserialize, Serialize};
 
 /// The number of a dead node's PDBs that are diagnosed to find one through which it can be marked out of service.
 const MAX_DIAGNOSES: usize = 3;

@@ -2,9 +2,9 @@
 
 use super::{Fact, FactTone, Prompt};
 use crate::Model;
-use pitstop_domain::roll::PauseRole;
-use pitstop_domain::run::RunPosition;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::remote::RunPosition;
+use pitstop_domain::run::roll::PauseRole;
 use pitstop_domain::{Gate, GateId, OpId, RunCommand, RunView, StepKind, StepState, Verdict};
 use serde::{Deserialize, Serialize};
 

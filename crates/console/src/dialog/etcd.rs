@@ -1,14 +1,13 @@
 //! The facts about etcd in confirmation dialogs: its state with a node down, the source of a snapshot, and what a
 //! defragmentation reclaims.
 
-use pitstop_domain::etcd::{EtcdView, MemberRow};
-use pitstop_domain::feed::Source;
-use pitstop_domain::ids::NodeName;
-use pitstop_domain::text::format_bytes;
-
 use super::{Fact, FactTone};
 use crate::model::Model;
-use crate::phase::{SourceState, source_state};
+use crate::phase::source_state;
+use pitstop_domain::base::ids::NodeName;
+use pitstop_domain::base::text::format_bytes;
+use pitstop_domain::cluster::etcd::{EtcdView, MemberRow};
+use pitstop_domain::cluster::feed::{Source, SourceState};
 
 /// Returns the state of etcd unless it is unknown or out of date.
 pub(super) fn current(model: &Model) -> Option<&EtcdView> {
@@ -25,7 +24,7 @@ pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> 
         let (after, condition) = if is_removed {
             (now.after_removal(member), "removed")
         } else {
-            (pitstop_domain::etcd::Quorum { healthy: now.healthy_without(member), ..now }, "down")
+            (pitstop_domain::cluster::etcd::Quorum { healthy: now.healthy_without(member), ..now }, "down")
         };
         let (tone, margin) = match after.margin() {
             None => (FactTone::Bad, "QUORUM IS LOST".to_owned()),

@@ -2,9 +2,8 @@
 //!
 //! The passphrase itself never reaches this module. The shell keeps it and reports only that something was typed.
 
-use super::{Fact, FactTone, Prompt};
+use super::{Fact, FactTone, IMPACT, Prompt};
 use crate::Model;
-use crate::dialog::IMPACT;
 use pitstop_domain::{ConfirmLevel, NodeName, SshPrompt, UnknownHost};
 use serde::{Deserialize, Serialize};
 
@@ -89,8 +88,9 @@ pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
     let uses_ssh = model.known.cluster.nodes.get(node).is_none_or(|row| row.platform().is_none());
     let unreachable = model.known.unreachable.get(node).filter(|_| uses_ssh)?;
     let since = super::replace::unreachable_since(model, node).unwrap_or(unreachable.since);
-    let since = pitstop_domain::time::format_rounded(model.now.since(since));
-    let is_ready = model.known.cluster.nodes.get(node).is_some_and(pitstop_domain::node::NodeRow::is_ready);
+    let since = pitstop_domain::base::time::format_rounded(model.now.since(since));
+    let is_ready =
+        model.known.cluster.nodes.get(node).is_some_and(pitstop_domain::cluster::node::NodeRow::is_ready);
     let text = if is_ready {
         format!(
             "Reboot requires SSH, but SSH to {node} failed ({}). Configure [cluster.CONTEXT.ssh], or use --via pod",
@@ -106,12 +106,12 @@ pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
 }
 
 /// Describes the power state of each target node and the impact of the power action.
-pub(super) fn power_facts(model: &Model, request: &pitstop_domain::guard::Request) -> Vec<Fact> {
+pub(super) fn power_facts(model: &Model, request: &pitstop_domain::run::guard::Request) -> Vec<Fact> {
     let mut facts = Vec::new();
     for node in &request.nodes {
         facts.push(match model.known.power.get(node) {
             Some(reading) => {
-                let age = pitstop_domain::time::format_duration(model.now.since(reading.at));
+                let age = pitstop_domain::base::time::format_duration(model.now.since(reading.at));
                 let text = match &reading.state {
                     Ok(state) => format!("{state}, {age} ago"),
                     Err(failure) => format!("unknown, {age} ago: {}", failure.to_line()),
@@ -122,7 +122,7 @@ pub(super) fn power_facts(model: &Model, request: &pitstop_domain::guard::Reques
         });
         facts.extend(super::etcd::without_node(model, node, false));
         let row = model.known.cluster.nodes.get(node);
-        if row.is_some_and(pitstop_domain::node::NodeRow::is_ready) {
+        if row.is_some_and(pitstop_domain::cluster::node::NodeRow::is_ready) {
             facts.push(Fact::with_tone(
                 FactTone::Bad,
                 "warning",

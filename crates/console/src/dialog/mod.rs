@@ -17,10 +17,10 @@ pub mod resume;
 pub mod roll;
 pub mod step;
 
-use super::browse::PodBrowser;
-use super::tail::LogViewer;
 use crate::Command;
-use pitstop_domain::detail::ObjectRef;
+use crate::browse::PodBrowser;
+use crate::tail::LogViewer;
+use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{
     BudgetKey, ConfirmLevel, Confirmation, Level, NodeName, OpId, PodKey, Remedy, Request, RunId, Source,
     Stamp,
@@ -272,7 +272,7 @@ pub enum Subject {
     Problems,
     /// The components that a node needs, and their states.
     Startup(NodeName),
-    HostLog(NodeName, pitstop_domain::startup::HostLog),
+    HostLog(NodeName, pitstop_domain::health::startup::HostLog),
     /// The results of the cluster-wide checks. With `hosts`, they include SSH access.
     Checks {
         hosts: bool,

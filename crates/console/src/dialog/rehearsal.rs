@@ -3,7 +3,7 @@
 
 use super::{Fact, FactTone};
 use crate::Model;
-use pitstop_domain::time::format_rounded;
+use pitstop_domain::base::time::format_rounded;
 use pitstop_domain::{DrainOptions, Rehearsal, Request, RollAction};
 
 /// Returns the dialog line with the simulation's result, or with the key that starts it.

@@ -3,8 +3,8 @@
 use super::{Fact, FactTone};
 use crate::Model;
 use crate::panes::pod_count;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{NodeName, Request, Stamp};
 
 /// Describes the impact of replacing each node in `request`.

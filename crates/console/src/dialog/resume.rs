@@ -3,7 +3,7 @@
 use super::confirm::{capture_targets, deny_conflicting_run, guard_input};
 use super::{ConfirmDialog, Fact, FactTone, Prompt, ResumeAction};
 use crate::{Model, UnfinishedRun};
-use pitstop_domain::guard::required_level_for;
+use pitstop_domain::run::guard::required_level_for;
 use pitstop_domain::{Failure, FailureKind, PermitPurpose};
 
 /// Returns the kind of permit needed to undo or resume `run`.

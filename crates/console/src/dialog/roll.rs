@@ -1,13 +1,12 @@
 //! The confirmation dialog for a roll: its nodes, their order and their concurrency.
 
-use super::{Fact, FactTone};
+use super::{Fact, FactTone, IMPACT};
 use crate::Model;
-use crate::dialog::IMPACT;
 use crate::forecast::{DrainSummary, summarize_roll};
-use pitstop_domain::roll::{order, up_to_date};
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
-use pitstop_domain::upgrade::describe_previous_upgrade;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::upgrade::describe_previous_upgrade;
+use pitstop_domain::run::roll::{order, up_to_date};
 use pitstop_domain::{NodeName, Request, RollAction, RollGroup, RollNode, RollOptions};
 
 const MAX_LISTED_NODES: usize = 4;

@@ -1,14 +1,13 @@
 //! The confirmation dialog for a run command. It shows what the step does, how to undo it and what it does not check.
 
 use super::confirm::control_plane_down_fact;
-use super::{Fact, FactTone, Prompt, StepDialog, VERDICT, etcd};
-use crate::dialog::COMMAND;
+use super::{COMMAND, Fact, FactTone, Prompt, StepDialog, VERDICT, etcd};
 use crate::{Command, Model};
-use pitstop_domain::kinds::Kind;
-use pitstop_domain::run::prompt::ActionPrompt;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
-use pitstop_domain::undo::plan_undo;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::kinds::Kind;
+use pitstop_domain::run::progress::prompt::ActionPrompt;
+use pitstop_domain::run::undo::plan_undo;
 use pitstop_domain::{Outcome, RunView, StepKind, StepState, StepView};
 
 const MAX_FORECAST_ITEMS: usize = 6;

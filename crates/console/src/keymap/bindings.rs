@@ -2,7 +2,9 @@
 
 use super::{Code, Command, Key, Preset};
 use crate::Pane;
-use pitstop_domain::kinds::Kind;
+use Command as C;
+use KeyScope::{Everywhere, OpenRun};
+use pitstop_domain::run::kinds::Kind;
 
 /// The context in which a binding applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +54,6 @@ const NODES: KeyScope = KeyScope::In(&[Pane::Nodes]);
 const ROLLING_UPDATE: KeyScope = KeyScope::In(&[Pane::RollingUpdate]);
 const LOG_AND_RUN: KeyScope = KeyScope::In(&[Pane::Log, Pane::Run]);
 const RUNS: KeyScope = KeyScope::In(&[Pane::Run, Pane::RollingUpdate]);
-use Command as C;
-use KeyScope::{Everywhere, OpenRun};
 
 const K9S: &[Binding] = &[
     bind(&[Key::char('c')], C::Run(Kind::Cordon), NODES, "", "cordon (k9s alias)"),

@@ -4,11 +4,13 @@ use super::{Binding, Command, Key, KeyScope, bindings, command_for_key};
 use crate::blocks::pdb_to_open;
 use crate::dialog::dead_node;
 use crate::dialog::entry::{acceptable_checks, has_pending_wait};
-use crate::phase::{SourceState, source_state};
+use crate::phase::source_state;
 use crate::{Model, Pane, needs};
-use pitstop_domain::host::RebootNeed;
-use pitstop_domain::run::Contact;
-use pitstop_domain::{Kind, NodeRow, RunState, RunView, Source, Stamp, StepKind, WindowState, access};
+use pitstop_domain::cluster::feed::SourceState;
+use pitstop_domain::cluster::host::RebootNeed;
+use pitstop_domain::run::access;
+use pitstop_domain::run::remote::Contact;
+use pitstop_domain::{Kind, NodeRow, RunState, RunView, Source, Stamp, StepKind, WindowState};
 
 /// A key and its description, as shown in the footer or the help.
 #[derive(Debug, Clone, PartialEq, Eq)]

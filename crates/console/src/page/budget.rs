@@ -3,7 +3,7 @@
 use super::{describe, labeled_list};
 use crate::panes::{block_reason, budget_nodes};
 use crate::{Fact, FactTone, Model, Subject};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{BudgetRow, PodRow, UnhealthyPolicy};
 
 /// Returns the lines of a PDB's page.

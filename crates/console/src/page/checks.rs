@@ -3,8 +3,8 @@
 use super::format_ago;
 use super::rows::Rows;
 use crate::{Model, Tone};
-use pitstop_domain::gate::explain_hint;
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
+use pitstop_domain::health::gate::explain_hint;
 use pitstop_domain::{Gate, GateId, Offender, Stamp, Verdict};
 use std::cmp::Reverse;
 

@@ -3,7 +3,7 @@
 use super::{format_ago, labeled_list};
 use crate::fetch::Content;
 use crate::{Fact, FactTone, Model, Subject};
-use pitstop_domain::detail::{Condition, ObjectEvent};
+use pitstop_domain::cluster::detail::{Condition, ObjectEvent};
 
 /// Returns the object's conditions and Events, or a line that explains why they are missing.
 pub(super) fn status_facts(model: &Model, subject: &Subject) -> Vec<Fact> {

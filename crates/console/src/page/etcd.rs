@@ -3,7 +3,7 @@
 use super::{format_ago, labeled_list};
 use crate::phase::describe_quorum;
 use crate::{Fact, FactTone, Model};
-use pitstop_domain::text::format_bytes;
+use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 
 /// Returns the lines of a member's page, or `None` if the member is unknown.

@@ -3,9 +3,9 @@
 use super::{format_ago, labeled_list};
 use crate::dialog::VERDICT;
 use crate::{Fact, FactTone, Model, handover};
-use pitstop_domain::run::text::describe_outcome;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::progress::text::describe_outcome;
 use pitstop_domain::{LeaseRow, LockChoice, StepState, StepView, TableKind};
 
 /// Returns the lines of the lock's page.

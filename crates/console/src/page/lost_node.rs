@@ -2,8 +2,7 @@
 //! on the page of the step that waits for it.
 
 use super::format_ago;
-use crate::history;
-use crate::{Fact, FactTone, Model};
+use crate::{Fact, FactTone, Model, history};
 use pitstop_domain::{OpId, Outcome, StepKind, StepState, StepView};
 
 const MAX_LOG_LINES: usize = 6;
@@ -41,7 +40,7 @@ pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
         (None, None) => Fact::with_tone(FactTone::Dim, "ssh", "never connected"),
     });
     let is_relevant =
-        |line: &&pitstop_domain::log::LogLine| line.node.as_ref() == Some(node) || line.op == Some(op);
+        |line: &&pitstop_domain::base::log::LogLine| line.node.as_ref() == Some(node) || line.op == Some(op);
     let mut last: Vec<_> =
         model.log.iter().rev().map(|(_, line)| line).filter(is_relevant).take(MAX_LOG_LINES).collect();
     last.reverse();

@@ -21,9 +21,9 @@ pub use node::summary_facts;
 pub use rows::{body_height, fact_tone, frame_width, row_text, rows, text_width};
 pub use state::{Fetch, PageState, Search};
 
-use super::dialog::resolve::offer_facts;
+use crate::dialog::resolve::offer_facts;
 use crate::{Fact, FactTone, Model, Subject, UnfinishedRun};
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
 use pitstop_domain::{BudgetKey, LeftoverChange, LeftoverState, Level, LogLine, Origin, Remedy, Stamp};
 
 /// Returns the title of the page for `subject`.
@@ -118,7 +118,7 @@ fn unfinished_run_facts(model: &Model) -> Vec<Fact> {
     }
     facts.push(Fact::plain("", ""));
     let id = &run.run;
-    let _target = pitstop_domain::command::CommandTarget::current().for_context(&run.context).enter();
+    let _target = pitstop_domain::base::command::CommandTarget::current().for_context(&run.context).enter();
     facts.push(Fact::with_tone(FactTone::Dim, "command", crate::cmd!("pitstop runs resume {}", id)));
     facts.push(Fact::with_tone(FactTone::Dim, "", crate::cmd!("pitstop runs abort {}", id)));
     facts.push(Fact::with_tone(FactTone::Dim, "", crate::cmd!("pitstop runs report {}", id)));

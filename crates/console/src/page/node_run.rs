@@ -2,8 +2,8 @@
 
 use super::{format_ago, labeled_list, node};
 use crate::{Fact, FactTone, Model};
-use pitstop_domain::rolling_update::NodePhase;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::observe::watched_update::NodePhase;
 use pitstop_domain::{NodeName, NodeTracker};
 
 /// Returns the lines of the page, or `None` if the rolling update does not track the node.

@@ -3,9 +3,9 @@
 use super::{describe, format_ago, labeled_list};
 use crate::panes::pods::pod_status;
 use crate::{Fact, FactTone, Model, Subject};
-use pitstop_domain::detail::{ContainerDetails, PodDetail};
-use pitstop_domain::text::{format_bytes, pluralize};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{format_bytes, pluralize};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::detail::{ContainerDetails, PodDetail};
 use pitstop_domain::{PodKey, PodRow};
 
 /// Returns the lines of a pod's page, or `None` if the pod no longer exists.
@@ -103,8 +103,9 @@ fn detail_facts(model: &Model, detail: &PodDetail) -> Vec<Fact> {
 fn container_fact(model: &Model, label: &str, container: &ContainerDetails) -> Fact {
     let is_healthy = container.ready || container.is_init;
     let init = if container.is_init { " (init)" } else { "" };
-    let since =
-        container.since.map(|at| format!(" for {}", pitstop_domain::time::format_age(model.now.since(at))));
+    let since = container
+        .since
+        .map(|at| format!(" for {}", pitstop_domain::base::time::format_age(model.now.since(at))));
     let ready = if is_healthy || container.state != "running" { "" } else { ", not ready" };
     let restarts = if container.restarts > 0 {
         format!(", {}", pluralize(usize::try_from(container.restarts).unwrap_or(0), "restart"))

@@ -3,10 +3,11 @@
 use super::rows::Rows;
 use crate::cell::Tone;
 use crate::model::Model;
-use crate::phase::{SourceState, source_state};
+use crate::phase::source_state;
 use crate::startup::{chain_cell, explanation, has_ssh};
-use pitstop_domain::assessment::Urgency;
-use pitstop_domain::startup::error_lines;
+use pitstop_domain::cluster::feed::SourceState;
+use pitstop_domain::health::assessment::Urgency;
+use pitstop_domain::health::startup::error_lines;
 use pitstop_domain::{NodeName, Source};
 use std::collections::BTreeSet;
 
@@ -85,7 +86,7 @@ pub(super) fn host_log(out: &mut Rows, text: &str) {
     out.gap();
     out.line(
         Tone::Accent,
-        &format!("Last {}, oldest first", pitstop_domain::text::pluralize(lines.len(), "line")),
+        &format!("Last {}, oldest first", pitstop_domain::base::text::pluralize(lines.len(), "line")),
     );
     for line in &lines {
         out.line(Tone::Text, line);

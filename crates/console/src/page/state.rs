@@ -2,7 +2,7 @@
 
 use crate::fetch::{Content, FetchRequest};
 use crate::{Cell, Subject};
-use pitstop_domain::detail::ObjectRef;
+use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{Failure, Generation, RunId, Stamp};
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use super::rows::Rows;
 use super::{checks, labeled_list};
 use crate::{Fact, FactTone, Model, Subject};
-use pitstop_domain::probe::compare;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::probe::compare;
 use pitstop_domain::{GateId, OpId, Outcome, RunView, StepKind, StepState, StepView};
 
 /// Writes a step's page: its state, its checks and then its other details.

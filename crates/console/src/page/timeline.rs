@@ -1,7 +1,7 @@
 //! The timeline page of a rolling update.
 
 use crate::{Fact, FactTone, Model};
-use pitstop_domain::rolling_update::TimelineEvent;
+use pitstop_domain::observe::watched_update::TimelineEvent;
 
 /// Returns the timeline's events, newest first.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {

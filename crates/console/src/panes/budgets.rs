@@ -3,8 +3,8 @@
 use super::{Column, ColumnWidth, PaneSummary};
 use crate::cell::{text_cell, text_or_placeholder};
 use crate::{Cell, Model, StatusBadge, Tone};
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::remedy::{BudgetFacts, detect, short_summary};
-use pitstop_domain::text::pluralize;
 use pitstop_domain::{BudgetRow, NodeName, Source, TableKind, Waiting};
 use std::collections::BTreeMap;
 

@@ -4,11 +4,9 @@ use super::{Column, ColumnWidth, PaneSummary};
 use crate::cell::text_cell;
 use crate::phase::{planned_outage, quorum_summary, quorum_tone};
 use crate::{Cell, Model, StatusBadge, Tone};
-use pitstop_domain::etcd::history::HealthMark;
-use pitstop_domain::text::format_bytes;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_age;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{format_bytes, pluralize};
+use pitstop_domain::base::time::{format_age, format_duration};
+use pitstop_domain::cluster::etcd::history::HealthMark;
 use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus, Source};
 use std::time::Duration;
 

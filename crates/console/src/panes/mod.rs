@@ -24,8 +24,8 @@ pub use order::{OrderCache, filter_and_sort, parse_filter};
 pub use rolling_update::COLUMNS as TRACKS;
 
 use crate::{Model, Pane, Tone};
-use pitstop_domain::table::KeySetId;
-use pitstop_domain::text::natural_cmp;
+use pitstop_domain::base::table::KeySetId;
+use pitstop_domain::base::text::natural_cmp;
 use pitstop_domain::{BudgetKey, BudgetRow, MemberRow, NodeName, NodeRow, NodeTracker, Source, TableKind};
 
 /// A summary of all rows in a pane.

@@ -5,9 +5,9 @@ use crate::cell::{age_cell, text_cell, text_or_placeholder};
 use crate::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
 use crate::usage::{self, Share};
 use crate::{Cell, Model, StatusBadge, Tone};
-use pitstop_domain::host::RebootRequirement;
-use pitstop_domain::node::pool::POOL_LABELS;
-use pitstop_domain::time::{format_age, format_duration, format_timer};
+use pitstop_domain::base::time::{format_age, format_duration, format_timer};
+use pitstop_domain::cluster::host::RebootRequirement;
+use pitstop_domain::cluster::node::pool::POOL_LABELS;
 use pitstop_domain::{MemberRow, NodeName, NodeRow, Source, Stamp, TableKind};
 use std::time::Duration;
 

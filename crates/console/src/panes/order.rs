@@ -4,7 +4,7 @@ use super::Column;
 use crate::Model;
 use crate::filter::Filter;
 use crate::list::Query;
-use pitstop_domain::table::KeySetId;
+use pitstop_domain::base::table::KeySetId;
 use std::cell::OnceCell;
 use std::cmp::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};

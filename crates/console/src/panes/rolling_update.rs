@@ -4,8 +4,8 @@ use super::{Column, ColumnWidth};
 use crate::cell::text_cell;
 use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::NodeTracker;
-use pitstop_domain::rolling_update::NodePhase;
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
+use pitstop_domain::observe::watched_update::NodePhase;
 
 type TrackColumn = Column<NodeTracker>;
 

@@ -6,7 +6,7 @@ use crate::history::PastRun;
 use crate::list::Query;
 use crate::{Cell, Model, StatusBadge, Tone};
 use pitstop_domain::RunState;
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
 
 type RunColumn = Column<PastRun>;
 

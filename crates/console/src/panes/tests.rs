@@ -55,8 +55,8 @@ fn filters_log_by_node_and_level() {
 fn collapses_repeated_events_unless_filtered_by_origin() {
     let mut model = samples::model();
     let before = visible_log(&model).len();
-    let event = |level, text: &str| pitstop_domain::log::LogLine {
-        origin: pitstop_domain::log::Origin::Event,
+    let event = |level, text: &str| pitstop_domain::base::log::LogLine {
+        origin: pitstop_domain::base::log::Origin::Event,
         ..samples::log_line(level, "worker-1", text)
     };
     for (level, text) in [

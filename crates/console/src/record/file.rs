@@ -5,7 +5,7 @@
 
 use super::{Recorded, Recording};
 use crate::Model;
-use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
+use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
 use pitstop_domain::{Failure, FailureKind, Stamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -4,13 +4,12 @@
 //! in a row. Every other character becomes `MASK_CHAR`. For a typed confirmation, only whether each character was
 //! correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
 
+use super::RecordedEvent;
 use crate::dialog::entry::InputPurpose;
 use crate::fetch::Content;
 use crate::palette::{parse, suggestions};
-use crate::panes;
-use crate::record::RecordedEvent;
 use crate::tail::LogUpdate;
-use crate::{Code, ConfirmDialog, Dialog, Key, Model, Msg, Pane};
+use crate::{Code, ConfirmDialog, Dialog, Key, Model, Msg, Pane, panes};
 use pitstop_domain::{ConfirmLevel, Stamp};
 
 /// The placeholder for a masked character.
@@ -123,7 +122,7 @@ pub(super) fn restore_confirm_key(model: &Model, is_correct: bool, at: Stamp) ->
 }
 
 fn mask_paste(model: &Model, text: &str) -> String {
-    let line = pitstop_domain::text::sanitize(text);
+    let line = pitstop_domain::base::text::sanitize(text);
     let line = line.trim();
     let is_known = match focused_field(model) {
         Some(InputField::CommandLine(typed)) => is_known_command(model, &format!("{typed}{line}")),

@@ -6,8 +6,8 @@ use crate::dialog::confirm::{
 };
 use crate::dialog::{Message, ResumeAction, resume};
 use crate::{ConfirmDialog, Dialog, Effect, Model, UnfinishedRun};
-use pitstop_domain::guard::{grant, grant_batch, grant_for};
-use pitstop_domain::kinds::Kind;
+use pitstop_domain::run::guard::{grant, grant_batch, grant_for};
+use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{
     Failure, Level, LockChoice, LogLine, NodeName, NodeScope, OpId, Origin, Permit, Request, RollAction,
     RunId, Upgrade, Version,

@@ -44,9 +44,9 @@ mod tests {
     use crate::msg::Msg;
     use crate::update::tests::{emit, type_keys, with_run};
     use crate::update::update;
-    use pitstop_domain::ids::Generation;
-    use pitstop_domain::plan::StepKind;
-    use pitstop_domain::run::{Outcome, RunChange, RunState};
+    use pitstop_domain::base::ids::Generation;
+    use pitstop_domain::run::plan::StepKind;
+    use pitstop_domain::run::progress::{Outcome, RunChange, RunState};
 
     #[test]
     fn restores_run_after_switching_context_back() {

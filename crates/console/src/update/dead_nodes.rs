@@ -1,11 +1,5 @@
 //! Handles the menu of remedies for a node that is down.
 
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::{BudgetKey, NodeName};
-use pitstop_domain::kinds::Kind;
-use pitstop_domain::log::Level;
-use pitstop_domain::remedy::Remedy;
-
 use super::{actions, flash, pods, remedies};
 use crate::blocks::pdb_to_open;
 use crate::browse::BrowseScope;
@@ -14,6 +8,11 @@ use crate::dialog::dead_node::{self, NodeMenu, NodeRemedy};
 use crate::keymap::{Code, Command, Key};
 use crate::model::{Model, Pane};
 use crate::msg::Effect;
+use pitstop_domain::base::failure::{Failure, FailureKind};
+use pitstop_domain::base::ids::{BudgetKey, NodeName};
+use pitstop_domain::base::log::Level;
+use pitstop_domain::remedy::Remedy;
+use pitstop_domain::run::kinds::Kind;
 
 /// Returns the dead node whose menu `command` opens instead of its usual effect, if any.
 pub(super) fn menu_target(model: &Model, command: Command, target: Option<&NodeName>) -> Option<NodeName> {

@@ -3,9 +3,9 @@
 use super::{actions, flash};
 use crate::dialog::entry::{InputDialog, InputPurpose};
 use crate::{Dialog, Effect, Fact, FactTone, Model, Pane, Prompt};
-use pitstop_domain::guard::{grant_control, required_control_level};
-use pitstop_domain::run::text::describe_command;
-use pitstop_domain::run::{RunPosition, job_of_holder};
+use pitstop_domain::run::guard::{grant_control, required_control_level};
+use pitstop_domain::run::progress::text::describe_command;
+use pitstop_domain::run::remote::{RunPosition, job_of_holder};
 use pitstop_domain::{
     ConfirmLevel, Confirmation, Failure, Level, LogLine, OpId, Origin, RunChange, RunCommand, RunEvent,
     RunId, RunView,

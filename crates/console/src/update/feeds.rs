@@ -5,7 +5,7 @@ use crate::model::{ClusterData, Lists};
 use crate::phase::{planned_outage, source_state};
 use crate::rolling_update::RollWatch;
 use crate::{Effect, Model, Pane, UnfinishedRun};
-use pitstop_domain::access::AccessReview;
+use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::{
     Delta, EtcdView, Failure, Generation, LeftoverChange, Level, Liveness, LogLine, NodeName, NodeRow,
     Observation, Origin, Readiness, RunId, RunView, Source, Stamp, StepKind, TableKind,
@@ -193,7 +193,7 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
         lines.push((Level::Info, text));
     }
     if !old.boot_id.is_empty() && old.boot_id != row.boot_id {
-        let boot = pitstop_domain::text::short_boot_id(&row.boot_id);
+        let boot = pitstop_domain::base::text::short_boot_id(&row.boot_id);
         lines.push((Level::Info, format!("{name} rebooted (boot ID {boot})")));
     }
     if old.readiness != row.readiness {
@@ -214,7 +214,9 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
 pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect> {
     let leader = |view: &EtcdView| view.leader().map(|member| member.id);
     let margin = |view: &EtcdView| -> Vec<_> {
-        view.clusters().map(|cluster| cluster.quorum().map(pitstop_domain::etcd::Quorum::margin)).collect()
+        view.clusters()
+            .map(|cluster| cluster.quorum().map(pitstop_domain::cluster::etcd::Quorum::margin))
+            .collect()
     };
     let mut lines = Vec::new();
     if let Some(quorum) = view.quorum().filter(|_| !view.is_unreachable()) {

@@ -4,9 +4,8 @@ use super::dialogs::{YesNo, accept_confirm_key, handle_yes_no_key};
 use super::{feeds, flash, lists, probes, typing};
 use crate::dialog::host::{MAX_MASK_LEN, build};
 use crate::model::UnreachableHost;
-use crate::panes;
-use crate::{Code, Dialog, Effect, Key, Model};
-use pitstop_domain::power::PowerReading;
+use crate::{Code, Dialog, Effect, Key, Model, panes};
+use pitstop_domain::cluster::power::PowerReading;
 use pitstop_domain::{ConfirmLevel, Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ const TIMEOUT_EXTENSION: Duration = Duration::from_mins(5);
 /// Stores the facts of a host that responded, and logs its recovery if it was unreachable.
 pub(super) fn handle_facts(model: &mut Model, node: NodeName, facts: HostFacts) -> Vec<Effect> {
     if let Some(outage) = model.known.unreachable.remove(&node) {
-        let downtime = pitstop_domain::time::format_duration(model.now.since(outage.since));
+        let downtime = pitstop_domain::base::time::format_duration(model.now.since(outage.since));
         feeds::push_node_log(
             model,
             Level::Info,

@@ -3,14 +3,12 @@
 use super::{
     actions, dead_nodes, dialogs, flash, hosts, lists, pages, pods, remedies, runs, text_prompts, typing,
 };
-use crate::alarm;
 use crate::browse::BrowseScope;
 use crate::dialog::{Page, PaletteDialog};
 use crate::keymap::{bindings, command_for_key, rejection_reason};
 use crate::layout::is_large_enough;
-use crate::panes;
-use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject};
-use pitstop_domain::detail::ObjectRef;
+use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject, alarm, panes};
+use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{ConfirmLevel, Kind, Level, NodeName, NodeScope, OpId, RunView, Source};
 use std::time::Duration;
 
@@ -103,7 +101,7 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
     if !is_large_enough(model.size) {
         return Vec::new();
     }
-    let line = pitstop_domain::text::sanitize(text);
+    let line = pitstop_domain::base::text::sanitize(text);
     match model.dialogs.last_mut() {
         Some(Dialog::Palette(palette)) => palette.text.push_str(line.trim()),
         Some(Dialog::Confirm(confirm)) if confirm.confirmation_name().is_some() => {

@@ -1,11 +1,10 @@
 //! List operations for the panes: navigating, sorting, filtering, marking and copying.
 
 use super::flash;
-use crate::layout;
 use crate::list::ListState;
 use crate::model::Lists;
 use crate::panes::{self, OrderCache};
-use crate::{Command, Effect, Model, Msg, Pane};
+use crate::{Command, Effect, Model, Msg, Pane, layout};
 use pitstop_domain::{Level, NodeName, Observation};
 
 /// The cached table orders that a message can make outdated.
@@ -233,7 +232,7 @@ pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     flash(
         model,
         Level::Info,
-        format!("summary copied{}", pitstop_domain::text::prefixed("; see also ", command)),
+        format!("summary copied{}", pitstop_domain::base::text::prefixed("; see also ", command)),
     );
     vec![Effect::CopyReport(run)]
 }

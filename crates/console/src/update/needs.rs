@@ -3,8 +3,8 @@
 use super::{actions, feeds, flash};
 use crate::dialog::confirm::{build, build_request};
 use crate::{Dialog, Effect, Model, Pane, needs, panes};
-use pitstop_domain::host::{RebootNeed, RebootRequirement};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::{Kind, Level, NodeName, Request, RunChange, RunEvent, RunState, RunView};
 
 /// Checks whether hosts need a reboot: the given node, else the marked nodes, else all listed nodes.

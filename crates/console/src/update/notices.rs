@@ -6,9 +6,9 @@
 use crate::model::PendingNotification;
 use crate::outcome::summarize_run;
 use crate::{Effect, Model};
-use pitstop_domain::notice::{Cause, for_change, is_urgent, situation};
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::run::notice::{Cause, for_change, is_urgent, situation};
 use pitstop_domain::{Notice, OpId, RunChange, RunEvent, RunState};
 use std::time::Duration;
 

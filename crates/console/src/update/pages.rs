@@ -4,9 +4,8 @@ use super::{flash, pods, typing};
 use crate::dialog::Page;
 use crate::fetch::{Content, FetchRequest};
 use crate::page::{self, Fetch, PageState, Search};
-use crate::panes;
-use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject};
-use pitstop_domain::detail::ObjectRef;
+use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject, panes};
+use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{Failure, Level};
 use std::time::Duration;
 

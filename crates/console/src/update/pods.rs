@@ -7,7 +7,7 @@ use crate::layout::{self, Breakpoint};
 use crate::model::Inspected;
 use crate::tail::{LogUpdate, LogViewer};
 use crate::{Code, Command, Dialog, Effect, Key, Model, Subject};
-use pitstop_domain::detail::{ObjectRef, PodDetail};
+use pitstop_domain::cluster::detail::{ObjectRef, PodDetail};
 use pitstop_domain::{BudgetKey, Failure, Level, PodKey, PodPhase};
 use std::time::Duration;
 

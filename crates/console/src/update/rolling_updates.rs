@@ -3,10 +3,10 @@
 use super::feeds::push_log;
 use crate::rolling_update::RollAnnouncement;
 use crate::{Effect, Model, Pane};
-use pitstop_domain::notice::Cause;
-use pitstop_domain::rolling_update::TimelineEvent;
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::observe::watched_update::TimelineEvent;
+use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
     Actor, Failure, Level, Notice, Observation, RollEnd, RollStage, RollingUpdate, TableKind,
 };

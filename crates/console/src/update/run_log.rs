@@ -2,7 +2,7 @@
 
 use crate::Model;
 use crate::outcome::summarize_run;
-use pitstop_domain::run::text::{self, LogEntry};
+use pitstop_domain::run::progress::text::{self, LogEntry};
 use pitstop_domain::{Level, LogLine, Origin, RunChange, RunEvent, RunState, RunView};
 
 /// Appends the log lines for `event`, if it is significant.

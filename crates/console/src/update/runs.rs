@@ -1,13 +1,11 @@
 //! Applies run events to the model and handles the commands for the open run.
 
 use super::{background_runs, detached, flash, notices, run_log};
-use crate::blocks;
 use crate::dialog::{Message, StepDialog, step};
 use crate::evicted::EvictedPods;
 use crate::keymap::rejection_reason;
-use crate::stalled;
-use crate::{Command, Dialog, Effect, Model, Pane};
-use pitstop_domain::undo::{descriptions, summarize_changes, unfinished_run_leftovers};
+use crate::{Command, Dialog, Effect, Model, Pane, blocks, stalled};
+use pitstop_domain::run::undo::{descriptions, summarize_changes, unfinished_run_leftovers};
 use pitstop_domain::{
     Failure, Kind, Level, LogLine, OpId, Origin, RunChange, RunCommand, RunEvent, RunState, RunView, StepKind,
 };
@@ -158,8 +156,8 @@ pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec
         .iter()
         .find(|background_runs| background_runs.run.op == op)
         .map(|background_runs| &background_runs.context);
-    let _target =
-        context.map(|context| pitstop_domain::command::CommandTarget::current().for_context(context).enter());
+    let _target = context
+        .map(|context| pitstop_domain::base::command::CommandTarget::current().for_context(context).enter());
     let mut all =
         runs.iter_mut().chain(background_runs.iter_mut().map(|background_runs| &mut background_runs.run));
     if let Some(run) = all.find(|run| run.op == op && !run.state.is_terminal()) {

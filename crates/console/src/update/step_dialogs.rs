@@ -4,10 +4,6 @@
 //! therefore opens only while the run pane has the focus, and needs a pause in typing that is longer than a keyboard's
 //! auto-repeat delay. An irreversible action has a key of its own.
 
-use std::time::Duration;
-
-use pitstop_domain::run::RunState;
-
 use super::dialogs::accept_confirm_key;
 use super::{keys, runs};
 use crate::dialog::{Dialog, StepDialog, step};
@@ -15,6 +11,8 @@ use crate::keymap::{Code, Command, Key, command_for_key, rejection_reason};
 use crate::layout::is_large_enough;
 use crate::model::{Model, Pane};
 use crate::msg::Effect;
+use pitstop_domain::run::progress::RunState;
+use std::time::Duration;
 
 /// The arming delay of a dialog that opens automatically. A held key starts to repeat after at most 660ms by default.
 const AUTOMATIC_ARMING_DELAY: Duration = Duration::from_millis(750);

@@ -3,7 +3,7 @@
 use super::{flash, typing};
 use crate::dialog::entry::{InputDialog, InputPurpose, accept_dialog, next_pause_role, settle_dialog};
 use crate::{Code, Command, Dialog, Effect, Key, Model, Prompt};
-use pitstop_domain::time::parse_duration;
+use pitstop_domain::base::time::parse_duration;
 use pitstop_domain::{Level, RunCommand, RunState, RunView};
 use std::time::Duration;
 

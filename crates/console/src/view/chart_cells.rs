@@ -3,7 +3,7 @@
 use super::style::FrameStyle;
 use super::text::{truncate, width};
 use super::theme::Tone;
-use pitstop_domain::chart::{ChartRow, RowState};
+use pitstop_domain::observe::chart::{ChartRow, RowState};
 use ratatui::text::Line;
 use std::collections::BTreeMap;
 

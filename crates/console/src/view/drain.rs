@@ -6,7 +6,7 @@ use super::text::saturating_u16;
 use super::theme::Tone;
 use crate::layout::{inset, split_top};
 use crate::{ColumnWidth, StatusBadge};
-use pitstop_domain::run::{EvictionStatus, PodProgress};
+use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;

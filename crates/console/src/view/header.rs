@@ -1,16 +1,14 @@
 //! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active runs.
 
-use super::banner;
-use super::labels;
-use super::source;
 use super::style::FrameStyle;
 use super::text::{line_width, truncate_middle, width};
 use super::theme::Tone;
+use super::{banner, labels, source};
 use crate::phase::{describe_quorum, quorum_tone};
 use crate::{Model, Pane};
-use pitstop_domain::notice::headline;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_timer;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_timer;
+use pitstop_domain::run::notice::headline;
 use pitstop_domain::{OpId, RollPace, RunState, RunView, Source};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;

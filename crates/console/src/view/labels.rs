@@ -4,7 +4,7 @@ use super::style::FrameStyle;
 use super::theme::Tone;
 use crate::Model;
 pub use crate::cell::StatusBadge;
-use pitstop_domain::time::format_timer;
+use pitstop_domain::base::time::format_timer;
 use pitstop_domain::{Outcome, RunState, RunView, Stamp, StepState, StepView};
 
 fn is_undoing(run: &RunView) -> bool {

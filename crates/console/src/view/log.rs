@@ -9,7 +9,7 @@ use crate::layout::{PaneArea, rows};
 use crate::list::visible_range;
 use crate::panes::{self, visible_log};
 use crate::{Model, MouseTarget, Pane};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{Level, LogLine};
 use ratatui::buffer::Buffer;
 use ratatui::text::Line;

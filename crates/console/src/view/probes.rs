@@ -3,7 +3,7 @@
 use super::style::FrameStyle;
 use super::text::{saturating_u16, truncate, width};
 use super::theme::Tone;
-use pitstop_domain::probe::{Bar, ProbeVerdict, ProbeView};
+use pitstop_domain::health::probe::{Bar, ProbeVerdict, ProbeView};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};

@@ -5,8 +5,8 @@ use super::style::FrameStyle;
 use super::text::{capitalize, line_width, width};
 use super::theme::Tone;
 use crate::Model;
-use pitstop_domain::run::EvictionStatus;
-use pitstop_domain::time::format_timer;
+use pitstop_domain::base::time::format_timer;
+use pitstop_domain::run::progress::EvictionStatus;
 use pitstop_domain::{NodeName, NodeRunView, Outcome, RollGroup, RollView, RunView, Stamp, StepState};
 use ratatui::text::{Line, Span};
 
@@ -68,7 +68,9 @@ pub fn idle_node_lines<'a>(
 ) -> Vec<Line<'a>> {
     let view = &run.steps[index];
     let text = match &view.state {
-        StepState::Ended(outcome, _) => capitalize(&pitstop_domain::run::text::describe_outcome(outcome)),
+        StepState::Ended(outcome, _) => {
+            capitalize(&pitstop_domain::run::progress::text::describe_outcome(outcome))
+        }
         _ if run.current() == Some(index) => format!("Next: {}", view.step.what),
         _ => capitalize(&view.step.what),
     };

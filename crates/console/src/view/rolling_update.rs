@@ -2,17 +2,17 @@
 //! table, and the latest events.
 
 use super::pane::{self, Title};
-use super::source;
 use super::style::FrameStyle;
 use super::text::{saturating_u16, wrap};
 use super::theme::Tone;
-use super::{chart, labels, listing};
+use super::{chart, labels, listing, source};
 use crate::layout::{PaneArea, first_row, inset, rows, split_bottom, split_top};
 use crate::panes::{TRACKS, visible_tracks};
-use crate::phase::{SourceState, source_state};
+use crate::phase::source_state;
 use crate::{Model, Pane};
-use pitstop_domain::rolling_update::{NodePhase, TimelineEntry, TimelineEvent};
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
+use pitstop_domain::cluster::feed::SourceState;
+use pitstop_domain::observe::watched_update::{NodePhase, TimelineEntry, TimelineEvent};
 use pitstop_domain::{NodeTracker, RollEnd, RollPace, RollStage, Source, Stamp, TableKind};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -204,7 +204,7 @@ fn unobserved_reason(model: &Model, since: Stamp) -> String {
     }
 }
 
-fn stall_summary(model: &Model, stall: &pitstop_domain::rolling_update::Stall) -> String {
+fn stall_summary(model: &Model, stall: &pitstop_domain::observe::watched_update::Stall) -> String {
     let more = model.watch.rolling_update.stalls(model.now).len().saturating_sub(1);
     let more = if more > 0 { format!(" (+{more} more)") } else { String::new() };
     format!("{}{more}", stall.why)

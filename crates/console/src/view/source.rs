@@ -3,8 +3,9 @@
 use super::style::FrameStyle;
 use super::theme::Tone;
 use crate::Model;
-use crate::phase::{SourceState, quorum_tone, source_state};
-use pitstop_domain::time::format_duration;
+use crate::phase::{quorum_tone, source_state};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::feed::SourceState;
 use pitstop_domain::{Liveness, Source};
 use ratatui::text::Span;
 

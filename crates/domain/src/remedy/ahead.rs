@@ -4,8 +4,9 @@
 //! the update has passed all of the PDB's pods.
 
 use super::{Analysis, Condition, Met, Remedy};
-use crate::text::short_boot_id;
-use crate::{NodeName, NodeRow};
+use crate::base::ids::NodeName;
+use crate::base::text::short_boot_id;
+use crate::cluster::node::NodeRow;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,11 +4,17 @@
 
 use super::impact::NodeImpact;
 use super::managers::Ownership;
-use crate::change::ObjectKey;
-use crate::{
-    Amount, BudgetRow, BudgetSpec, ClusterState, NodeRow, Operator, PodKey, PodRow, Readiness, Shared, Stamp,
-    Table, TableKind, Text,
-};
+use crate::base::ids::{PodKey, Text};
+use crate::base::shared::Shared;
+use crate::base::table::Table;
+use crate::base::time::Stamp;
+use crate::cluster::budget::{Amount, BudgetRow};
+use crate::cluster::feed::TableKind;
+use crate::cluster::node::{NodeRow, Readiness};
+use crate::cluster::operators::Operator;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::cluster::temporary_change::{BudgetSpec, ObjectKey};
 use std::time::Duration;
 
 /// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews its lease

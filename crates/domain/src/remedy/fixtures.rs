@@ -3,9 +3,11 @@
 use super::facts::{Autoscaler, BudgetFacts, CoveredPod, Rollout, Strategy, Workload};
 use super::managers::Ownership;
 use super::size;
-use crate::change::ObjectKey;
-use crate::pod::sample;
-use crate::{Amount, BudgetConstraint, BudgetRow, BudgetSpec, NodeRow, PodPhase, Stamp};
+use crate::base::time::Stamp;
+use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
+use crate::cluster::node::NodeRow;
+use crate::cluster::pod::{PodPhase, sample};
+use crate::cluster::temporary_change::{BudgetSpec, ObjectKey};
 use std::time::Duration;
 
 /// The current time in all fixtures.
@@ -20,7 +22,7 @@ pub fn node(name: &str, cordoned: bool) -> NodeRow {
         labels: [("kubernetes.io/hostname", name)].into(),
         cordoned,
         pod_capacity: None,
-        ..crate::node::sample()
+        ..crate::cluster::node::sample()
     }
 }
 
@@ -76,7 +78,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         row.created = Some(Stamp(NOW.0 - 3_600_000));
         CoveredPod::new(row.into(), &nodes)
     });
-    let budget = crate::budget::sample(demand, replicas, desired, replicas);
+    let budget = crate::cluster::budget::sample(demand, replicas, desired, replicas);
     let budget = BudgetRow { uid: "uid-budget".into(), ..budget };
     BudgetFacts {
         now: NOW,
@@ -126,13 +128,13 @@ pub fn recompute_allowed(facts: &mut BudgetFacts) {
 
 /// Analyzes `facts` in a cluster that consists of their nodes, pods and PDB.
 pub fn analyze(facts: &BudgetFacts) -> super::Analysis {
-    let nodes = facts.nodes.iter().flat_map(crate::Table::values).cloned();
-    let mut cluster = crate::ClusterState::from_rows(
+    let nodes = facts.nodes.iter().flat_map(crate::base::table::Table::values).cloned();
+    let mut cluster = crate::cluster::state::ClusterState::from_rows(
         nodes,
         facts.pods.iter().map(|pod| pod.row.clone()),
         [facts.budget.clone()],
     );
-    cluster.mark_listed(crate::TableKind::Volumes);
+    cluster.mark_listed(crate::cluster::feed::TableKind::Volumes);
     cluster.inspection.quotas = Some(Vec::new());
     super::analyze(&BudgetFacts { cluster: Ok(cluster.into()), ..facts.clone() })
 }

@@ -1,7 +1,10 @@
 //! What a remedy that bypasses a PodDisruptionBudget (PDB) puts at risk: data and availability.
 
 use super::{BudgetFacts, Remedy};
-use crate::{BudgetKey, ClusterState, NodeName, Operator, PodRow};
+use crate::base::ids::{BudgetKey, NodeName};
+use crate::cluster::operators::Operator;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
 
 /// Why a pod may hold data that its PDB protects. Returns `None` only for a pod that is known to be stateless.
 fn holds_data(pod: &PodRow) -> Option<String> {
@@ -94,7 +97,7 @@ fn is_sole_replica(facts: &BudgetFacts) -> bool {
         || facts.ownership.operator().is_some();
     let is_pinned = || {
         facts.cluster.as_ref().is_ok_and(|cluster| {
-            crate::placement::SchedulingModel::for_pods(cluster, []).pinned_node(&pod.row).is_some()
+            crate::forecast::placement::SchedulingModel::for_pods(cluster, []).pinned_node(&pod.row).is_some()
         })
     };
     let leaves_data_behind =

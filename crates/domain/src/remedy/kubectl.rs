@@ -1,8 +1,8 @@
 //! Formats the kubectl commands that correspond to a remedy's actions.
 
 use super::facts::{BudgetFacts, Workload};
-use crate::{BudgetSpec, PodKey, TemporaryChange};
-
+use crate::base::ids::PodKey;
+use crate::cluster::temporary_change::{BudgetSpec, TemporaryChange};
 use serde_json::json;
 
 /// Formats a command that evicts one pod. It uses `kubectl create --raw` because kubectl has no subcommand for a single

@@ -1,7 +1,7 @@
 //! Determines which controllers and deployment tools may revert a change to an object.
 
-use crate::Labels;
-use crate::pod::Owner;
+use crate::base::labels::Labels;
+use crate::cluster::pod::Owner;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

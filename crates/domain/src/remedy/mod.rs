@@ -24,7 +24,10 @@ pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
 pub use offer::{Condition, Met, Offer};
 
-use crate::{BudgetKey, ClusterState, NodeName, PodKey, Readiness, Stamp};
+use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::time::Stamp;
+use crate::cluster::node::Readiness;
+use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

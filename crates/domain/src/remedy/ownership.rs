@@ -1,7 +1,7 @@
 //! Restricts `skip-pod` and `skip-node` to drains and cordons that belong to this user.
 
 use super::{Analysis, Condition, Met, Remedy};
-use crate::NodeRow;
+use crate::cluster::node::NodeRow;
 
 /// Why `holder` (`user@host`) must not uncordon `node`. Returns `None` if that user's pitstop cordoned it and no other tool uses it.
 pub fn foreign_cordon(node: &NodeRow, holder: &str) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Finds the volumes that pin a pod to its node.
 
-use crate::{ClusterState, PodRow};
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
 
 /// Describes each volume of `pod` that no other node can access.
 pub fn pinning_volumes(pod: &PodRow, cluster: &ClusterState) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Computes the smallest surge, or the smallest PDB change, that allows one eviction.
 
-use crate::{Amount, BudgetConstraint};
+use crate::cluster::budget::{Amount, BudgetConstraint};
 
 /// The largest surge that is offered. Adding more pods than this is impractical during maintenance.
 pub const MAX_SURGE: i32 = 2;

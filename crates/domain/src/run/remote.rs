@@ -1,9 +1,12 @@
 //! The rules for following and controlling a run that a Job drives.
 
-use super::{RunCommand, RunState, RunView};
-use crate::roll::Brake;
-use crate::time::format_age;
-use crate::{GateId, NodeName, NodeRunView, RunId, Stamp, StepKind, cmd};
+use super::plan::StepKind;
+use super::progress::{RunCommand, RunState, RunView};
+use super::roll::{Brake, NodeRunView};
+use crate::base::ids::{NodeName, RunId};
+use crate::base::time::{Stamp, format_age};
+use crate::cmd;
+use crate::health::gate::GateId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Counts the expected cluster components, either from data already fetched or by querying the API server.
 
-use crate::check::gate::GateInput;
+use super::gate::GateInput;
 use crate::setup::settings::Backends;
 use crate::setup::system_pods;
-use pitstop_domain::checklist::{self, compare, regressions};
+use pitstop_domain::health::checklist::{self, compare, regressions};
 use pitstop_domain::{ClusterState, ExpectedComponent, Failure, PodRow};
 use std::time::Duration;
 use tokio::time::Instant;

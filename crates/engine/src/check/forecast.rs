@@ -3,11 +3,11 @@
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::drain::classify;
-use pitstop_domain::feed::apply;
-use pitstop_domain::forecast::{
-    ForecastInput, Inspection, NodeForecast, blocking_findings, needs_inspection,
-};
+use pitstop_domain::cluster::feed::apply;
+use pitstop_domain::cluster::inspection::Inspection;
+use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection};
+use pitstop_domain::forecast::pod_class::classify;
+use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
     Observation, PodClass, PodRow, Pods, Table, WebhookBackends,
@@ -40,7 +40,7 @@ pub struct DrainForecast {
     pub cluster: Box<ClusterState>,
     pub inspection: Inspection,
     /// The Services of type `LoadBalancer`, if they were needed to rank outages.
-    pub balanced: Vec<pitstop_domain::node::load_balancer::BalancedService>,
+    pub balanced: Vec<pitstop_domain::cluster::node::load_balancer::BalancedService>,
 }
 
 impl DrainForecast {
@@ -160,7 +160,7 @@ pub(crate) async fn forecast_inspecting(
     };
     let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
     let batch_size = if targets.len() > MAX_BATCH_NODES { MAX_BATCH_NODES / widest } else { waves.len() };
-    let simulate = |batch| pitstop_domain::forecast::forecast_in_waves(&input, batch, options);
+    let simulate = |batch| pitstop_domain::forecast::drain::forecast_in_waves(&input, batch, options);
     let nodes = waves.chunks(batch_size.max(1)).flat_map(simulate).collect();
     let inspection = input.inspection;
     Ok(DrainForecast {
@@ -348,6 +348,7 @@ pub fn summarize_pods<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> Strin
     }
     let present = counts.iter().filter(|(count, _)| *count > 0);
     let labels: Vec<String> = present.map(|(count, label)| format!("{count} {label}")).collect();
-    let total = pitstop_domain::text::pluralize(counts.iter().map(|(count, _)| count).sum::<usize>(), "pod");
+    let total =
+        pitstop_domain::base::text::pluralize(counts.iter().map(|(count, _)| count).sum::<usize>(), "pod");
     if labels.is_empty() { total } else { format!("{total}: {}", labels.join(", ")) }
 }

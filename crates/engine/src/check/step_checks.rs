@@ -1,14 +1,16 @@
 //! Evaluates the checks of one step, both for a run and before it starts.
 
-use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
-use crate::check::gate::{check_hosts, evaluate_checks, failed_gates, ignore_transient, patch_access};
+use super::gate::{
+    CheckPurpose, DetailCache, GateInput, check_hosts, evaluate_checks, failed_gates, ignore_transient,
+    patch_access,
+};
 use crate::context::StepContext;
 use crate::context::host_access::{hold_if_ready, reach_etcd};
 use crate::setup::overrides::Overrides;
 use crate::setup::pending::pending_nodes;
 use crate::setup::settings::Backends;
 use futures::FutureExt;
-use pitstop_domain::gate::Unacceptable;
+use pitstop_domain::health::gate::Unacceptable;
 use pitstop_domain::{
     Failure, Gate, GateId, Kind, NodeName, Plan, RollAction, RunId, Step, StepKind, Verdict,
 };

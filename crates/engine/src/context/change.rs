@@ -3,9 +3,8 @@
 //!
 //! [`StepContext::begin_changes`] is the only function that journals an intent.
 
-use crate::context::StepContext;
-use crate::context::doubts::is_unanswered;
-use crate::context::journal_copy;
+use super::doubts::is_unanswered;
+use super::{StepContext, journal_copy};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::journal::JournalLine;
 use crate::store::lock;
@@ -13,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::change::Inverse;
+use pitstop_domain::run::change::Inverse;
 use pitstop_domain::{Change, Failure, FailureKind, RunChange, StepKind};
 
 /// Journals a change. A backend awaits it immediately before it sends the request, and sends nothing if it fails.

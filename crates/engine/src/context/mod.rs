@@ -10,9 +10,6 @@ pub(crate) mod run_state;
 
 pub use change::{BeforeSend, Direction};
 
-use crate::context::roll_context::{RollContext, RollState};
-use crate::context::run_state::FirstPass;
-use crate::context::run_state::Silencer;
 use crate::setup::backoff::backoff_delay;
 use crate::setup::overrides::Overrides;
 use crate::setup::settings::{Backends, Settings};
@@ -25,15 +22,17 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::change::RecordedChanges;
-use pitstop_domain::roll::RollGroup;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::change::RecordedChanges;
 use pitstop_domain::run::policy::{Role, WrapUp};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::run::roll::RollGroup;
 use pitstop_domain::{
     Attendance, Baseline, Caveat, Failure, FailureKind, Gate, GateId, LeaseRow, NodeName, NodeRow, Outcome,
     Permit, Plan, Progress, RunChange, RunId, RunView, Severity, Stamp, Step, StepKind, TemporaryChange,
     Verdict,
 };
+use roll_context::{RollContext, RollState};
+use run_state::{FirstPass, Silencer};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -274,7 +273,10 @@ impl RunContext {
     }
 
     /// Updates the observed impact, which is journaled with the next checkpoint.
-    pub fn with_impact<T>(&self, update: impl FnOnce(&mut pitstop_domain::impact::Impact) -> T) -> T {
+    pub fn with_impact<T>(
+        &self,
+        update: impl FnOnce(&mut pitstop_domain::observe::impact::Impact) -> T,
+    ) -> T {
         update(&mut self.checkpoint.lock().impact)
     }
 

@@ -3,10 +3,10 @@
 //! Anyone who can view the cluster can read the journal's copy, the published status and a runner's log. Only the lines
 //! that [`OutputLog`] marks are withheld from the first two, so any other text may quote only an [`excerpt`].
 
-use crate::context::StepContext;
+use super::StepContext;
 use pitstop_domain::RunChange;
-use pitstop_domain::secret::{OutputFilter, redact};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::secret::{OutputFilter, redact};
+use pitstop_domain::base::text::pluralize;
 use std::collections::VecDeque;
 use std::sync::LazyLock;
 

@@ -1,12 +1,12 @@
 //! State shared between a roll and its node runs.
 
-use crate::context::doubts::Doubts;
-use crate::context::run_state::FirstPass;
+use super::doubts::Doubts;
+use super::run_state::FirstPass;
 use crate::store::checkpoint::Checkpoint;
 use crate::store::copier::Copier;
 use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
-use pitstop_domain::apps::{AppBefore, Application};
+use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{Baseline, NodeName, Stamp};
 use std::collections::{BTreeMap, BTreeSet};

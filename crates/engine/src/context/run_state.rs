@@ -1,7 +1,7 @@
 //! What steps pass on to later ones in the same process. None of it is journaled.
 
 use parking_lot::Mutex;
-use pitstop_domain::roll::Selection;
+use pitstop_domain::run::roll::Selection;
 use pitstop_domain::{NodeName, Permit, Plan, Stamp};
 use std::collections::BTreeMap;
 use tokio::time::Instant;

@@ -1,13 +1,14 @@
 //! Applies the pause annotation and the exclude label to a run that has not started, and approves a node from outside a run.
 
-use crate::plan::prepare::Caller;
+use super::prepare::Caller;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
-use pitstop_domain::lock::LockStep;
-use pitstop_domain::roll::brakes::{Pause, include_command, skew_reason};
-use pitstop_domain::text::abbreviate;
-use pitstop_domain::{Failure, FailureKind, Kind, LockChoice, NodeName, NodeRow, Plan, Roll, RollGroup};
-use pitstop_domain::{LeaseRow, Permit, RunId};
+use pitstop_domain::base::text::abbreviate;
+use pitstop_domain::cluster::lock::LockStep;
+use pitstop_domain::run::roll::brakes::{Pause, include_command, skew_reason};
+use pitstop_domain::{
+    Failure, FailureKind, Kind, LeaseRow, LockChoice, NodeName, NodeRow, Permit, Plan, Roll, RollGroup, RunId,
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -1,13 +1,13 @@
 //! Estimates the duration of a roll from the configured waits, the drain forecast and earlier runs.
 
+use super::node_cost::{PodDelays, REQUESTS, default_of, default_service, final_wait, pod_delays};
 use crate::check::forecast::DrainForecast;
-use crate::plan::node_cost::{PodDelays, REQUESTS, default_of, default_service, final_wait, pod_delays};
 use crate::setup::settings::Settings;
 use crate::store::journal::{self, Record};
-use pitstop_domain::roll::PauseRole;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
-use pitstop_domain::window::Windows;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::roll::PauseRole;
+use pitstop_domain::run::window::Windows;
 use pitstop_domain::{
     Kind, NodeName, Roll, RollAction, RollGroup, RollView, RunState, RunView, Stamp, StepKind, StepView,
     WindowState,
@@ -26,7 +26,7 @@ const MAX_SAMPLES: usize = 50;
 /// The estimated duration of one node run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct NodeEstimate {
-    #[serde(rename = "each_seconds", with = "pitstop_domain::time::seconds")]
+    #[serde(rename = "each_seconds", with = "pitstop_domain::base::time::seconds")]
     pub each: Duration,
     /// Number of runs measured. Zero if `each` is a default.
     pub measured: usize,
@@ -37,7 +37,7 @@ pub struct NodeEstimate {
 pub struct RollEstimate {
     pub control_plane: NodeEstimate,
     pub worker: NodeEstimate,
-    #[serde(rename = "total_seconds", with = "pitstop_domain::time::seconds")]
+    #[serde(rename = "total_seconds", with = "pitstop_domain::base::time::seconds")]
     pub total: Duration,
     /// A one-line summary of the estimate.
     #[serde(rename = "words")]

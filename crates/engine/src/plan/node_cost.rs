@@ -2,9 +2,9 @@
 
 use crate::check::forecast::DrainForecast;
 use crate::setup::settings::{Settings, Timing};
-use pitstop_domain::apps::{Application, group_by_app};
-use pitstop_domain::forecast::{NodeForecast, Replacement};
-use pitstop_domain::run::TypicalDurations;
+use pitstop_domain::cluster::apps::{Application, group_by_app};
+use pitstop_domain::forecast::drain::{NodeForecast, Replacement};
+use pitstop_domain::run::progress::TypicalDurations;
 use pitstop_domain::{
     BudgetKey, Expectation, NodeName, PodKey, PodRow, Roll, RollAction, RollGroup, StepKind,
 };

@@ -3,17 +3,17 @@
 //! The cluster has changed since the run was planned, so the node roles and the order of a roll are taken from the copy.
 //! [`check_against_cluster`](crate::plan::history::check_against_cluster) verifies the roles separately.
 
-use crate::plan::kinds;
+use super::kinds;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
 use crate::store::journal::Record;
 use crate::store::spec::slot::{SpecArgs, SpecSlot};
 use crate::store::spec::{RunSpec, invalid_copy, legacy, request_of};
 use pitstop_backend::host::Via;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::shell;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{
     ClusterState, Failure, Kind, LockChoice, NodeName, NodeRow, Plan, Request, RollGroup, Step, StepKind,
-    shell,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Merges a run's specification with the local configuration, and decides what needs the user's approval.
 
-use crate::plan::history;
+use super::history;
 use crate::setup::service::CommandSpec;
 use crate::setup::settings::{Backends, Settings};
 use crate::setup::text::join;
@@ -9,10 +9,10 @@ use crate::store::spec::slot::{SpecArgs, SpecSlot, SpecValue};
 use crate::store::spec::{RunSpec, StoredProbe, details, escape, invalid_copy, with_node_steps};
 use pitstop_backend::host::Via;
 use pitstop_backend::kube::HostPodOptions;
-use pitstop_domain::probe::ProbePace;
-use pitstop_domain::resume::OnResume;
-use pitstop_domain::review::TakeoverReview;
-use pitstop_domain::undo::plan_undo;
+use pitstop_domain::health::probe::ProbePace;
+use pitstop_domain::run::resume::OnResume;
+use pitstop_domain::run::review::TakeoverReview;
+use pitstop_domain::run::undo::plan_undo;
 use pitstop_domain::{
     Change, Failure, FailureKind, Outcome, Plan, ProbeSpec, ProbeTarget, RunView, StepKind, StepState,
     TemporaryChange,

@@ -2,8 +2,8 @@
 
 use crate::setup::health_options;
 use crate::setup::settings::Backends;
-use pitstop_domain::text::{join, sanitize};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{join, sanitize};
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Kind, Plan, RollAction};
 
 /// Describes the safeguards in force for `plan` in one line. Returns `None` for a run to which none could apply.

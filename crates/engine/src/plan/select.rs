@@ -1,16 +1,16 @@
 //! Limits a roll with `--if-needed` to the nodes that need a reboot: before it is confirmed, or as a step of its query.
 
+use super::prepare::{Caller, Prepared, prepare};
 use crate::context::{StepContext, StepResult};
-use crate::plan::prepare::{Caller, Prepared, prepare};
 use crate::setup::settings::Backends;
 use crate::step::backup::nodes_without_destination;
 use crate::step::needed::{CONCURRENCY, query_host};
 use futures::{FutureExt as _, StreamExt as _};
 use pitstop_backend::Hosts;
-use pitstop_domain::host::RebootNeed;
-use pitstop_domain::roll::{ExcludedNode, Selection};
-use pitstop_domain::text::pluralize;
-use pitstop_domain::window::Windows;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::host::RebootNeed;
+use pitstop_domain::run::roll::{ExcludedNode, Selection};
+use pitstop_domain::run::window::Windows;
 use pitstop_domain::{Attendance, Failure, GateId, NodeName, Outcome, Policy, Request};
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use crate::context::RunContext;
 use crate::store::attach::command::Answer;
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::run::RunPosition;
+use pitstop_domain::run::remote::RunPosition;
 use pitstop_domain::{Permit, PodKey, RunChange, RunCommand, RunState, RunView, Stamp};
 use std::collections::BTreeMap;
 use std::fmt;

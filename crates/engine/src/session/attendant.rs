@@ -2,9 +2,9 @@
 
 use crate::run::driver::Run;
 use pitstop_backend::clock::now;
-use pitstop_domain::run::Departure;
 use pitstop_domain::run::policy::{Next, Stop, next};
-use pitstop_domain::window::Windows;
+use pitstop_domain::run::result::Departure;
+use pitstop_domain::run::window::Windows;
 use pitstop_domain::{
     Attendance, Exit, RunChange, RunCommand, RunEvent, RunResult, RunState, RunView, Stamp,
 };

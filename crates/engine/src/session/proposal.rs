@@ -1,13 +1,12 @@
 //! What has to be confirmed before a run begins, resumes or is aborted.
 
 use crate::plan::history;
-use crate::plan::prepare::Prepared;
-use crate::plan::prepare::lock_holder;
+use crate::plan::prepare::{Prepared, lock_holder};
 use crate::run::driver::check_takeover;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
 use crate::store::journal::Record;
-use pitstop_domain::guard::{grant_for, required_level_for};
+use pitstop_domain::run::guard::{grant_for, required_level_for};
 use pitstop_domain::{
     ClusterState, ConfirmLevel, Confirmation, Failure, GuardInput, Kind, NodeName, Permit, PermitPurpose,
     Plan, Policy, Request, RunId, StepKind,

@@ -1,8 +1,8 @@
 //! The configured health checks, monitoring and per-node hooks.
 
-use crate::setup::service::CommandSpec;
+use super::service::CommandSpec;
 use pitstop_backend::monitoring::Monitoring;
-use pitstop_domain::text::join;
+use pitstop_domain::base::text::join;
 use pitstop_domain::{GateId, Plan};
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,8 +1,8 @@
 //! Passes the node list to the etcd back end, and discovers etcd's location from the control-plane pods.
 
-use crate::setup::node_cache;
-use crate::setup::settings::Backends;
-use pitstop_domain::etcd::discovery::{Discovery, discover};
+use super::node_cache;
+use super::settings::Backends;
+use pitstop_domain::cluster::etcd::discovery::{Discovery, discover};
 use pitstop_domain::{FailureKind, NodeRow};
 
 /// Updates the etcd back end's nodes and, if still unknown, etcd's location.

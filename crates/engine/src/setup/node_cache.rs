@@ -3,13 +3,13 @@
 //! Each cluster has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
 //! contains no secrets. Certificates are read again from the configured files or from a host.
 
-use crate::setup::rolling_updates::write_atomically;
-use crate::setup::settings::Backends;
+use super::rolling_updates::write_atomically;
+use super::settings::Backends;
 use pitstop_backend::clock::now;
 use pitstop_backend::dial::{joined, split_port};
-use pitstop_domain::assessment::quorum_loss;
-use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::etcd::discovery::{Discovery, EtcdLocation};
+use pitstop_domain::health::assessment::quorum_loss;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, cmd};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

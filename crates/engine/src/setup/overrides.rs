@@ -3,9 +3,8 @@
 //! An override applies to one check either before or after the reboot, not both.
 
 use parking_lot::Mutex;
-use pitstop_domain::Offender;
-use pitstop_domain::gate::Unacceptable;
-use pitstop_domain::{Gate, GateId, StepKind, Verdict};
+use pitstop_domain::health::gate::Unacceptable;
+use pitstop_domain::{Gate, GateId, Offender, StepKind, Verdict};
 use std::collections::BTreeMap;
 
 /// The check overrides of a run.
@@ -84,7 +83,7 @@ impl Overrides {
 mod tests {
     use super::*;
     use crate::check::gate::{GatePhase, gate_names};
-    use pitstop_domain::time::Stamp;
+    use pitstop_domain::base::time::Stamp;
 
     fn gate_with(name: &str, verdict: Verdict) -> Gate {
         Gate::new(name, "x", verdict, "x", Stamp(0))

@@ -1,9 +1,9 @@
 //! Determines which nodes of a roll still need work.
 
-use crate::setup::settings::Backends;
+use super::settings::Backends;
 use pitstop_backend::Error;
-use pitstop_domain::roll::up_to_date;
-use pitstop_domain::upgrade::KUBERNETES_COMPONENTS;
+use pitstop_domain::health::upgrade::KUBERNETES_COMPONENTS;
+use pitstop_domain::run::roll::up_to_date;
 use pitstop_domain::{ClusterState, NodeName, Plan, RollAction};
 
 /// Returns the nodes of `plan` in order, without those that an upgrade will skip. Queries the API server only for an upgrade.

@@ -1,12 +1,12 @@
 //! Gathers the cluster state and settings that plans are built from.
 
-use crate::setup::backoff::backoff_delay;
-use crate::setup::datastore::Datastore;
-use crate::setup::node_cache;
-use crate::setup::service::format_command_line;
-use crate::setup::settings::{Backends, Settings};
+use super::backoff::backoff_delay;
+use super::datastore::Datastore;
+use super::node_cache;
+use super::service::format_command_line;
+use super::settings::{Backends, Settings};
 use pitstop_backend::Etcd;
-use pitstop_domain::etcd::discovery::{Distribution, EtcdLocation};
+use pitstop_domain::cluster::etcd::discovery::{Distribution, EtcdLocation};
 use pitstop_domain::{ClusterState, Failure, NodeName, NodeRow, Table};
 use tokio::time::Instant;
 

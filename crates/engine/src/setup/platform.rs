@@ -1,13 +1,12 @@
 //! Decides what a run can do on a node's platform, and warns about providers that act on a node while it is down.
 
-use crate::setup::plan_input::PlanInput;
-use crate::setup::service::RebootMethod;
-use crate::setup::service::ServiceOptions;
-use crate::setup::settings::Settings;
-use pitstop_domain::node::platform::{AutoRepair, Platform};
-use pitstop_domain::roll::{self, ExcludedNode};
-use pitstop_domain::text::{abbreviate, pluralize};
-use pitstop_domain::time::format_duration;
+use super::plan_input::PlanInput;
+use super::service::{RebootMethod, ServiceOptions};
+use super::settings::Settings;
+use pitstop_domain::base::text::{abbreviate, pluralize};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::node::platform::{AutoRepair, Platform};
+use pitstop_domain::run::roll::{self, ExcludedNode};
 use pitstop_domain::{ClusterState, Failure, Kind, NodeName, NodeRow, Plan, RollAction, cmd};
 use std::collections::BTreeMap;
 

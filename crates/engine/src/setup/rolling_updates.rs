@@ -5,8 +5,7 @@
 use super::settings::Backends;
 use pitstop_backend::clock::now;
 use pitstop_backend::state_file::write_atomic;
-use pitstop_domain::TableKind;
-use pitstop_domain::{ClusterState, Failure, RollingUpdate, Stamp};
+use pitstop_domain::{ClusterState, Failure, RollingUpdate, Stamp, TableKind};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -192,7 +191,7 @@ pub async fn observe_once(backends: &Backends) -> Result<RollingUpdate, Failure>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pitstop_domain::rolling_update::{RollStage, WatchArgs};
+    use pitstop_domain::observe::watched_update::{RollStage, WatchArgs};
 
     fn update_started_at(started: i64) -> RollingUpdate {
         let mut rolling_update = RollingUpdate::new(WatchArgs::default());

@@ -1,12 +1,12 @@
 //! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
 
-use crate::setup::health_options::HealthOptions;
-use crate::setup::hosts::HostAccess;
+use super::health_options::HealthOptions;
+use super::hosts::HostAccess;
 use pitstop_backend::{Bmc, local};
-use pitstop_domain::secret::redact;
-use pitstop_domain::shell::{Mistake, placeholder};
-use pitstop_domain::text::prefixed;
-use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, cmd, shell};
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::shell::{self, Mistake, placeholder};
+use pitstop_domain::base::text::prefixed;
+use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,15 +1,15 @@
 //! The backends and settings that the engine runs with.
 
-use crate::setup::probe::ProbeRunner;
-use crate::setup::reservations::Reservations;
-use crate::setup::runner_identity::RunnerIdentity;
-use crate::setup::service::ServiceOptions;
+use super::probe::ProbeRunner;
+use super::reservations::Reservations;
+use super::runner_identity::RunnerIdentity;
+use super::service::ServiceOptions;
 use pitstop_backend::local::{LocalCommand, Subject};
 use pitstop_backend::store::{Recipient, Upload};
 use pitstop_backend::{Cluster, Etcd, Hosts};
-use pitstop_domain::checklist::ComponentSpec;
-use pitstop_domain::config::ConfirmMode;
-use pitstop_domain::window::Windows;
+use pitstop_domain::health::checklist::ComponentSpec;
+use pitstop_domain::run::config::ConfirmMode;
+use pitstop_domain::run::window::Windows;
 use pitstop_domain::{Attendance, NodeName, Permit, Plan, StepKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -7,12 +7,14 @@
 //! intentional cordons, its own lock, PDBs and the age of backups.
 
 use super::gates::summarize_passed;
-use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
-use crate::check::gate::{GatePhase, describe_gates, evaluate_checks, failed_gates, gate_names};
+use crate::check::gate::{
+    CheckPurpose, DetailCache, GateInput, GatePhase, describe_gates, evaluate_checks, failed_gates,
+    gate_names,
+};
 use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Baseline, Failure, FailureKind, Gate, GateId, NodeName, Outcome, Step, StepKind, cmd};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -12,15 +12,15 @@ use crate::setup::settings::{Backends, Timing};
 use crate::setup::text::join;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
-use pitstop_backend::local;
-use pitstop_backend::local::LocalCommand;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::roll::RollPosition;
-use pitstop_domain::rolling_update::NodeIdentity;
-use pitstop_domain::secret::redact;
-use pitstop_domain::time::format_duration;
+use pitstop_backend::local::{self, LocalCommand};
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::shell;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::observe::watched_update::NodeIdentity;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::roll::RollPosition;
 use pitstop_domain::{
-    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollAction, Step, StepKind, shell,
+    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollAction, Step, StepKind,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;

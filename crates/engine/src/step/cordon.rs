@@ -1,11 +1,11 @@
 //! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
+use super::own_node;
 use crate::context::{StepContext, StepResult};
-use crate::step::own_node;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::node::CordonNote;
-use pitstop_domain::node::annotation::AUTOSCALER_GUARDS;
+use pitstop_domain::cluster::node::CordonNote;
+use pitstop_domain::cluster::node::annotation::AUTOSCALER_GUARDS;
 use pitstop_domain::{
     Caveat, Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RollView, RunId, Step, StepKind,
     cmd,
@@ -163,7 +163,7 @@ async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow
         holder: ctx.settings().holder.clone(),
         since: Some(now()),
         reason: Some(CordonNote::format_reason(
-            ctx.shared.plan.kind,
+            ctx.shared.plan.kind.rules().name,
             ctx.shared.plan.drain.reason.as_deref(),
         )),
         prior_cordoned: Some(false),

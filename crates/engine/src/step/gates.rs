@@ -1,15 +1,16 @@
 //! Helpers shared by the steps that run safety checks.
 
 use crate::check::checklist;
-use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
-use crate::check::gate::{failed_gates, is_misconfigured, needs_intervention};
+use crate::check::gate::{
+    CheckPurpose, DetailCache, GateInput, failed_gates, is_misconfigured, needs_intervention,
+};
 use crate::check::step_checks::{StepChecks, before_change};
 use crate::context::StepContext;
 use crate::setup::text::join;
 use pitstop_backend::clock::now;
-use pitstop_domain::checklist::{regressions, summary};
-use pitstop_domain::etcd::space::nospace_alarm;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::health::checklist::{regressions, summary};
+use pitstop_domain::health::gate::nospace_alarm;
 use pitstop_domain::{Failure, FailureKind, Gate, NodeName, Offender, RunChange, Stamp, StepKind, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;

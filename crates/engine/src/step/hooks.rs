@@ -3,12 +3,11 @@
 use super::patch::run_logged;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
-use crate::setup::service::CommandSpec;
-use crate::setup::service::ServiceOptions;
-use crate::setup::service::format_command_line;
+use crate::setup::service::{CommandSpec, ServiceOptions, format_command_line};
 use futures::FutureExt;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::{Change, Failure, NodeName, Outcome, Plan, Step, StepKind, shell};
+use pitstop_domain::base::shell;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
+use pitstop_domain::{Change, Failure, NodeName, Outcome, Plan, Step, StepKind};
 
 /// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.
 pub(crate) fn insert_hooks(mut plan: Plan, input: &PlanInput) -> Plan {

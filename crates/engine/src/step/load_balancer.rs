@@ -5,9 +5,9 @@
 use crate::context::StepContext;
 use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
-use pitstop_domain::node::load_balancer::{BalancedService, EXCLUDE_LABEL, Exclusion, exclusion};
-use pitstop_domain::text::{abbreviate, pluralize};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{abbreviate, pluralize};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::node::load_balancer::{BalancedService, EXCLUDE_LABEL, Exclusion, exclusion};
 use pitstop_domain::{
     Change, Failure, FailureKind, Kind, NodeName, NodeRow, Plan, Progress, RollAction, Stamp, cmd,
 };

@@ -7,8 +7,8 @@ use crate::store::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, wat
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{HeldLease, LeaseClaim, LeaseError};
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, NodeName, Outcome, Step, StepKind, cmd};
 use std::sync::Arc;
 

@@ -7,11 +7,10 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
-use pitstop_domain::node::platform::Platform;
-use pitstop_domain::startup::{NodeReports, StartupChain};
-use pitstop_domain::text::prefixed;
-use pitstop_domain::text::short_boot_id;
-use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::base::text::{prefixed, short_boot_id};
+use pitstop_domain::base::time::{format_duration, format_timer};
+use pitstop_domain::cluster::node::platform::Platform;
+use pitstop_domain::health::startup::{NodeReports, StartupChain};
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Progress, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::setup::settings::Settings;
 use crate::setup::text::join;
 use crate::store::journal;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::placement::SchedulingModel;
+use pitstop_domain::forecast::placement::SchedulingModel;
 use pitstop_domain::{
     ClusterState, Delta, Failure, Kind, Observation, PodRow, RollAction, RollNode, RunView,
 };

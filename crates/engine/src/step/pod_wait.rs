@@ -6,10 +6,10 @@ use crate::check::forecast::forecast;
 use crate::context::{StepContext, StepResult};
 use crate::setup::text::join;
 use pitstop_backend::clock::now;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::pod_wait::PodWait;
-use pitstop_domain::text::{abbreviate, pluralize, prefixed};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{abbreviate, pluralize, prefixed};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::forecast::pod_wait::PodWait;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{
     DrainOptions, Failure, FailureKind, GateId, NodeName, Outcome, PodKey, PodRow, Progress, Stamp, Step,
     StepKind, cmd,

@@ -1,14 +1,13 @@
 //! Powers a machine off or power-cycles it through its BMC.
 
 use super::clearance::{self, Checked, Disruption};
-use crate::context::BeforeSend;
-use crate::context::{StepContext, StepResult};
+use crate::context::{BeforeSend, StepContext, StepResult};
 use crate::setup::service::{ServiceOptions, missing_program_error};
 use pitstop_backend::clock::now;
 use pitstop_backend::power::{PasswordSource, Protocol};
 use pitstop_backend::{Bmc, Clearance, Error};
-use pitstop_domain::power::PowerState;
-use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::base::time::{format_duration, format_timer};
+use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind, cmd};
 use std::time::Duration;
 
@@ -136,7 +135,11 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
             let message = format!("{node} did not power on within {timeout} of the power cycle");
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
         }
-        ctx.progress(pitstop_domain::run::Progress { text, deadline: Some(deadline), ..Default::default() });
+        ctx.progress(pitstop_domain::run::progress::Progress {
+            text,
+            deadline: Some(deadline),
+            ..Default::default()
+        });
         ctx.sleep_poll_interval().await;
     }
     Ok(Outcome::Done(format!(

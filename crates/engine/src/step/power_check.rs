@@ -4,7 +4,7 @@ use crate::context::StepContext;
 use crate::setup::backoff::backoff_delay;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{
     ClusterState, Failure, FailureKind, GuardInput, NodeName, NodeRow, PermitPurpose, Request, Stamp,
 };

@@ -1,12 +1,14 @@
 //! The step that forecasts a drain before anything is changed.
 
-use crate::check::forecast::DrainForecast;
-use crate::check::forecast::{describe_pod, forecast_inspecting, format_pod_line, summarize_pods};
+use crate::check::forecast::{
+    DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
+};
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::forecast::{Hazard, findings};
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::run::PodForecast;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::inspection::Hazard;
+use pitstop_domain::health::drain_findings::findings;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::progress::PodForecast;
 use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
     Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
@@ -148,7 +150,7 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
         parts.extend(
             advice.or_else(|| Some(format!("for remedies, run {}", cmd!("pitstop plan resolve {}", first?)))),
         );
-        parts.extend(pitstop_domain::forecast::DrainBlock::lines(blocks));
+        parts.extend(pitstop_domain::forecast::drain::DrainBlock::lines(blocks));
     }
     let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));
     parts.extend(waiting.map(format_pod_line));

@@ -2,14 +2,15 @@
 
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
 use crate::check::checklist;
-use crate::check::gate::{DetailCache, GateInput};
-use crate::check::gate::{GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems};
+use crate::check::gate::{
+    DetailCache, GateInput, GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems,
+};
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::store::checkpoint::{LostNode, MemberBefore};
-use pitstop_domain::checklist::summary;
-use pitstop_domain::finding::collect_findings;
-use pitstop_domain::node::baseline::NodeBaseline;
+use pitstop_domain::cluster::node::baseline::NodeBaseline;
+use pitstop_domain::health::checklist::summary;
+use pitstop_domain::health::finding::collect_findings;
 use pitstop_domain::{
     EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, StepView, cmd,
 };

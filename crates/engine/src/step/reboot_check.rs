@@ -6,8 +6,8 @@ use super::reboot::last_known_node;
 use crate::context::StepContext;
 use crate::setup::service::RebootMethod;
 use pitstop_backend::clock::now;
-use pitstop_domain::text::short_boot_id;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::short_boot_id;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, cmd};
 
 /// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or `None` if

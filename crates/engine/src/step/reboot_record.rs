@@ -2,7 +2,7 @@
 //! changes, this record is all that tells another run that the node is about to go down.
 
 use crate::context::StepContext;
-use pitstop_domain::node::annotation::REBOOT_REQUESTED;
+use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{Change, Failure, FailureKind, NodeRow, cmd};
 use std::time::Duration;
 

@@ -3,10 +3,11 @@
 use super::volumes::AttachedVolumes;
 use crate::check::attachments::describe;
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::selector;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{
     Failure, GateId, NodeName, Outcome, PodKey, PodRow, Progress, RollAction, SkipReason, Step, StepKind,
-    StepState, StepView, Upgrade, cmd, selector,
+    StepState, StepView, Upgrade, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

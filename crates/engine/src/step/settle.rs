@@ -1,12 +1,11 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
 use super::gates::{concurrent_nodes, evaluate_checks, recount_components, report_failing, summarize_passed};
-use crate::check::gate::{CheckPurpose, DetailCache};
-use crate::check::gate::{describe_gates, failed_gates, fails_elsewhere};
+use crate::check::gate::{CheckPurpose, DetailCache, describe_gates, failed_gates, fails_elsewhere};
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{GateId, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

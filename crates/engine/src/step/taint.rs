@@ -3,9 +3,9 @@
 
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
-use pitstop_domain::change::SCHEDULED_TAINT;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::temporary_change::SCHEDULED_TAINT;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{
     Change, Failure, FailureKind, NodeName, Outcome, RunView, Step, StepKind, StepState, StepView,
     TemporaryChange, cmd,

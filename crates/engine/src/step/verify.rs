@@ -6,12 +6,13 @@ use super::gates::{
     summarize_passed,
 };
 use super::return_evidence::ReturnEvidence;
-use crate::check::gate::{CheckPurpose, DetailCache, GateInput};
-use crate::check::gate::{GatePhase, detect_data_loss, failed_gates, gate_names};
+use crate::check::gate::{
+    CheckPurpose, DetailCache, GateInput, GatePhase, detect_data_loss, failed_gates, gate_names,
+};
 use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, Step, StepKind, cmd};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use crate::check::attachments::describe;
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::Attachment;
-use pitstop_domain::text::{abbreviate, pluralize};
+use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodRow, Progress};
 use std::collections::BTreeSet;
 use std::time::Duration;

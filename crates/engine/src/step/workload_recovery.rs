@@ -8,10 +8,10 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::text::join;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
-use pitstop_domain::apps::{
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
 };
-use pitstop_domain::text::pluralize;
 use pitstop_domain::{
     Failure, Gate, GateId, Kind, NodeName, Offender, Outcome, PodRow, Progress, SkipReason, Step, StepKind,
     StepState, StepView, Text, Verdict, cmd,

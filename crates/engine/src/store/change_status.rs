@@ -1,12 +1,12 @@
 //! Compares the leftover changes in a run's journal with the current state of the cluster, without changing anything.
 
-use crate::store::journal::Record;
+use super::journal::Record;
 use futures::future::join_all;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::change::SCHEDULED_TAINT;
-use pitstop_domain::leftover::ObjectReading;
-use pitstop_domain::node::condition::NodeCondition;
+use pitstop_domain::cluster::node::condition::NodeCondition;
+use pitstop_domain::cluster::temporary_change::SCHEDULED_TAINT;
+use pitstop_domain::run::leftover::ObjectReading;
 use pitstop_domain::{
     Change, FailureKind, Leftover, LeftoverChange, LeftoverState, NodeName, NodeRow, RunId, RunView,
     TemporaryChange,

@@ -1,12 +1,12 @@
 //! State that a run carries from one step to the next. Every update is written to the journal.
 
-use crate::store::journal::LARGE_RUN;
-use pitstop_domain::apps::AppBefore;
-use pitstop_domain::block_log::BlockLog;
-use pitstop_domain::change::RecordedChanges;
-use pitstop_domain::impact::Impact;
-use pitstop_domain::node::baseline::NodeBaseline;
-use pitstop_domain::state_diff::StateSnapshot;
+use super::journal::LARGE_RUN;
+use pitstop_domain::cluster::apps::AppBefore;
+use pitstop_domain::cluster::node::baseline::NodeBaseline;
+use pitstop_domain::observe::block_log::BlockLog;
+use pitstop_domain::observe::impact::Impact;
+use pitstop_domain::run::change::RecordedChanges;
+use pitstop_domain::run::state_diff::StateSnapshot;
 use pitstop_domain::{
     Baseline, Change, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange,
 };
@@ -105,7 +105,7 @@ pub struct Checkpoint {
     pub returned: Option<Stamp>,
     /// When the containers on the node started, as read before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub containers_before: Option<pitstop_domain::boot::ContainerStarts>,
+    pub containers_before: Option<pitstop_domain::cluster::boot::ContainerStarts>,
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,

@@ -3,16 +3,14 @@
 //! The copy is written after each step and before anything irreversible. If it cannot be written, the run continues and
 //! warns once that it can only be resumed on this machine. Only a run in a Job depends on the copy.
 
+use super::journal::{self, Allowance, JournalCopy, JournalPacker, MAX_COPY_MEMORY, Record, directory};
+use super::lock::{LeaseRenewer, taken_over_failure};
 use crate::setup::settings::Backends;
-use crate::store::journal::{
-    self, Allowance, JournalCopy, JournalPacker, MAX_COPY_MEMORY, Record, directory,
-};
-use crate::store::lock::{LeaseRenewer, taken_over_failure};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::resume::resume_blocker;
-use pitstop_domain::text::{abbreviate, sanitize};
+use pitstop_domain::base::text::{abbreviate, sanitize};
+use pitstop_domain::run::resume::resume_blocker;
 use pitstop_domain::{Failure, FailureKind, Permit, RunId, RunState};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

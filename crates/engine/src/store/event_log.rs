@@ -1,9 +1,9 @@
 //! Publishes a run's events to its journal, its own view and its listener.
 
-use crate::store::journal::{Journal, JournalLine};
+use super::journal::{Journal, JournalLine};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::run::note::NoteTopic;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{
     Failure, OpId, Progress, RollView, RunChange, RunEvent, RunId, RunView, StepKind, StepView,
 };

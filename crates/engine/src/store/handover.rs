@@ -1,12 +1,12 @@
 //! Stops a run after its current step, and confirms that another machine can resume it.
 
+use super::copier::Copier;
+use super::journal::Record;
+use super::lock::{refusal_to_error, watch_duration};
+use super::remote_runs::{self, is_held};
 use crate::setup::settings::Backends;
-use crate::store::copier::Copier;
-use crate::store::journal::Record;
-use crate::store::lock::{refusal_to_error, watch_duration};
-use crate::store::remote_runs::{self, is_held};
-use pitstop_domain::resume::resume_blocker;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::resume::resume_blocker;
 use pitstop_domain::{Failure, FailureKind, LeaseRow, Permit};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

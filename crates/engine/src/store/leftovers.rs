@@ -1,11 +1,11 @@
 //! Checks what an earlier run left behind against both the Kubernetes API and etcd.
 
+use super::change_status;
+use super::journal::Record;
 use crate::setup::locate::locate_etcd;
 use crate::setup::settings::Backends;
-use crate::store::change_status;
-use crate::store::journal::Record;
 use futures::FutureExt as _;
-use pitstop_domain::undo::defrag::disarm;
+use pitstop_domain::run::undo::defrag::disarm;
 use pitstop_domain::{EtcdView, Failure, LeftoverChange, LeftoverState, cmd};
 use std::time::Duration;
 

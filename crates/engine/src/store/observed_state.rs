@@ -1,10 +1,10 @@
 //! Captures the state of nodes, so that it can be compared before and after a run.
 
+use super::journal::LARGE_RUN;
 use crate::setup::settings::Backends;
-use crate::store::journal::LARGE_RUN;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::state_diff::{LockSnapshot, NodeSnapshot, StateSnapshot};
+use pitstop_domain::run::state_diff::{LockSnapshot, NodeSnapshot, StateSnapshot};
 use pitstop_domain::{FailureKind, NodeName, NodeRow};
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Estimates the duration of a planned outage from earlier reboots.
 
+use super::journal;
 use crate::setup::settings::Settings;
-use crate::store::journal;
-use pitstop_domain::guard::OUTAGE_IMPACT;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::guard::OUTAGE_IMPACT;
 use pitstop_domain::{Kind, NodeName, RunView, StepKind, StepState, StepView};
 use std::time::Duration;
 

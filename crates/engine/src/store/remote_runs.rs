@@ -1,15 +1,15 @@
 //! Reads runs from other machines, using the journal copies stored in the cluster next to the maintenance lock.
 
+use super::change_status::is_same_cluster;
+use super::copier::{decode_copies, decode_copy, entry_name};
+use super::journal::Record;
+use super::lock::{watch_duration, watch_idle};
 use crate::setup::settings::Backends;
-use crate::store::change_status::is_same_cluster;
-use crate::store::copier::{decode_copies, decode_copy, entry_name};
-use crate::store::journal::Record;
-use crate::store::lock::{watch_duration, watch_idle};
 use futures::TryFutureExt as _;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JournalCopies;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LeaseRow, RunId, RunState};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Stores simulation results, so that a real run can be compared with the last simulation of the same operation on the
 //! same nodes.
 
-use crate::store::journal::{self, Record};
+use super::journal::{self, Record};
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
-use pitstop_domain::upgrade::PastUpgrade;
+use pitstop_domain::health::upgrade::PastUpgrade;
 use pitstop_domain::{Kind, NodeName, Plan, Rehearsal, RollAction, RunState, StepKind, StepState, StepView};
 use sha2::{Digest, Sha256};
 use std::fs;

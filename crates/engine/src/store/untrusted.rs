@@ -4,7 +4,7 @@
 //! therefore [measured](Footprint::of) before anything is built from it. Its text is sanitized after it has been parsed,
 //! so that no spelling of the input can bypass that step.
 
-use pitstop_domain::text::{format_bytes, sanitize};
+use pitstop_domain::base::text::{format_bytes, sanitize};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::Range;

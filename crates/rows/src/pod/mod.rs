@@ -1,16 +1,16 @@
 //! Converts Pods to rows.
 
-use super::page::{ParsedPage, parse_page};
-use super::pod_markers::{PodAnnotations, describe_readiness_gates};
-use super::quantity::{Quantities, max_amounts, parse_amounts};
-use super::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
-use super::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
-use crate::domain::ids::{PodKey, Text};
-use crate::domain::placement::{ResourceAmounts, SchedulingRules};
-use crate::domain::pod::{Owner, PodPhase, PodRow, PodSpecRow, READINESS_GATES_NOT_READY};
-use crate::domain::shared::Shared;
-use crate::domain::time::Stamp;
-use crate::domain::{Labels, Table};
+use crate::page::{ParsedPage, parse_page};
+use crate::pod_markers::{PodAnnotations, describe_readiness_gates};
+use crate::quantity::{Quantities, max_amounts, parse_amounts};
+use crate::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
+use crate::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
+use pitstop_domain::base::ids::{PodKey, Text};
+use pitstop_domain::base::shared::Shared;
+use pitstop_domain::base::time::Stamp;
+use pitstop_domain::cluster::pod::{Owner, PodPhase, PodRow, PodSpecRow, READINESS_GATES_NOT_READY};
+use pitstop_domain::cluster::scheduling::{ResourceAmounts, SchedulingRules};
+use pitstop_domain::{Labels, Table};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

@@ -1,10 +1,9 @@
 //! Compares the summary of a report with what happened in the cluster. It reads the summary's words, as a ticket's reader does.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
 use super::Violation;
 use crate::history::{Entry, Fact, Goal, Write};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The history is sampled once a second, and a controller reports its pods a moment late.
 const TOLERANCE: Duration = Duration::from_secs(4);
@@ -147,6 +146,6 @@ impl Happened {
 /// Parses `Deployment shop/web was down for 12s`.
 fn parse_outage(text: &str) -> Option<(&str, Duration)> {
     let (name, rest) = text.strip_prefix("Deployment ")?.split_once(" was down for ")?;
-    let duration = pitstop::domain::time::parse_duration(rest.split([' ', ',']).next()?).ok()?;
+    let duration = pitstop::domain::base::time::parse_duration(rest.split([' ', ',']).next()?).ok()?;
     Some((name.split_once('/')?.1, duration))
 }

@@ -6,10 +6,11 @@ use crate::commands::headless::signals::Signals;
 use crate::commands::headless::summary::name_nodes;
 use crate::commands::headless::takeover::print_recovery_hint;
 use crate::commands::headless::{Exit, Format, is_stdout_closed, print_line, print_notice, status};
-use crate::domain::run::phase::describe_activity;
 use crate::domain::run::policy::effect;
-use crate::domain::run::text::step_name;
-use crate::domain::run::{Contact, Departure};
+use crate::domain::run::progress::phase::describe_activity;
+use crate::domain::run::progress::text::step_name;
+use crate::domain::run::remote::Contact;
+use crate::domain::run::result::Departure;
 use crate::domain::{
     Attendance, Failure, FailureKind, OpId, Outcome, RunChange, RunCommand, RunEvent, RunId, RunResult,
     RunState, RunView, StepState,
@@ -67,11 +68,11 @@ pub fn describe_state(view: &RunView) -> String {
         (RunState::Running, ..) => {
             let running = step.filter(|step| matches!(step.state, StepState::Running(_)));
             let activity = paced.cloned().or_else(|| running.map(|step| describe_activity(&step.step)));
-            format!("running{}", crate::domain::text::prefixed(": ", activity))
+            format!("running{}", crate::domain::base::text::prefixed(": ", activity))
         }
         (state, ..) => {
             let reason = run.held.as_ref().or(view.held.as_ref()).or(paced);
-            format!("{}{place}{}", state.label(), crate::domain::text::prefixed(": ", reason))
+            format!("{}{place}{}", state.label(), crate::domain::base::text::prefixed(": ", reason))
         }
     }
 }

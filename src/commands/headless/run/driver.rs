@@ -4,14 +4,13 @@ use super::RunOptions;
 use super::output::RunOutput;
 use crate::commands::headless::notifications::RunNotifier;
 use crate::commands::headless::prompt::{self, LinePrompt};
-use crate::commands::headless::status;
 use crate::commands::headless::takeover::print_recovery_hint;
 use crate::commands::headless::text::describe_step;
-use crate::commands::headless::{Exit, is_stdout_closed, print_notice, stdout_error};
-use crate::domain::gate::explain_hint;
-use crate::domain::run::prompt::ActionPrompt;
-use crate::domain::run::text::step_name;
-use crate::domain::undo::{descriptions, unfinished_run_leftovers};
+use crate::commands::headless::{Exit, is_stdout_closed, print_notice, status, stdout_error};
+use crate::domain::health::gate::explain_hint;
+use crate::domain::run::progress::prompt::ActionPrompt;
+use crate::domain::run::progress::text::step_name;
+use crate::domain::run::undo::{descriptions, unfinished_run_leftovers};
 use crate::domain::{
     Attendance, Failure, HoldReason, Kind, NodeName, Outcome, RunCommand, RunEvent, RunState, RunView,
     Severity, Step, StepKind, StepState,

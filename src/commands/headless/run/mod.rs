@@ -13,14 +13,13 @@ use super::summary::Summary;
 use super::{Exit, Format, plan};
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
-use crate::domain::gate::explain_hint;
+use crate::domain::health::gate::explain_hint;
 use crate::domain::{
     ConfirmLevel, Confirmation, Failure, FailureKind, Kind, NodeRow, Permit, PermitPurpose, Policy, Request,
 };
-use crate::engine::node_cache;
 use crate::engine::plan::select::prepare_selected;
 use crate::engine::session::{self, Admitted, Launch, Proposal};
-use crate::engine::{Backends, Caller, Prepared, Run};
+use crate::engine::{Backends, Caller, Prepared, Run, node_cache};
 use driver::RunFollower;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;

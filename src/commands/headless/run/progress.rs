@@ -1,8 +1,8 @@
 //! Describes the actions that are in progress.
 
 use crate::commands::headless::status::{Line, Mark};
-use crate::domain::run::phase::{RunPhase, describe_activity, group_steps};
-use crate::domain::run::text::step_name;
+use crate::domain::run::progress::phase::{RunPhase, describe_activity, group_steps};
+use crate::domain::run::progress::text::step_name;
 use crate::domain::{RunView, Stamp, StepKind, StepState, StepView};
 use std::time::Duration;
 

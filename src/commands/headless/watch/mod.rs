@@ -23,20 +23,19 @@ use super::{Exit, Format, is_stdout_closed, print_json, print_line, print_notice
 use crate::backend::Cluster;
 use crate::backend::clock::now;
 use crate::backend::kube::observe;
-use crate::domain::checklist::{self, ComponentSpec};
-use crate::domain::probe::suggest_longer_interval;
-use crate::domain::rolling_update::{
+use crate::domain::base::time::format_duration;
+use crate::domain::cluster::workload_rollout::Rollouts;
+use crate::domain::health::checklist::{self, ComponentSpec};
+use crate::domain::health::probe::suggest_longer_interval;
+use crate::domain::observe::watched_update::{
     ExpectedBlock, NodePhase, RollingReport, RollingStatus, TimelineEntry, TimelineEvent, WatchArgs,
     format_hour_minute,
 };
-use crate::domain::rollout::Rollouts;
-use crate::domain::time::format_duration;
 use crate::domain::{
     Actor, ClusterState, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, RollPace,
     RollStage, RollingUpdate, Stamp, TableKind,
 };
-use crate::engine::Backends;
-use crate::engine::rolling_updates;
+use crate::engine::{Backends, rolling_updates};
 use probes::Probes;
 use serde::Serialize;
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use super::WatchLine;
 use crate::commands::headless::probe_output::ProbeFormatter;
 use crate::commands::headless::text::format_time;
 use crate::commands::headless::{Format, print_json, print_line};
-use crate::domain::run::text;
+use crate::domain::run::progress::text;
 use crate::domain::{Failure, FailureKind, ProbeReading, ReportTrigger, Stamp};
 use crate::engine::probe::{Baselines, ProbeGuard, ProbeRunner};
 use serde::Serialize;

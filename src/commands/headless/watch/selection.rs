@@ -1,6 +1,6 @@
 //! The `--selector` of `pitstop watch`.
 
-use crate::domain::selector::{self, Selector};
+use crate::domain::base::selector::{self, Selector};
 use crate::domain::{Failure, FailureKind, NodeRow, Table};
 
 /// The nodes that the user chose to watch.

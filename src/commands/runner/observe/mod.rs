@@ -18,7 +18,7 @@ use crate::cli::GlobalFlags;
 use crate::commands::headless::timeline::TimelineFormatter;
 use crate::commands::headless::{Exit, print_error_json, print_json};
 use crate::config::NotifyConfig;
-use crate::domain::secret::redact;
+use crate::domain::base::secret::redact;
 use crate::domain::{Failure, RunEvent, RunId};
 use crate::setup::Environment;
 use notices::Notices;

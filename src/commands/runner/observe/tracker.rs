@@ -1,8 +1,8 @@
 //! Derives from a run's events where it stands, when it last progressed and whether it needs attention.
 
-use crate::domain::roll::Brake;
-use crate::domain::run::{EvictionStatus, PodProgress};
-use crate::domain::text::prefixed;
+use crate::domain::base::text::prefixed;
+use crate::domain::run::progress::{EvictionStatus, PodProgress};
+use crate::domain::run::roll::Brake;
 use crate::domain::{Kind, Outcome, PodKey, RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepState};
 use std::time::Duration;
 

@@ -10,9 +10,9 @@ use pitstop::backend::notifier::Notifier;
 use pitstop::commands::headless::run::RunOptions;
 use pitstop::commands::headless::status::Painter;
 use pitstop::commands::headless::{Exit, Format, pause};
-use pitstop::domain::guard::grant_control;
-use pitstop::domain::roll::Brake;
-use pitstop::domain::run::{Contact, RunPosition};
+use pitstop::domain::run::guard::grant_control;
+use pitstop::domain::run::remote::{Contact, RunPosition};
+use pitstop::domain::run::roll::Brake;
 use pitstop::domain::{
     Confirmation, Failure, Kind, OpId, Policy, Request, RunChange, RunCommand, RunEvent, RunId, RunState,
     RunView, StepKind,

@@ -2,8 +2,8 @@
 
 use crate::host::split_address;
 use crate::{Error, Result};
-use pitstop_domain::etcd::Alarm;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::etcd::Alarm;
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, MemberHealth, MemberRow, MemberStatus, NodeName, NodeRow, Stamp,
 };

@@ -47,7 +47,7 @@ pub(in super::super) fn row(name: &str, address: &str) -> NodeRow {
         uid: name.into(),
         roles: vec!["control-plane".into()],
         address: Some(address.into()),
-        ..pitstop_domain::node::sample()
+        ..pitstop_domain::cluster::node::sample()
     }
 }
 

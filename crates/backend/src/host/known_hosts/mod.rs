@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use pitstop_domain::text::matches_glob;
+use pitstop_domain::base::text::matches_glob;
 use std::path::{Path, PathBuf};
 
 /// The location of an entry in a known hosts file.

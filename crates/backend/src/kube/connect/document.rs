@@ -3,8 +3,8 @@
 
 use super::token_store::{KUBECONFIG_PATH_KEY, USER_NAME_KEY};
 use crate::input_file;
-use ::kube::config::{Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext};
-use pitstop_domain::decode::{decode, diagnose_paste_artifact};
+use kube::config::{Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext};
+use pitstop_domain::base::decode::{decode, diagnose_paste_artifact};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use serde_saphyr::DuplicateKeyPolicy;

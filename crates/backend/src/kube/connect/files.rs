@@ -3,8 +3,8 @@
 use super::{OP, document};
 use crate::kube::KubeOptions;
 use crate::{Error, Result};
-use ::kube::config::{AuthInfo, Cluster, Kubeconfig};
-use pitstop_domain::typo::did_you_mean;
+use kube::config::{AuthInfo, Cluster, Kubeconfig};
+use pitstop_domain::base::typo::did_you_mean;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! Tracks logins in progress, so that request timeouts pause for them and the front end can show them.
 
 use parking_lot::Mutex;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};

@@ -8,15 +8,14 @@
 
 use super::login::{self, LoginEvent};
 use super::oidc;
-use crate::process;
-use crate::{Error, Result};
-use ::kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
+use crate::{Error, Result, process};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use parking_lot::Mutex;
 use pitstop_domain::FailureKind;
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;

@@ -5,9 +5,9 @@
 use super::files::{self, KubeconfigSource};
 use crate::kube::KubeOptions;
 use crate::state_file::{create_private_dir, write_atomic};
-use ::kube::config::Kubeconfig;
+use kube::config::Kubeconfig;
 use parking_lot::Mutex;
-use pitstop_domain::command::CommandTarget;
+use pitstop_domain::base::command::CommandTarget;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::hash::{DefaultHasher, Hash, Hasher};

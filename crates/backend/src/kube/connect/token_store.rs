@@ -5,7 +5,7 @@
 
 use super::document;
 use super::oidc::{OidcSettings, setting};
-use pitstop_domain::decode::decode;
+use pitstop_domain::base::decode::decode;
 use regex::{Captures, Regex};
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;

@@ -5,8 +5,8 @@ use super::request::{ApiRequest, core_path};
 use super::shapes::{ConfigMapWire, KubeObject, PodObject};
 use crate::Result;
 use pitstop_domain::NodeName;
-use pitstop_domain::etcd::discovery::ControlPod;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::etcd::discovery::ControlPod;
 use std::collections::BTreeMap;
 
 /// The namespaces and label selectors of control-plane pods.

@@ -3,8 +3,8 @@
 use super::*;
 use crate::kube::shapes::Items;
 use pitstop_domain::NodeRow;
-use pitstop_domain::etcd::discovery::{Discovery, EtcdLocation, discover};
-use pitstop_domain::node::sample;
+use pitstop_domain::cluster::etcd::discovery::{Discovery, EtcdLocation, discover};
+use pitstop_domain::cluster::node::sample;
 use serde_json::{Value, json};
 
 fn parse_pods(items: Value) -> Vec<ControlPod> {

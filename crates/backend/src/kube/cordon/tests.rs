@@ -43,7 +43,7 @@ fn cordon_note() -> CordonNote {
     CordonNote {
         run: Some("reboot-w".into()),
         holder: "ann@desk".into(),
-        since: pitstop_domain::time::Stamp::parse("2026-01-02T03:04:05Z"),
+        since: pitstop_domain::base::time::Stamp::parse("2026-01-02T03:04:05Z"),
         reason: None,
         prior_cordoned: Some(false),
     }

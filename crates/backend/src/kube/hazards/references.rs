@@ -7,7 +7,7 @@ use crate::kube::request::{ApiRequest, path};
 use crate::kube::shapes::KubeObject;
 use futures::FutureExt as _;
 use pitstop_domain::Text;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use super::Inspector;
 use super::references::{ObjectKind, Reference, items, pull_secrets, required_by};
 use crate::Result;
 use crate::kube::request::{core_path, path};
-use pitstop_domain::pod::Owner;
+use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{PodRow, Text};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ impl Inspector<'_> {
         if let Some(template) = current_template(row, &object) {
             let update = object["status"]["updateRevision"]
                 .as_str()
-                .map(|name| (pitstop_domain::text::sanitize(name), partition(&object)));
+                .map(|name| (pitstop_domain::base::text::sanitize(name), partition(&object)));
             return Ok(Some(Template { is_parallel, update, ..Template::new(row, owner, template) }));
         }
         let url = core_path(namespace, &["pods", &row.key.name]);

@@ -10,8 +10,7 @@ use super::rows::{
 };
 use super::watch::{self, ListScope};
 use super::{Cluster, lease, probe};
-use crate::Result;
-use crate::clock;
+use crate::{Result, clock};
 use futures::StreamExt as _;
 use pitstop_domain::{
     Delta, Generation, Level, Liveness, LogLine, NodeName, NodeRow, Observation, Origin, PodRow, Shared,
@@ -317,7 +316,7 @@ impl ObserverState {
             None => return,
         };
         let observed = Some(crate::clock::now());
-        let lock = lock.map(|row| pitstop_domain::lock::LeaseRow { observed, ..row });
+        let lock = lock.map(|row| pitstop_domain::cluster::lock::LeaseRow { observed, ..row });
         self.send(Observation::Lock(lock)).await;
     }
 

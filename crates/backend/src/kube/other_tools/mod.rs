@@ -9,11 +9,10 @@ use super::rows::{Annotations, LeaseWire, nullable, sanitize_owned, time};
 use super::shapes::{Items, KubeObject};
 use super::{Cluster, lease};
 use crate::{Error, Result};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroupList;
-use pitstop_domain::{Actor, Stamp};
-
 use futures::FutureExt as _;
-use pitstop_domain::text::sanitize;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroupList;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::{Actor, Stamp};
 use serde::Deserialize;
 
 /// The namespace of the Leases held by medik8s node maintenance operators.

@@ -65,7 +65,7 @@ async fn reports_active_tools_and_unreadable_groups() {
         fixture(&uri).map_or_else(|| json_response(404, &json!({})), |body| json_response(200, &body))
     });
     let api = Cluster::from_client(::kube::Client::new(router, "default"), "test");
-    let now = pitstop_domain::time::Stamp::parse("2026-01-02T03:10:00Z").unwrap();
+    let now = pitstop_domain::base::time::Stamp::parse("2026-01-02T03:10:00Z").unwrap();
     let results = api.detect_other_tools(now).await;
     let mut active: Vec<(String, String)> = results
         .iter()

@@ -4,11 +4,10 @@
 use super::Cluster;
 use super::request::{ApiRequest, core_path, path};
 use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
-use crate::clock;
 use crate::error::ignore_not_found;
-use crate::{Error, Result};
-use pitstop_domain::change::ObjectKey;
-use pitstop_domain::pod::Owner;
+use crate::{Error, Result, clock};
+use pitstop_domain::cluster::pod::Owner;
+use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, Rollout, Strategy, Workload};
 use pitstop_domain::remedy::managers::{DeployTool, Ownership};
 use pitstop_domain::{Amount, BudgetKey, BudgetRow, BudgetSpec, PodKey, PodRow, Text, UnhealthyPolicy};
@@ -182,7 +181,8 @@ fn parse_workload(
         strategy: parse_strategy(&key.kind, spec),
         rollout: parse_rollout(object),
         has_probe: !containers.is_empty() && containers.iter().all(|item| item["readinessProbe"].is_object()),
-        restarted_at: spec["template"]["metadata"]["annotations"][pitstop_domain::change::RESTARTED_AT]
+        restarted_at: spec["template"]["metadata"]["annotations"]
+            [pitstop_domain::cluster::temporary_change::RESTARTED_AT]
             .as_str()
             .map(str::to_owned),
         key,

@@ -7,7 +7,7 @@ use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
 use super::request::ApiRequest;
 use crate::{Error, Result};
-use pitstop_domain::change::ObjectKey;
+use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::{BudgetSpec, Change, Permit};
 use serde_json::{Value, json};
 
@@ -128,8 +128,7 @@ impl Cluster {
         permit.check(change)?;
         let op = "restart the rollout of";
         let url = builtin_path(op, key, &[])?;
-        let body =
-            json!({"metadata": {"uid": key.uid}, "spec": pitstop_domain::change::restart_patch(stamp)});
+        let body = json!({"metadata": {"uid": key.uid}, "spec": pitstop_domain::cluster::temporary_change::restart_patch(stamp)});
         let request = ApiRequest::merge_patch(op, key, url, &body);
         self.inner.execute(&request).await.map(drop)
     }

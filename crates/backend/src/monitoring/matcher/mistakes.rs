@@ -4,8 +4,8 @@
 //! mistake, and leaves a way to write the rare value that only looks like one.
 
 use super::Term;
-use pitstop_domain::text::is_unprintable;
-use pitstop_domain::typo::closest_matches;
+use pitstop_domain::base::text::is_unprintable;
+use pitstop_domain::base::typo::closest_matches;
 
 /// The labels that nearly every alert has. Their values are single words.
 const COMMON_LABELS: [&str; 2] = ["alertname", "severity"];

@@ -5,8 +5,8 @@
 
 use crate::process::{self, ProcessError};
 use object_store::CredentialProvider;
-use pitstop_domain::secret::redact;
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

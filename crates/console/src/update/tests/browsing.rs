@@ -223,7 +223,7 @@ fn slow_step_shows_warning_and_power_cycle_hint() {
     let mut earlier = model.runs[0].clone();
     earlier.steps[0].state =
         pitstop_domain::StepState::Ended(Outcome::Done(String::new()), Duration::from_secs(30));
-    model.known.history.typical = pitstop_domain::run::TypicalDurations::learn([&earlier]);
+    model.known.history.typical = pitstop_domain::run::progress::TypicalDurations::learn([&earlier]);
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     let warning = |model: &Model| history::slow_step_warning(model, &model.runs[0], &model.runs[0].steps[0]);
     model.now = model.now.plus(Duration::from_secs(80));

@@ -2,7 +2,7 @@
 
 use super::{emit, enter, type_keys, with_run};
 use crate::{Effect, Model};
-use pitstop_domain::run::Contact;
+use pitstop_domain::run::remote::Contact;
 use pitstop_domain::{RunChange, RunCommand, StepKind};
 
 fn with_detached_run() -> Model {

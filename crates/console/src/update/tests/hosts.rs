@@ -3,7 +3,7 @@
 use super::{enter, press, type_keys};
 use crate::update::update;
 use crate::{Code, Dialog, Effect, Key, Model, Msg, samples};
-use pitstop_domain::host::{RebootNeed, RebootRequirement};
+use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::{ConfirmLevel, Failure, FailureKind, SshPrompt, UnknownHost};
 
 fn unknown_host(node: Option<&str>) -> UnknownHost {
@@ -82,7 +82,7 @@ fn does_not_trust_key_that_changed_during_prompt() {
     let generation = model.known.generation;
     let other = UnknownHost { key: "ssh-ed25519 BBBB".into(), ..unknown_host(Some("worker-1")) };
     update(&mut model, Msg::SshPrompts(generation, vec![SshPrompt::HostKey(other)]));
-    let later = pitstop_domain::time::Stamp(model.now.0 + 1000);
+    let later = pitstop_domain::base::time::Stamp(model.now.0 + 1000);
     update(&mut model, Msg::Tick(later));
     assert!(press(&mut model, Key::char('y')).is_empty());
 }
@@ -111,7 +111,7 @@ fn tracks_unreachable_time_per_host() {
     let failure = Failure::new(FailureKind::Unreachable, "connection refused");
     let since = model.now;
     update(&mut model, Msg::HostUnreachable(generation, "cp-1".into(), failure.clone()));
-    update(&mut model, Msg::Tick(pitstop_domain::time::Stamp(since.0 + 60_000)));
+    update(&mut model, Msg::Tick(pitstop_domain::base::time::Stamp(since.0 + 60_000)));
     update(&mut model, Msg::HostUnreachable(generation, "cp-1".into(), failure));
     assert_eq!(model.known.unreachable[&"cp-1".into()].since, since);
     assert!(!model.known.unreachable.contains_key(&"cp-2".into()));

@@ -148,7 +148,7 @@ fn control_plane_reboot_requires_exact_name() {
 fn denies_reboot_that_would_lose_quorum() {
     let mut model = samples::model();
     let mut view = samples::etcd();
-    view.members[1].health = pitstop_domain::etcd::MemberHealth::Unstarted;
+    view.members[1].health = pitstop_domain::cluster::etcd::MemberHealth::Unstarted;
     update(&mut model, Msg::Etcd(Generation(1), view));
     select_node(&mut model, "cp-1");
     type_keys(&mut model, "R");
@@ -360,7 +360,7 @@ fn unreachable_etcd_shows_last_known_quorum() {
     let mut view = samples::etcd();
     for member in &mut view.members {
         let failure = Failure::new(FailureKind::Timeout, "no response");
-        member.health = pitstop_domain::etcd::MemberHealth::Silent(failure);
+        member.health = pitstop_domain::cluster::etcd::MemberHealth::Silent(failure);
     }
     update(&mut model, Msg::Etcd(Generation(1), view));
     model.now = Stamp(NOW.0 + 8_000);
@@ -433,14 +433,16 @@ fn key_from_other_pane_shows_hint() {
 #[test]
 fn drain_prompt_shows_forecast_and_down_nodes() {
     let mut model = with_run(&[StepKind::Predict, StepKind::Drain]);
-    let progress =
-        pitstop_domain::run::Progress { items: vec!["team-a/api: blocked".into()], ..Default::default() };
+    let progress = pitstop_domain::run::progress::Progress {
+        items: vec!["team-a/api: blocked".into()],
+        ..Default::default()
+    };
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     emit(&mut model, RunChange::Progressed { step: 0, progress });
     let outcome = Outcome::Warned("3 move, 1 blocked".into());
     emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5, caveat: None });
     emit(&mut model, RunChange::State { state: RunState::Waiting, automatic: false });
-    let down = NodeRow { readiness: pitstop_domain::node::Readiness::NotReady, ..node("cp-2") };
+    let down = NodeRow { readiness: pitstop_domain::cluster::node::Readiness::NotReady, ..node("cp-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
     type_keys(&mut model, "N");
     let Some(Dialog::Step(question)) = model.dialog() else { panic!("{:?}", model.dialog()) };
@@ -452,7 +454,7 @@ fn drain_prompt_shows_forecast_and_down_nodes() {
 #[test]
 fn control_plane_prompt_shows_down_nodes_and_quorum() {
     let mut model = samples::model();
-    let down = NodeRow { readiness: pitstop_domain::node::Readiness::Unknown, ..node("cp-2") };
+    let down = NodeRow { readiness: pitstop_domain::cluster::node::Readiness::Unknown, ..node("cp-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
     select_node(&mut model, "cp-1");
     type_keys(&mut model, "C");

@@ -7,9 +7,9 @@ use crate::record::Recorder;
 use crate::samples::{self, NOW, node};
 use crate::update::update;
 use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, page, panes};
-use pitstop_domain::detail::{ObjectDetail, ObjectRef};
-use pitstop_domain::placement::ResourceAmounts;
-use pitstop_domain::usage::{NodeUsage, UsageReading};
+use pitstop_domain::cluster::detail::{ObjectDetail, ObjectRef};
+use pitstop_domain::cluster::scheduling::ResourceAmounts;
+use pitstop_domain::cluster::usage::{NodeUsage, UsageReading};
 use pitstop_domain::{
     Delta, Failure, FailureKind, Gate, GateId, Generation, NodeRow, Observation, Offender, Verdict,
 };

@@ -9,7 +9,7 @@ use crate::samples::{self, NOW, pod};
 use crate::tail::{LogUpdate, TailState};
 use crate::update::update;
 use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, Subject};
-use pitstop_domain::detail::{ContainerDetails, PodDetail};
+use pitstop_domain::cluster::detail::{ContainerDetails, PodDetail};
 use pitstop_domain::{Delta, Generation, Observation, PodKey, PodRow};
 
 fn pod_list(model: &Model) -> &PodBrowser {
@@ -82,7 +82,7 @@ fn refreshes_open_pod_details() {
     );
     send_details(&mut model, &key, detail(&["app"]));
     let tick = |model: &mut Model, secs: i64| {
-        update(model, Msg::Tick(pitstop_domain::time::Stamp(model.now.0 + secs * 1000)))
+        update(model, Msg::Tick(pitstop_domain::base::time::Stamp(model.now.0 + secs * 1000)))
     };
     assert!(!tick(&mut model, 1).contains(&Effect::Inspect(key.clone())));
     assert!(tick(&mut model, 6).contains(&Effect::Inspect(key)));
@@ -149,7 +149,7 @@ fn switches_context() {
     model.setup.demo = Some("demo: default".to_owned());
     type_keys(&mut model, ":ctx lab");
     assert!(enter(&mut model).is_empty(), "a rehearsal reaches nothing but its own cluster");
-    let mut model = super::with_run(&[pitstop_domain::plan::StepKind::Drain]);
+    let mut model = super::with_run(&[pitstop_domain::run::plan::StepKind::Drain]);
     model.setup.contexts = vec!["prod-us".to_owned()];
     type_keys(&mut model, ":ctx prod-us");
     assert_eq!(

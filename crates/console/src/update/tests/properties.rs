@@ -124,7 +124,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
     }
 }
 
-fn check_trust(host: &pitstop_domain::host::UnknownHost, key: Key, before: &BeforeKey) {
+fn check_trust(host: &pitstop_domain::cluster::host::UnknownHost, key: Key, before: &BeforeKey) {
     let Some(Dialog::Trust(dialog)) = &before.dialog else { panic!("recorded without a dialog") };
     assert!(before.is_armed && !key.repeat, "confirmed unarmed or by a repeat");
     assert_eq!(&dialog.host, host, "not the host in the dialog");

@@ -8,7 +8,7 @@ use crate::outcome::summarize_run;
 use crate::samples::{self, node, pod};
 use crate::update::update;
 use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane};
-use pitstop_domain::notice::Cause;
+use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
     ConfirmLevel, Delta, Failure, FailureKind, Generation, Kind, NodeRow, Notice, Observation, OpId, Outcome,
     Plan, PodRow, Readiness, RollAction, RunChange, RunState, Stamp, StepKind,

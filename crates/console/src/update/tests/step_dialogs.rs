@@ -7,12 +7,12 @@ use crate::model::{Model, Pane};
 use crate::msg::{Effect, Msg};
 use crate::samples;
 use crate::update::update;
-use pitstop_domain::etcd::MemberHealth;
-use pitstop_domain::failure::{Failure, FailureKind};
-use pitstop_domain::ids::{Generation, OpId};
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::run::{Outcome, RunChange, RunCommand, RunState};
-use pitstop_domain::time::Stamp;
+use pitstop_domain::base::failure::{Failure, FailureKind};
+use pitstop_domain::base::ids::{Generation, OpId};
+use pitstop_domain::base::time::Stamp;
+use pitstop_domain::cluster::etcd::MemberHealth;
+use pitstop_domain::run::plan::StepKind;
+use pitstop_domain::run::progress::{Outcome, RunChange, RunCommand, RunState};
 
 fn after(model: &mut Model, millis: i64, key: char) -> Vec<Effect> {
     let at = Stamp(model.now.0 + millis);

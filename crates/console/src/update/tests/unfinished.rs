@@ -20,10 +20,10 @@ fn with_unfinished_page(change: impl Fn(&mut crate::msg::UnfinishedRun)) -> Mode
 }
 
 fn planned() -> RunChange {
-    let plan = pitstop_domain::plan::Plan::new(
-        pitstop_domain::plan::Kind::Reboot,
+    let plan = pitstop_domain::run::plan::Plan::new(
+        pitstop_domain::run::kinds::Kind::Reboot,
         vec!["worker-1".into()],
-        vec![super::step(pitstop_domain::plan::StepKind::Preflight)],
+        vec![super::step(pitstop_domain::run::plan::StepKind::Preflight)],
     );
     RunChange::Planned { plan }
 }
@@ -48,7 +48,7 @@ fn resume_requires_typed_confirmation() {
     assert!(model.dialogs.is_empty());
     // The new process reports the whole run, so it no longer counts as unfinished.
     let planned = RunEvent { op: OpId(9), run: run.clone(), at: model.now, change: planned() };
-    let view = pitstop_domain::run::RunView::from_first_event(&planned).expect("a plan");
+    let view = pitstop_domain::run::progress::RunView::from_first_event(&planned).expect("a plan");
     let resumed = RunChange::Resumed {
         by: "ann@desk".into(),
         confirmed: "typed".into(),

@@ -12,7 +12,7 @@ use crate::view::table::{self, TableRow};
 use crate::view::text::{saturating_u16, width, wrap};
 use crate::{Cell, Code, Key, Model, MouseTarget, Subject, Tone};
 use pitstop_domain::Level;
-use pitstop_domain::time::format_age;
+use pitstop_domain::base::time::format_age;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -88,7 +88,7 @@ fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) ->
     }
     let blockers = &model.known.history.blockers;
     let (area, bottom) = layout::split_bottom(area, (!blockers.is_empty()).into());
-    let ranking = pitstop_domain::text::join(blockers.iter().map(|total| total.describe()), ", ");
+    let ranking = pitstop_domain::base::text::join(blockers.iter().map(|total| total.describe()), ", ");
     style.draw_line(buf, bottom, style.line(Tone::Warn, format!("Most blocking PDBs: {ranking}")));
     let visible = visible_range(Some(selected), runs.len(), area.height.saturating_sub(1).into());
     let to_row = |index: usize| TableRow {

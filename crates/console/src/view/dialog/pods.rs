@@ -47,7 +47,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
         BrowseScope::Node(node) => format!("{node}: "),
         BrowseScope::Run(op) => match model.run(*op) {
             Some(run) => {
-                format!("{}: evicted pods and replacements: ", pitstop_domain::notice::headline(run))
+                format!("{}: evicted pods and replacements: ", pitstop_domain::run::notice::headline(run))
             }
             None => String::new(),
         },
@@ -55,7 +55,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
         BrowseScope::All => String::new(),
     };
     let number = if browse.keys.len() == browse.all {
-        pitstop_domain::text::pluralize(browse.all, "pod")
+        pitstop_domain::base::text::pluralize(browse.all, "pod")
     } else {
         format!("{} of {} pods", browse.keys.len(), browse.all)
     };

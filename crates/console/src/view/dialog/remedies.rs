@@ -1,17 +1,16 @@
 //! Draws the remedy page, which explains why a PDB blocks and lists the remedies, safest first.
 
 use super::sheet::{Sheet, content_width};
-use crate::dialog::FactTone;
-use crate::dialog::RemedyMenu;
 use crate::dialog::resolve::{risk, shortcut_key};
+use crate::dialog::{FactTone, RemedyMenu};
 use crate::layout::rows;
 use crate::panes::block_reason;
 use crate::view::style::FrameStyle;
 use crate::view::text::{truncate, width, wrap};
 use crate::view::theme::Tone;
 use crate::{Model, MouseTarget, blocks};
+use pitstop_domain::base::time::format_age;
 use pitstop_domain::remedy::{BlockClass, Offer};
-use pitstop_domain::time::format_age;
 use pitstop_domain::{Analysis, Waiting};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -144,7 +143,7 @@ fn remedy_lines<'a>(
         .map(|(index, offer)| remedy_line(style, offer, index == selected, max_width))
         .collect();
     if !folded.is_empty() {
-        let names = pitstop_domain::text::join(folded.iter().map(|offer| offer.remedy), ", ");
+        let names = pitstop_domain::base::text::join(folded.iter().map(|offer| offer.remedy), ", ");
         lines.push(menu_line(style, (' ', "unavailable"), None, &names, false, max_width));
     }
     lines

@@ -3,11 +3,12 @@
 use super::class::{BlockClass, BlockFinding, Waiting};
 use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
 use super::managers::primary_role;
-use crate::forecast::{Health, predict_health};
-use crate::operators::{AllowsEviction, Release, find_budget_manager};
-use crate::text::{abbreviate, join, pluralize};
-use crate::time::format_duration;
-use crate::{Amount, BudgetConstraint, NodeRow, Operator, UnhealthyPolicy};
+use crate::base::text::{abbreviate, join, pluralize};
+use crate::base::time::format_duration;
+use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
+use crate::cluster::node::NodeRow;
+use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
+use crate::forecast::drain::{Health, predict_health};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

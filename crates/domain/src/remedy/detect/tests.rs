@@ -1,8 +1,8 @@
 //! Tests for the detection of each block class.
 
 use super::*;
-use crate::Stamp;
-use crate::pod::Owner;
+use crate::base::time::Stamp;
+use crate::cluster::pod::Owner;
 use crate::remedy::fixtures::{NOW, crash_pod, facts, make_unschedulable, node, recompute_allowed};
 use Amount::{Percent, Pods};
 use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
@@ -205,7 +205,7 @@ fn detects_terminating_pod() {
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("blocked by finalizer example.net/flush"));
     assert_eq!(waiting(&facts, BlockClass::NotTheBudget), Waiting::MayHelp);
     let mut not_ready = node("worker-1", true);
-    not_ready.readiness = crate::node::Readiness::NotReady;
+    not_ready.readiness = crate::cluster::node::Readiness::NotReady;
     facts.nodes.as_mut().unwrap().insert(not_ready);
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("its node worker-1 is not Ready"));
 }
@@ -252,10 +252,10 @@ fn detects_terminating_namespace() {
 fn scheduler_message_omits_preemption() {
     let cause = "Unschedulable: 0/2 nodes are available: 2 Insufficient cpu.";
     let message = format!("{cause} preemption: 0/2 nodes are available: 2 No preemption victims found.");
-    let pod = crate::pod::PodRow {
+    let pod = crate::cluster::pod::PodRow {
         node: None,
         waiting: Some(message),
-        ..crate::pod::sample_of("shop", "web", "web-1")
+        ..crate::cluster::pod::sample_of("shop", "web", "web-1")
     };
     assert_eq!(pod.unschedulable_reason(), Some(cause));
 }

@@ -1,14 +1,14 @@
 //! Remedies that pitstop explains but does not apply, because they need a human decision or credentials that it lacks.
 
 use super::{Condition, Diagnosis, Offer};
-use crate::operators::{AllowsEviction, Release};
-use crate::pod::Owner;
+use crate::base::table::Table;
+use crate::cluster::operators::{AllowsEviction, Release};
+use crate::cluster::pod::{Owner, PodRow};
+use crate::cmd;
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{known_operator, release};
 use crate::remedy::facts::{BudgetFacts, Workload};
-use crate::{PodRow, Table, cmd};
-
 use serde_json::json;
 use std::collections::BTreeMap;
 

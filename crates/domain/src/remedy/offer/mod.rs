@@ -15,8 +15,9 @@ use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, data_risk};
 use super::managers::{DeployTool, Ownership};
 use super::{Remedy, size};
-use crate::text::{abbreviate, join};
-use crate::{BudgetConstraint, PodRow};
+use crate::base::text::{abbreviate, join};
+use crate::cluster::budget::BudgetConstraint;
+use crate::cluster::pod::PodRow;
 use serde::{Deserialize, Serialize};
 
 /// The stored value of `Offer::restores` for a remedy that reverts nothing.
@@ -105,7 +106,7 @@ pub struct Offer {
     pub relaxed: Option<BudgetConstraint>,
     /// The result of playing the remedy's steps, if it moves pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forecast: Option<crate::forecast::RemedyForecast>,
+    pub forecast: Option<crate::forecast::drain::RemedyForecast>,
     /// Whether the remedy must not be repeated for the node's other pods, because one of them would not be replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_single_use: bool,

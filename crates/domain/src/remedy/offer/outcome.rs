@@ -1,10 +1,10 @@
 //! Derives the availability, impact and warnings of a remedy from the forecast of its steps.
 
 use super::{Condition, Diagnosis, Met, Offer};
-use crate::forecast::{ForecastInput, RemedyForecast, RemedyStep, data_warnings, play};
+use crate::base::text::{abbreviate, join};
+use crate::cluster::pod::PodRow;
+use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play};
 use crate::remedy::facts::Fetched;
-use crate::text::{abbreviate, join};
-use crate::{PodRow, Replacement};
 use std::collections::BTreeSet;
 
 const COMPLETES: &str = "the new pods can start";

@@ -1,13 +1,13 @@
 //! Remedies that bypass the PDB by deleting an unready pod, a healthy pod or all remaining pods of a node.
 
 use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk};
-use crate::change::OUT_OF_SERVICE;
+use crate::base::text::pluralize;
+use crate::base::time::format_duration;
+use crate::cluster::node::OUT_OF_SERVICE;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::STARTUP_GRACE;
 use crate::remedy::facts::CoveredPod;
 use crate::remedy::{Remedy, kubectl};
-use crate::text::pluralize;
-use crate::time::format_duration;
 use std::collections::BTreeSet;
 
 fn check_has_controller(pod: &CoveredPod) -> Condition {

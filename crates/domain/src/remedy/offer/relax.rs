@@ -1,11 +1,12 @@
 //! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
 use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk, expected_pods};
-use crate::forecast::RemedyStep;
+use crate::base::text::join;
+use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
+use crate::cluster::temporary_change::BudgetSpec;
+use crate::forecast::drain::RemedyStep;
 use crate::remedy::class::BlockClass;
 use crate::remedy::{Remedy, kubectl, size};
-use crate::text::join;
-use crate::{Amount, BudgetConstraint, BudgetSpec, UnhealthyPolicy};
 use std::collections::BTreeSet;
 
 /// The first Kubernetes minor version that enables `unhealthyPodEvictionPolicy` by default (beta).
@@ -69,7 +70,10 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let target = diagnosis.first_target(true).or_else(|| diagnosis.targets().next());
     let controller =
         Condition::from_fetched("the disruption controller is running", &facts.controller_lease_age, |age| {
-            (age.as_secs() <= 30, format!("its lease was renewed {} ago", crate::time::format_duration(*age)))
+            (
+                age.as_secs() <= 30,
+                format!("its lease was renewed {} ago", crate::base::time::format_duration(*age)),
+            )
         });
 
     let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));

@@ -1,13 +1,13 @@
 //! Remedies that start replacement pods first: scaling up the workload, or restarting its rollout.
 
 use super::{Condition, Diagnosis, Met, Offer, surge_size};
-use crate::Amount;
-use crate::PodRow;
-use crate::forecast::RemedyStep;
+use crate::base::text::pluralize;
+use crate::cluster::budget::Amount;
+use crate::cluster::pod::PodRow;
+use crate::forecast::drain::RemedyStep;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Strategy, Workload};
 use crate::remedy::{Remedy, kubectl};
-use crate::text::pluralize;
 
 /// Offers to scale up, evict the pods and scale back down.
 pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) -> Option<Offer> {

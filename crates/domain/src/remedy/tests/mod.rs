@@ -3,12 +3,11 @@
 mod safety;
 
 use super::facts::Strategy;
-use super::fixtures::analyze;
-use super::fixtures::{autoscaler, crash_pod, facts, key, recompute_allowed};
+use super::fixtures::{analyze, autoscaler, crash_pod, facts, key, recompute_allowed};
 use super::*;
-use crate::budget::Amount::{self, Percent, Pods};
-use crate::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
-use crate::pod::Owner;
+use crate::cluster::budget::Amount::{self, Percent, Pods};
+use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
+use crate::cluster::pod::Owner;
 
 fn remedy_names(facts: &BudgetFacts) -> Vec<&'static str> {
     analyze(facts).offers.iter().map(|offer| offer.remedy.name()).collect()
@@ -341,7 +340,7 @@ fn facts_with_job_pod(has_ended: bool) -> BudgetFacts {
     };
     job.owner = Some(owner.into());
     if has_ended {
-        job.phase = crate::pod::PodPhase::Succeeded;
+        job.phase = crate::cluster::pod::PodPhase::Succeeded;
         facts.finished_pods.push(job.into());
     } else {
         let row = job.into();

@@ -1,16 +1,16 @@
 //! Remedies must not risk data, hide downtime, or touch another user's drain.
 
-use crate::budget::Amount::Pods;
-use crate::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
-use crate::node::CordonNote;
-use crate::pod::sample_of;
+use crate::cluster::budget::Amount::Pods;
+use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
+use crate::cluster::node::{CordonNote, NodeRow};
+use crate::cluster::pod::{PodRow, sample_of};
+use crate::cluster::state::ClusterState;
 use crate::remedy::Remedy;
 use crate::remedy::class::Waiting;
 use crate::remedy::detect::detect;
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::fixtures::{analyze, crash_pod, facts, node};
 use crate::remedy::impact::NodeImpact;
-use crate::{ClusterState, NodeRow, PodRow};
 
 const BYPASSES: [Remedy; 5] = [
     Remedy::AllowUnhealthy,

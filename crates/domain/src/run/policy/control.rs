@@ -1,8 +1,10 @@
 //! The state machine that decides whether the next step of a run starts automatically.
 
 use super::{Attendance, Role, WarningRule, warning_rule};
-use crate::config::ConfirmMode;
-use crate::{Kind, RunView, StepKind};
+use crate::run::config::ConfirmMode;
+use crate::run::kinds::Kind;
+use crate::run::plan::StepKind;
+use crate::run::progress::RunView;
 
 /// How a run advances. [`Control::apply`] makes every transition.
 ///

@@ -1,8 +1,9 @@
 //! Decides what a command will do to a run. The engine acts on the same answer that front ends show.
 
-use crate::run::prompt::ActionPrompt;
-use crate::run::text::step_name;
-use crate::{Brake, RunCommand, RunState, RunView};
+use crate::run::progress::prompt::ActionPrompt;
+use crate::run::progress::text::step_name;
+use crate::run::progress::{RunCommand, RunState, RunView};
+use crate::run::roll::Brake;
 
 /// What a command does to a run in its present state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@
 //! | What does a pod do with the nodes of another Job's run? | [`WrapUp`] |
 //! | What will a command do? | [`effect()`] |
 //!
-//! The exit code follows from [`RunResult`](super::RunResult).
+//! The exit code follows from [`RunResult`](super::result::RunResult).
 
 mod control;
 mod effect;
@@ -26,8 +26,10 @@ pub use nodes::{NodeAction, NodeStop, RollEnding, RollPhase, RollStatus, keeps_g
 pub use stop::{Stop, StopCause};
 pub use wrap_up::WrapUp;
 
-use super::{RunState, RunView, StepView};
-use crate::{Confirmation, Kind, StepKind};
+use super::guard::Confirmation;
+use super::kinds::Kind;
+use super::plan::StepKind;
+use super::progress::{RunState, RunView, StepView};
 
 /// Who makes the decisions of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,9 @@
 //! Decides what a roll does about a node run that stops, and when the roll stops starting nodes.
 
 use super::{Abandoned, Attendance};
-use crate::{NodeRunView, RollAction, RollGroup, RollView, RunState, RunView, StepKind};
+use crate::run::plan::StepKind;
+use crate::run::progress::{RunState, RunView};
+use crate::run::roll::{NodeRunView, RollAction, RollGroup, RollView};
 
 /// Returns whether the remaining nodes of a roll continue after one has failed.
 ///
@@ -74,7 +76,8 @@ impl RunView {
         // A node that is down when its run resumes may have received a request that an outdated journal lacks.
         let preflight = self.steps.iter().filter(|step| step.step.kind == StepKind::Preflight);
         let mut gates = preflight.flat_map(|step| &step.gates);
-        let is_down = gates.any(|gate| gate.name == crate::GateId::Node && !gate.verdict.allows_progress());
+        let is_down = gates
+            .any(|gate| gate.name == crate::health::gate::GateId::Node && !gate.verdict.allows_progress());
         if is_down && self.has_completed(StepKind::Cordon) {
             return false;
         }

@@ -1,7 +1,11 @@
 //! Classifies why a run in a Job has stopped, and decides how long it waits for a command.
 
 use super::Attendance;
-use crate::{Brake, HoldReason, RunState, RunView, Stamp, StepKind, StepView, WindowState};
+use crate::base::time::Stamp;
+use crate::run::plan::StepKind;
+use crate::run::progress::{HoldReason, RunState, RunView, StepView};
+use crate::run::roll::Brake;
+use crate::run::window::WindowState;
 use std::time::Duration;
 
 /// Why a run does not advance.

@@ -1,13 +1,15 @@
 //! Tables of the policy's decisions. Those of the state machines list every combination of their inputs.
 
 use super::*;
-use crate::config::ConfirmMode;
-use crate::run::fixtures::{done, failed, roll, run, warned};
-use crate::window::ClockMoment;
-use crate::{
-    Brake, FailureKind, Hold, RollAction, RollGroup, RollOptions, RunChange, RunCommand, Stamp, Upgrade,
-    Version, WindowState,
-};
+use crate::base::failure::FailureKind;
+use crate::base::time::Stamp;
+use crate::base::version::Version;
+use crate::health::upgrade::Upgrade;
+use crate::run::config::ConfirmMode;
+use crate::run::progress::fixtures::{done, failed, roll, run, warned};
+use crate::run::progress::{Hold, RunChange, RunCommand};
+use crate::run::roll::{Brake, RollAction, RollGroup, RollOptions};
+use crate::run::window::{ClockMoment, WindowState};
 use StepKind as S;
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Decides what a pod does with the nodes that the run of another Job has left out of service.
 
 use super::Abandoned;
-use crate::{RunView, StepKind, StepView};
+use crate::run::plan::StepKind;
+use crate::run::progress::{RunView, StepView};
 
 /// A takeover that only returns nodes to service. It starts no node, and runs no command that it has from the journal, so the
 /// pod's arguments and configuration need not be those of the run.
@@ -35,8 +36,9 @@ impl WrapUp {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::sample;
-    use crate::{Kind, Step};
+    use crate::run::kinds::Kind;
+    use crate::run::plan::Step;
+    use crate::run::progress::sample;
 
     #[test]
     fn only_a_node_that_may_have_rebooted_is_completed() {

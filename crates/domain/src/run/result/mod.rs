@@ -1,11 +1,14 @@
 //! The result of a run. It is the only source of the exit code, the last line, the console's banner, the notification, a
 //! Job's termination message and the report's headline, so none of them can drop a warning.
 
+use super::plan::StepKind;
 use super::policy::{Attendance, StopCause};
-use super::summary::{is_uncordoned, summarize};
-use super::{Caveat, Outcome, RunState, RunView, StepState, StepView};
-use crate::text::pluralize;
-use crate::{FailureKind, GateId, NodeName, StepKind};
+use super::progress::summary::{is_uncordoned, summarize};
+use super::progress::{Caveat, Outcome, RunState, RunView, StepState, StepView};
+use crate::base::failure::FailureKind;
+use crate::base::ids::NodeName;
+use crate::base::text::pluralize;
+use crate::health::gate::GateId;
 
 enum_table! {
     /// The exit status of a command.
@@ -153,7 +156,7 @@ impl RunResult {
     /// Describes a completed run in one line, with its first warning.
     pub fn headline(&self) -> String {
         match &self.warnings[..] {
-            [] => self.summary.clone() + &crate::text::prefixed("; note: ", self.remark.as_ref()),
+            [] => self.summary.clone() + &crate::base::text::prefixed("; note: ", self.remark.as_ref()),
             [warning] => format!("{}, but {}", self.summary, warning.text),
             [first, more @ ..] => {
                 format!(

@@ -1,9 +1,13 @@
 //! Tables of exit codes, and tests of the warnings that a result carries.
 
 use super::*;
-use crate::roll::{ExcludedNode, Exclusion};
-use crate::run::fixtures::{done, failed, roll, run, warned};
-use crate::{Hold, Kind, RollGroup, RollOptions, RunChange, RunCommand, Stamp, Step, Verdict};
+use crate::base::time::Stamp;
+use crate::health::gate::Verdict;
+use crate::run::kinds::Kind;
+use crate::run::plan::Step;
+use crate::run::progress::fixtures::{done, failed, roll, run, warned};
+use crate::run::progress::{Hold, RunChange, RunCommand};
+use crate::run::roll::{ExcludedNode, Exclusion, RollGroup, RollOptions};
 use StepKind as S;
 
 const JOB: Attendance = Attendance::Job { is_scheduled: false };

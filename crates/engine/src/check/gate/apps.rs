@@ -2,8 +2,8 @@
 
 use super::pods::is_critical;
 use super::{GateInput, RuleResult, pass_if_empty};
-use pitstop_domain::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
 use pitstop_domain::{Offender, PodRow};
 use std::collections::BTreeMap;
 use std::time::Duration;

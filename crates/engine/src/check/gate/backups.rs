@@ -1,7 +1,7 @@
 //! Checks that the cluster's scheduled etcd backups are recent.
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use pitstop_domain::etcd::scheduled::{ScheduledBackup, newest};
+use pitstop_domain::cluster::etcd::scheduled::{ScheduledBackup, newest};
 use pitstop_domain::{Offender, cmd};
 
 /// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum age, only

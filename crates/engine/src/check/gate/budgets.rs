@@ -2,9 +2,9 @@
 
 use super::{GateInput, RuleResult, pass_if_empty};
 use crate::setup::text::join;
-use pitstop_domain::budget::find_overlaps;
-use pitstop_domain::operators::{AllowsEviction, find_budget_manager};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::budget::find_overlaps;
+use pitstop_domain::cluster::operators::{AllowsEviction, find_budget_manager};
 use pitstop_domain::{BudgetKey, BudgetRow, ClusterState, Offender, PodRow, TableKind, UnhealthyPolicy, cmd};
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! Checks for PersistentVolumeClaims that exist only because a pod still uses them.
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use pitstop_domain::forecast::{ClaimRow, persistent_claims};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::forecast::drain::{ClaimRow, persistent_claims};
 use pitstop_domain::{FailureKind, Offender, Pods};
 
 /// Checks that no running pod uses a claim that is being deleted or has lost its volume.

@@ -1,12 +1,11 @@
 //! Checks the API servers, the control plane's leader leases and the user's RBAC permissions.
 
-use super::input::Endpoint;
-use super::input::{PermissionCheck, unavailable};
+use super::input::{Endpoint, PermissionCheck, unavailable};
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::setup::text::join;
-use pitstop_domain::actor::Leader;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::actor::Leader;
 use pitstop_domain::{FailureKind, NodeRow, Offender, cmd};
 
 /// Checks that every API server reports ready on its own endpoint.

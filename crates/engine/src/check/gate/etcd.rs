@@ -6,12 +6,11 @@ use super::input::{Samples, unavailable};
 use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, nospace, not_applicable, pass_if_empty};
 use crate::setup::text::join;
 use crate::store::checkpoint::MemberBefore;
-use pitstop_domain::NodeName;
-use pitstop_domain::command::LazyText;
-use pitstop_domain::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
-use pitstop_domain::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
-use pitstop_domain::time::format_duration;
-use pitstop_domain::{EtcdView, Failure, MemberHealth, MemberRow, Offender, cmd};
+use pitstop_domain::base::command::LazyText;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
+use pitstop_domain::run::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
+use pitstop_domain::{EtcdView, Failure, MemberHealth, MemberRow, NodeName, Offender, cmd};
 use std::collections::BTreeSet;
 
 /// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.

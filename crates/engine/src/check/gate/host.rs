@@ -2,11 +2,10 @@
 
 use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use crate::setup::service::RebootMethod;
-use crate::setup::service::missing_program_error;
+use crate::setup::service::{RebootMethod, missing_program_error};
 use pitstop_backend::host::Via;
-use pitstop_domain::host::{Privilege, suggest_host_pod};
-use pitstop_domain::text::short_boot_id;
+use pitstop_domain::base::text::short_boot_id;
+use pitstop_domain::cluster::host::{Privilege, suggest_host_pod};
 use pitstop_domain::{Failure, NodeRow, Offender};
 
 fn no_ssh() -> Failure {

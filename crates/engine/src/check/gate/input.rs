@@ -15,14 +15,15 @@ use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::ReadVia;
 use pitstop_backend::kube::ServerReadiness;
-use pitstop_domain::actor::{DaemonRow, Leader};
-use pitstop_domain::apps::AppSize;
-use pitstop_domain::etcd::KeyspaceHash;
-use pitstop_domain::etcd::scheduled::ScheduledBackup;
-use pitstop_domain::host::HostReadiness;
+use pitstop_domain::cluster::actor::{DaemonRow, Leader};
+use pitstop_domain::cluster::apps::AppSize;
+use pitstop_domain::cluster::etcd::KeyspaceHash;
+use pitstop_domain::cluster::etcd::scheduled::ScheduledBackup;
+use pitstop_domain::cluster::host::HostReadiness;
+use pitstop_domain::run::access;
 use pitstop_domain::{
     Actor, Baseline, ClusterState, EtcdView, Failure, FailureKind, HostFacts, Kind, LockChoice, NodeName,
-    NodeRow, PodRow, Pods, RunId, Stamp, Table, TableKind, access,
+    NodeRow, PodRow, Pods, RunId, Stamp, Table, TableKind,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -144,7 +145,7 @@ pub struct GateInput {
     /// Desired replica counts of applications. If empty, the existing pods are counted instead.
     pub sizes: Vec<AppSize>,
     /// All PersistentVolumeClaims, or `None` if not fetched.
-    pub claims: Option<Result<Vec<pitstop_domain::forecast::ClaimRow>, Failure>>,
+    pub claims: Option<Result<Vec<pitstop_domain::forecast::drain::ClaimRow>, Failure>>,
     /// Recent NotReady transitions of each node, or `None` if not fetched.
     pub flaps: Option<Result<Flaps, Failure>>,
     /// Scheduled etcd backups. Empty if there are none or they were not fetched.

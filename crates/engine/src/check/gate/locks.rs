@@ -2,10 +2,11 @@
 //! cordons.
 
 use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
-use pitstop_domain::mark::NodeMark;
-use pitstop_domain::text::abbreviate;
-use pitstop_domain::{Actor, LeaseRow, LockChoice, NodeName, NodeRow, Offender, RunId, TableKind, cmd};
-use pitstop_domain::{Failure, Table};
+use pitstop_domain::base::text::abbreviate;
+use pitstop_domain::cluster::mark::NodeMark;
+use pitstop_domain::{
+    Actor, Failure, LeaseRow, LockChoice, NodeName, NodeRow, Offender, RunId, Table, TableKind, cmd,
+};
 
 /// The current run's relationship to the maintenance lock.
 #[derive(Debug, Clone, Copy, Default)]

@@ -13,9 +13,9 @@ use crate::setup::settings::Backends;
 use futures::FutureExt;
 use pitstop_backend::host::Via;
 use pitstop_backend::{Hosts, local};
-use pitstop_domain::power::PowerState;
-use pitstop_domain::text::short_boot_id;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::short_boot_id;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender, cmd};
 
 /// Maximum number of other nodes probed to rule out a network problem.

@@ -46,7 +46,7 @@ pub use pods::manifest_hashes;
 pub use table::{GatePhase, evaluate_checks, gate_names, is_misconfigured, preexisting_problems};
 pub use watched::current_findings;
 
-use pitstop_domain::gate::Persistence;
+use pitstop_domain::health::gate::Persistence;
 use pitstop_domain::{Failure, Gate, Offender, Verdict};
 
 /// Returns the checks that did not pass.

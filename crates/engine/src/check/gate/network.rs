@@ -1,7 +1,7 @@
 //! Checks the pod network and cluster DNS, without which pods on a node cannot communicate.
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
-use pitstop_domain::actor::DaemonRow;
+use pitstop_domain::cluster::actor::DaemonRow;
 use pitstop_domain::{NodeRow, Offender, PodRow, Pods, Shared, cmd};
 
 /// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.

@@ -2,9 +2,9 @@
 
 use super::pods::{is_critical, restart_offender, stale, unhealthy_pod_offender};
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use pitstop_domain::node::baseline::{NodeBaseline, daemon_set_of};
-use pitstop_domain::node::condition::NodeCondition;
-use pitstop_domain::text::{join, pluralize};
+use pitstop_domain::base::text::{join, pluralize};
+use pitstop_domain::cluster::node::baseline::{NodeBaseline, daemon_set_of};
+use pitstop_domain::cluster::node::condition::NodeCondition;
 use pitstop_domain::{Failure, NodeName, NodeRow, Offender, PodRow, cmd};
 use std::collections::BTreeMap;
 

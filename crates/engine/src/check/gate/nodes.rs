@@ -4,9 +4,9 @@ use super::baseline::MAX_FLAPS;
 use super::input::unavailable;
 use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::node::annotation::REBOOT_REQUESTED;
-use pitstop_domain::text::{pluralize, short_boot_id};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{pluralize, short_boot_id};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, Readiness, cmd};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Reports a full etcd as one offender instead of one per member and symptom.
 
 use super::GateInput;
-use pitstop_domain::etcd::space::ALARM_KIND;
+use pitstop_domain::cluster::etcd::space::ALARM_KIND;
 use pitstop_domain::{EtcdView, MemberHealth, MemberRow, Offender};
 
 /// Returns the NOSPACE alarm of the main etcd cluster, which stores nodes and leases.

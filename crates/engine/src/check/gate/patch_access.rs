@@ -2,7 +2,7 @@
 
 use pitstop_backend::Hosts;
 use pitstop_backend::host::SudoVerdict;
-use pitstop_domain::host::HostReadiness;
+use pitstop_domain::cluster::host::HostReadiness;
 use pitstop_domain::{HostFinding, NodeRow};
 
 const CHECK: &str = "patch-sudo";

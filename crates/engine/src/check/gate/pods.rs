@@ -2,9 +2,9 @@
 
 use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::setup::text::join;
-use pitstop_domain::apps::Application;
-use pitstop_domain::node::platform::Platform;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::node::platform::Platform;
 use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 

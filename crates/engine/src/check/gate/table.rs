@@ -6,7 +6,7 @@ use super::{
     node_state, nodes, pods,
 };
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
-use pitstop_domain::etcd::discovery::expand_etcdctl;
+use pitstop_domain::cluster::etcd::discovery::expand_etcdctl;
 use pitstop_domain::{FailureKind, Gate, GateId, LoginFailure, Verdict};
 
 /// The point in a run at which checks are evaluated.

@@ -6,8 +6,8 @@ use super::evaluate_checks;
 use super::input::{CheckPurpose, GateInput, Samples};
 use super::pods::is_critical;
 use crate::setup::settings::Settings;
-use pitstop_domain::apps::unready_since;
-use pitstop_domain::finding::{Finding, collect_findings};
+use pitstop_domain::cluster::apps::unready_since;
+use pitstop_domain::health::finding::{Finding, collect_findings};
 use pitstop_domain::{ClusterState, PodRow, Shared, Stamp, TableKind, Text};
 use std::collections::BTreeSet;
 

@@ -3,8 +3,9 @@
 use crate::setup::hosts::HostAccess;
 use crate::setup::plan_input::PlanInput;
 use pitstop_backend::host::Via;
-use pitstop_domain::secret::redact;
-use pitstop_domain::{Kind, NodeRow, Plan, StepKind, cmd, shell};
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::shell;
+use pitstop_domain::{Kind, NodeRow, Plan, StepKind, cmd};
 
 /// Replaces `ssh NODE` and any `sudo` at the start of each command in `line` with `prefix(NODE)`.
 fn replace_ssh(line: &str, prefix: impl Fn(&str) -> String) -> String {

@@ -1,8 +1,8 @@
 //! Plans the steps for draining one or more nodes.
 
-use super::{PlanInput, Request};
+use super::PlanInput;
 use crate::step;
-use pitstop_domain::{LockChoice, NodeName, Step};
+use pitstop_domain::{LockChoice, NodeName, Request, Step};
 
 /// Builds the steps of a drain.
 ///

@@ -2,12 +2,11 @@
 //!
 //! Planning does no I/O. Each kind of run with more than one step has its own module.
 
-use crate::setup::plan_input::PlanInput;
-use crate::setup::plan_input::etcd_client_command;
+use crate::setup::plan_input::{PlanInput, etcd_client_command};
 use crate::step;
-use pitstop_domain::etcd::discovery::expand_etcdctl;
-use pitstop_domain::guard::causes_outage;
-use pitstop_domain::kinds::Kind;
+use pitstop_domain::cluster::etcd::discovery::expand_etcdctl;
+use pitstop_domain::run::guard::causes_outage;
+use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{LockChoice, NodeName, Plan, Request, Step, StepKind};
 
 mod drain;

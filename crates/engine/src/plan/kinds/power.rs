@@ -1,8 +1,8 @@
 //! Plans the steps for power-cycling or powering off a node.
 
-use super::{PlanInput, Request};
+use super::PlanInput;
 use crate::step;
-use pitstop_domain::{LockChoice, NodeName, NodeRow, Step};
+use pitstop_domain::{LockChoice, NodeName, NodeRow, Request, Step};
 
 /// Builds the steps that cut a node's power.
 ///

@@ -1,8 +1,8 @@
 //! Plans the steps for rebooting a node.
 
-use super::{PlanInput, Request, control_plane_only, if_locking};
+use super::{PlanInput, control_plane_only, if_locking};
 use crate::step;
-use pitstop_domain::{NodeName, NodeRow, Step, StepKind};
+use pitstop_domain::{NodeName, NodeRow, Request, Step, StepKind};
 
 /// Builds all steps of a reboot. Those that do not apply to the node are included and marked as such.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {

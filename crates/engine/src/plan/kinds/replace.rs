@@ -1,8 +1,8 @@
 //! Plans the steps for replacing a lost node.
 
-use super::{PlanInput, Request, control_plane_only, if_locking};
+use super::{PlanInput, control_plane_only, if_locking};
 use crate::step;
-use pitstop_domain::{NodeName, Step};
+use pitstop_domain::{NodeName, Request, Step};
 
 /// Builds the steps that check and back up the cluster, remove the lost node, and wait for its replacement.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {

@@ -1,6 +1,6 @@
 //! Plans the steps for resolving a blocking PodDisruptionBudget.
 
-use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{DrainOptions, Remedy, Resolution, Step, StepKind, cmd};
 use std::time::Duration;
 

@@ -4,13 +4,14 @@ use super::PlanInput;
 use crate::check::step_checks::HOST_BUDGET;
 use crate::step::{self, needed};
 use pitstop_backend::host::Via;
-use pitstop_domain::rehearsal::inherit_results;
-use pitstop_domain::roll::{order, up_to_date};
-use pitstop_domain::secret::redact;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::shell;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::rehearsal::inherit_results;
+use pitstop_domain::run::roll::{order, up_to_date};
 use pitstop_domain::{
     GateId, Kind, LockChoice, NodeName, Plan, Request, Roll, RollAction, RollGroup, RunId, Step, StepKind,
-    Upgrade, cmd, shell,
+    Upgrade, cmd,
 };
 
 /// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::setup::service::CommandSpec;
 use crate::testing::{node, settings};
-use pitstop_domain::etcd::discovery::Distribution;
+use pitstop_domain::cluster::etcd::discovery::Distribution;
 use pitstop_domain::{ClusterState, DrainOptions};
 use std::time::Duration;
 

@@ -8,12 +8,12 @@ use crate::setup::settings::Backends;
 use crate::step;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
-use pitstop_domain::Stamp;
-use pitstop_domain::guard::required_level;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::access;
+use pitstop_domain::run::guard::required_level;
 use pitstop_domain::{
-    Failure, FailureKind, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Step, StepKind,
-    WindowState, access, cmd,
+    Failure, FailureKind, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Stamp, Step, StepKind,
+    WindowState, cmd,
 };
 use std::time::Duration;
 

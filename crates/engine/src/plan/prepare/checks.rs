@@ -2,10 +2,8 @@
 
 use super::limits::Unreached;
 use super::{Caller, Prepared};
-use crate::check::forecast::DrainForecast;
-use crate::check::forecast::{forecast, inspect};
-use crate::check::gate::DetailCache;
-use crate::check::gate::patch_access;
+use crate::check::forecast::{DrainForecast, forecast, inspect};
+use crate::check::gate::{DetailCache, patch_access};
 use crate::check::step_checks::{StepChecks, before_change};
 use crate::context::host_access::preview;
 use crate::plan::estimate::RollEstimate;
@@ -13,12 +11,12 @@ use crate::plan::roll_forecast::forecast_roll;
 use crate::setup::overrides::Overrides;
 use crate::setup::settings::Backends;
 use crate::step::gates::checks_failure;
-use crate::step::health;
 use crate::step::upgrade::check_upgrade;
-use crate::step::{command, defragment, load_balancer, predict};
+use crate::step::{command, defragment, health, load_balancer, predict};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::forecast::{Hazard, describe_unstartable, findings};
+use pitstop_domain::cluster::inspection::Hazard;
+use pitstop_domain::health::drain_findings::{describe_unstartable, findings};
 use pitstop_domain::{
     Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind, Verdict,
 };
@@ -200,7 +198,8 @@ async fn predict(
         Some(roll) => (roll.forecast, Some(roll.estimate)),
         None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None),
     };
-    if forecast.pods().any(|pod| pod.warning(pitstop_domain::forecast::WarningKind::Outage).is_some()) {
+    if forecast.pods().any(|pod| pod.warning(pitstop_domain::forecast::drain::WarningKind::Outage).is_some())
+    {
         // They affect only the order in which outages are listed.
         forecast.balanced = backends.cluster.list_load_balancers().await.unwrap_or_default();
     }

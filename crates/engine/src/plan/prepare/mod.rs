@@ -14,17 +14,17 @@ mod limits;
 pub use admission::lock_holder;
 pub use detached::find_later_obstacles;
 
+use super::estimate::RollEstimate;
+use super::roll_forecast::estimate_plan;
 use crate::check::forecast::DrainForecast;
-use crate::plan::estimate::RollEstimate;
-use crate::plan::roll_forecast::estimate_plan;
 use crate::setup::health_options;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
 use crate::step::health;
 use crate::step::upgrade::UpgradePlan;
 use futures::FutureExt;
-use pitstop_domain::guard::required_level;
-use pitstop_domain::typo::unknown_node;
+use pitstop_domain::cluster::node::unknown::unknown_node;
+use pitstop_domain::run::guard::required_level;
 use pitstop_domain::{
     ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GateId, GuardInput, NodeScope, Plan, Policy,
     Request, RunId,

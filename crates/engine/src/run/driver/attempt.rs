@@ -7,7 +7,7 @@ use crate::setup::text::millis;
 use crate::step::eviction::REMEDY_HINT;
 use crate::step::health;
 use futures::FutureExt;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, Gate, Outcome, RunChange, RunCommand, RunState, StepKind};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::Driver;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::time::format_rounded;
 use pitstop_domain::run::policy::Trigger;
-use pitstop_domain::time::format_rounded;
 use pitstop_domain::{GateId, RunChange, RunCommand, RunState, RunView, Step};
 use std::time::Duration;
 

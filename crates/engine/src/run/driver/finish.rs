@@ -15,14 +15,13 @@ use crate::store::lock::taken_over_failure;
 use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
 use pitstop_backend::{Error, Etcd};
-use pitstop_domain::NodeRow;
-use pitstop_domain::etcd::discovery::control_plane_paths;
-use pitstop_domain::impact::FinalNodeState;
+use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
+use pitstop_domain::observe::impact::FinalNodeState;
 use pitstop_domain::run::policy::Trigger;
-use pitstop_domain::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
-use pitstop_domain::undo::plan_undo;
+use pitstop_domain::run::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
+use pitstop_domain::run::undo::plan_undo;
 use pitstop_domain::{
-    Kind, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind, TemporaryChange, cmd,
+    Kind, NodeRow, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind, TemporaryChange, cmd,
 };
 use std::time::Duration;
 

@@ -1,12 +1,11 @@
 //! Stops a run for a handover: acknowledges the request, ends a step that only waits, and reports how to resume.
 
-use pitstop_domain::plan::StepKind;
-use pitstop_domain::remedy::Waiting;
-use pitstop_domain::run::{Hold, RunChange, RunCommand, RunState, RunView};
-
 use super::Driver;
 use crate::context::{RunContext, StepContext};
 use crate::store::copier::Copier;
+use pitstop_domain::remedy::Waiting;
+use pitstop_domain::run::plan::StepKind;
+use pitstop_domain::run::progress::{Hold, RunChange, RunCommand, RunState, RunView};
 
 impl Driver {
     /// Records that a handover was requested, unless that is already recorded. A roll does so for its node runs.

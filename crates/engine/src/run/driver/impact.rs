@@ -4,7 +4,7 @@ use crate::context::RunContext;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::impact::{Impact, ImpactTracker};
+use pitstop_domain::observe::impact::{Impact, ImpactTracker};
 use pitstop_domain::{Delta, StepKind, Text};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,18 +1,15 @@
 //! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy cannot be trusted with.
 
 use crate::context::RunContext;
-use crate::plan::history;
-use crate::plan::rebuild;
-use crate::plan::restore;
-use crate::plan::restore::RestoredSettings;
+use crate::plan::restore::{self, RestoredSettings};
+use crate::plan::{history, rebuild};
 use crate::setup::cancel::unless_cancelled;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
 use crate::store::checkpoint::Checkpoint;
-use crate::store::journal::Record;
-use crate::store::journal::{self, Journal};
+use crate::store::journal::{self, Journal, Record};
 use pitstop_backend::Dialer;
-use pitstop_domain::resume::OnResume;
+use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{Failure, Kind, Plan, RunView, StepKind};
 use std::collections::BTreeSet;
 

@@ -2,13 +2,14 @@
 
 use super::handover::is_handed_over;
 use super::remaining::{EndingRun, Observed, Reading, has_stale_marks};
-use crate::context::RunContext;
-use crate::context::host_access;
+use crate::context::{RunContext, host_access};
 use crate::store::change_status;
 use futures::FutureExt as _;
-use pitstop_domain::undo::is_cordon_unconfirmed;
-use pitstop_domain::{Change, FailureKind, Kind, Leftover, LeftoverState, RunState, RunView, StepKind};
-use pitstop_domain::{NodeRow, RunId, TemporaryChange};
+use pitstop_domain::run::undo::is_cordon_unconfirmed;
+use pitstop_domain::{
+    Change, FailureKind, Kind, Leftover, LeftoverState, NodeRow, RunId, RunState, RunView, StepKind,
+    TemporaryChange,
+};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -36,23 +36,22 @@ pub(crate) use probes::wait_for_alarm as probe_alarm;
 pub(crate) use takeover::take_over_node_run;
 pub(crate) use takeover::{Takeover, check_takeover, take_over_run};
 
+use super::inbox::{Channels, Inbox, RemoteControl};
+use super::roll::{self, Roll};
 use crate::context::RunContext;
 use crate::context::roll_context::RollContext;
 use crate::plan::safeguards;
-use crate::run::inbox::{Channels, Inbox, RemoteControl};
-use crate::run::roll::{self, Roll};
 use crate::setup::probe::Baselines;
 use crate::setup::settings::Backends;
 use crate::store::event_log::EventLog;
-use crate::store::journal;
-use crate::store::simulations;
 use crate::store::spec::RunSpec;
+use crate::store::{journal, simulations};
 use attempt::Attempt;
 use commands::Decision;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::resume::OnResume;
 use pitstop_domain::run::policy::{Abandoned, Control, RollEnding, Trigger};
+use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{
     Failure, Hold, Mode, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId, RunState,
     RunView, StepKind, WindowState,

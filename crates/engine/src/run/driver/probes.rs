@@ -5,7 +5,7 @@ use super::Driver;
 use super::run_probes::RunProbes;
 use crate::setup::cancel::unless_cancelled;
 use crate::setup::probe::Baselines;
-use pitstop_domain::probe::suggest_longer_interval;
+use pitstop_domain::health::probe::suggest_longer_interval;
 use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::{Hold, Kind, ReportTrigger, RunChange, RunCommand, RunView, StepKind};
 
@@ -83,7 +83,7 @@ impl Driver {
             self.control.apply(Trigger::Stopped);
             self.shared.events.emit(Hold::Probes(reason.clone()).at(index)).await;
             // Publish the change of automatic mode, although the state is unchanged.
-            self.set_state(pitstop_domain::run::RunState::Running).await;
+            self.set_state(pitstop_domain::run::progress::RunState::Running).await;
         } else {
             let text = format!("{reason}; automatic mode disabled");
             self.shared.events.warn(index, text).await;

@@ -4,12 +4,12 @@
 //! cluster decides, and what cannot be read is never reported as unchanged.
 
 use crate::store::change_status::cordon_state;
-use pitstop_domain::change::SCHEDULED_TAINT;
-use pitstop_domain::host::HOST_POD_LABEL;
-use pitstop_domain::node::condition::NodeCondition;
-use pitstop_domain::node::load_balancer::EXCLUDE_LABEL;
-use pitstop_domain::state_diff::StateSnapshot;
-use pitstop_domain::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover};
+use pitstop_domain::cluster::host::HOST_POD_LABEL;
+use pitstop_domain::cluster::node::condition::NodeCondition;
+use pitstop_domain::cluster::node::load_balancer::EXCLUDE_LABEL;
+use pitstop_domain::cluster::temporary_change::SCHEDULED_TAINT;
+use pitstop_domain::run::state_diff::StateSnapshot;
+use pitstop_domain::run::undo::{collect_leftovers, is_cordon_unconfirmed, marked_lock_leftover};
 use pitstop_domain::{
     Change, Leftover, LeftoverState, NodeName, NodeRow, RollView, RunId, RunState, RunView, StepKind,
     StepView, TemporaryChange, cmd,

@@ -3,15 +3,14 @@
 //! The requests are sent in the background and never fail a step. The end of the run waits briefly for those in flight.
 
 use crate::check::gate::failed_gates;
-use crate::context::StepContext;
-use crate::context::{Direction, RunContext};
+use crate::context::{Direction, RunContext, StepContext};
 use crate::setup::backoff::backoff_delay;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use pitstop_backend::Error;
 use pitstop_backend::kube::{MaintenanceState, NodeEvent};
-use pitstop_domain::text::{join, prefixed};
+use pitstop_domain::base::text::{join, prefixed};
 use pitstop_domain::{Change, FailureKind, GateId, Kind, NodeName, Outcome, RunState, SkipReason, StepKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Makes a resumed run check again whatever stopped it, and applies the findings that the user accepted on resume.
 
 use super::Driver;
-use pitstop_domain::resume::OnResume;
+use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{Outcome, RunCommand, RunView, StepKind, StepState};
 
 /// Returns the steps that ended with a warning and must run again before the run continues.

@@ -12,12 +12,11 @@ use crate::setup::cancel::unless_cancelled;
 use crate::setup::settings::{Backends, Settings};
 use crate::step::lock::fetch_holder_for_run;
 use crate::store::event_log::EventLog;
-use crate::store::journal::Record;
-use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin};
+use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin, Record};
 use futures::FutureExt;
 use pitstop_backend::Error;
-use pitstop_domain::resume::{OnResume, repeat_hooks, resume_blocker};
 use pitstop_domain::run::policy::WrapUp;
+use pitstop_domain::run::resume::{OnResume, repeat_hooks, resume_blocker};
 use pitstop_domain::{
     Change, Failure, FailureKind, Mode, NodeName, NodeRow, OpId, Permit, Plan, RunChange, RunCommand,
     RunState, RunView, Step, StepKind, cmd,

@@ -2,8 +2,8 @@
 
 use super::Driver;
 use super::stop_reason::warned_steps;
-use pitstop_domain::resume::OnResume;
 use pitstop_domain::run::policy::Trigger;
+use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{GateId, Outcome, RunChange, RunCommand, RunView, StepKind, StepState};
 use std::collections::BTreeMap;
 

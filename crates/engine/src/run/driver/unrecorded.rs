@@ -2,7 +2,7 @@
 
 use super::leftovers::Leftovers;
 use super::remaining::is_tainted;
-use pitstop_domain::node::annotation::REBOOT_REQUESTED;
+use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{FailureKind, NodeName, RunChange, StepKind, StepView, TemporaryChange};
 use std::time::Duration;
 

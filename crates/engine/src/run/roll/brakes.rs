@@ -7,10 +7,10 @@ use super::schedule::{MIN_POLL_INTERVAL, Scheduling};
 use crate::plan::brakes::{describe_unreadable, find_pause};
 use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
-use pitstop_domain::lock::LockStep;
-use pitstop_domain::roll::Wait;
-use pitstop_domain::roll::brakes::{APPROVE_ANNOTATION, EXCLUDE_LABEL, approve_command};
+use pitstop_domain::cluster::lock::LockStep;
 use pitstop_domain::run::policy::{Effect, effect};
+use pitstop_domain::run::roll::Wait;
+use pitstop_domain::run::roll::brakes::{APPROVE_ANNOTATION, EXCLUDE_LABEL, approve_command};
 use pitstop_domain::{
     FailureKind, NodeName, NodeRunView, Outcome, RollGroup, RunChange, RunCommand, Stamp, StepKind,
 };

@@ -2,8 +2,8 @@
 
 use super::Roll;
 use super::state::Disposition;
-use pitstop_domain::roll::RollGroup;
 use pitstop_domain::run::policy::{RollPhase, Trigger};
+use pitstop_domain::run::roll::RollGroup;
 use pitstop_domain::{Outcome, RunCommand, RunState, RunView};
 
 impl Roll<'_> {

@@ -22,12 +22,11 @@ mod wrap_up;
 pub(crate) use remaining::report_remaining_nodes;
 pub(crate) use undo::undo_node_run;
 
+use super::driver::{Driver, probe_alarm};
 use crate::context::RunContext;
-use crate::run::driver::Driver;
-use crate::run::driver::probe_alarm;
 use pitstop_backend::clock::now;
-use pitstop_domain::roll::Wait;
 use pitstop_domain::run::policy::{RollEnding, RollStatus, keeps_going};
+use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{
     NodeRunView, Plan, RollAction, RollGroup, RollView, RunChange, RunState, Stamp, StepKind,
 };

@@ -5,7 +5,7 @@ use super::Roll;
 use super::remaining::describe_blocks;
 use super::state::NodeRun;
 use crate::check::forecast::forecast;
-use pitstop_domain::roll::schedule::Deferral;
+use pitstop_domain::run::roll::schedule::Deferral;
 use pitstop_domain::{BudgetRow, DrainVerdict, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

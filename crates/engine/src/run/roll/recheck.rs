@@ -6,15 +6,16 @@
 use super::Roll;
 use super::schedule::Scheduling;
 use crate::check::checklist::recount;
-use crate::check::gate::{CheckPurpose, GateInput};
-use crate::check::gate::{GatePhase, describe_gates, evaluate_checks, gate_names, node_regressions};
+use crate::check::gate::{
+    CheckPurpose, GateInput, GatePhase, describe_gates, evaluate_checks, gate_names, node_regressions,
+};
 use crate::context::StepContext;
 use crate::step::workload_recovery;
 use pitstop_backend::clock::now;
-use pitstop_domain::checklist::regressions;
-use pitstop_domain::gate::GateGroup;
-use pitstop_domain::roll::Wait;
+use pitstop_domain::health::checklist::regressions;
+use pitstop_domain::health::gate::GateGroup;
 use pitstop_domain::run::policy::Trigger;
+use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{
     Gate, GateId, Hold, NodeRunView, Outcome, RollGroup, RunChange, RunView, StepKind, StepState, StepView,
     Verdict,

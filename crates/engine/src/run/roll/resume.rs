@@ -2,11 +2,10 @@
 
 use super::Roll;
 use super::state::Disposition;
-use crate::run::driver::Run;
-use crate::run::driver::take_over_node_run;
+use crate::run::driver::{Run, take_over_node_run};
 use crate::store::journal::{self, Record};
-use pitstop_domain::resume::is_upgrading;
 use pitstop_domain::run::policy::Abandoned;
+use pitstop_domain::run::resume::is_upgrading;
 use pitstop_domain::{
     Change, Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepView,
 };

@@ -7,8 +7,8 @@ use crate::context::roll_context::RollState;
 use crate::plan::estimate::RoleEstimates;
 use crate::run::driver::Run;
 use crate::setup::plan_input::PlanInput;
-use pitstop_domain::roll::Wait;
 use pitstop_domain::run::policy::RollPhase;
+use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{
     Failure, FailureKind, NodeName, Outcome, RunCommand, RunEvent, RunState, RunView, Stamp, StepState,
     StepView,

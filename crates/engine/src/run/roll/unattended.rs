@@ -3,8 +3,8 @@
 use super::Roll;
 use super::schedule::Scheduling;
 use super::state::NodeRuns;
-use pitstop_domain::roll::Wait;
 use pitstop_domain::run::policy::Trigger;
+use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{NodeName, NodeRunView, RunChange, RunCommand, RunState, RunView};
 use std::ops::ControlFlow;
 

@@ -4,8 +4,8 @@ use super::Roll;
 use super::schedule::Scheduling;
 use crate::store::journal::Record;
 use pitstop_domain::RunState;
-use pitstop_domain::roll::Wait;
 use pitstop_domain::run::policy::{Abandoned, RollPhase, WrapUp};
+use pitstop_domain::run::roll::Wait;
 
 impl Roll<'_> {
     /// Returns what becomes of the unfinished node run in `record`, or `None` if this process continues the roll.

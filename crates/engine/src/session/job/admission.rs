@@ -3,7 +3,7 @@
 use crate::setup::settings::Backends;
 use crate::store::journal::Record;
 use crate::store::lock::watch_idle;
-use pitstop_domain::run::job_of_holder;
+use pitstop_domain::run::remote::job_of_holder;
 use pitstop_domain::{Failure, FailureKind, Kind, LeaseRow, NodeRow, RunId, RunState, RunView, cmd};
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +78,7 @@ fn describe_change(row: &NodeRow, records: &[Record]) -> Option<String> {
         ));
     }
     // A cordon or a drain leaves its node cordoned on purpose.
-    let is_unintended = note.is_for(Kind::Reboot);
+    let is_unintended = note.is_for(Kind::Reboot.rules().name);
     is_unintended.then(|| format!("{node} is cordoned by run {run}; once it is healthy, run {uncordon}"))
 }
 

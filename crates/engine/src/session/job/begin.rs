@@ -9,7 +9,7 @@ use crate::run::driver::Run;
 use crate::session::{self, Launch, Proposal};
 use crate::store::journal::Record;
 use crate::store::remote_runs;
-use pitstop_domain::run::Departure;
+use pitstop_domain::run::result::Departure;
 use pitstop_domain::{
     Change, Confirmation, Exit, Failure, FailureKind, Kind, LeaseRow, LockChoice, NodeRow, Request,
     RollAction, RunCommand, RunState,

@@ -1,9 +1,9 @@
 //! The exit code and the summary with which a runner ends.
 
 use crate::store::journal::Record;
-use pitstop_domain::roll::ExcludedNode;
 use pitstop_domain::run::policy::StopCause;
-use pitstop_domain::run::{Conclusion, Departure};
+use pitstop_domain::run::result::{Conclusion, Departure};
+use pitstop_domain::run::roll::ExcludedNode;
 use pitstop_domain::{Attendance, Exit, Failure, RunChange, RunCommand, RunResult, RunState, RunView};
 use std::fmt::Write as _;
 

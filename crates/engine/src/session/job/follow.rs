@@ -6,8 +6,8 @@ use crate::run::driver::Run;
 use crate::session::Attendant;
 use crate::step::own_node::has_vacated;
 use crate::store::remote_runs;
-use pitstop_domain::run::Departure;
 use pitstop_domain::run::policy::StopCause;
+use pitstop_domain::run::result::Departure;
 use pitstop_domain::{Exit, RunChange, RunEvent, RunState};
 use std::time::Duration;
 

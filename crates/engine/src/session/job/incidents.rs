@@ -2,9 +2,9 @@
 
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{Cluster, JobKey};
-use pitstop_domain::notice::Cause;
-use pitstop_domain::text::prefixed;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::prefixed;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{Failure, Notice, Stamp, cmd};
 use serde_json::Value;
 use std::time::Duration;

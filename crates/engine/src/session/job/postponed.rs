@@ -1,7 +1,7 @@
 //! Counts the nights on which scheduled Jobs have postponed a node, from the runs that the cluster still stores.
 
 use crate::store::journal::Record;
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{NodeName, NodeRunView, RunView, Stamp};
 use std::time::Duration;
 

@@ -3,16 +3,15 @@
 //! It first wraps up what earlier Jobs have left, and then selects nodes anew with its own configuration. It continues an earlier
 //! run only if the cluster cannot show which nodes that run has yet to service.
 
+use super::admission::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
 use super::begin::{Beginning, Scope, is_of_reboots};
 use super::ending::has_abort;
 use super::{Ending, Pod, wrap_up};
-use crate::plan::brakes;
-use crate::plan::restore;
-use crate::session::job::admission::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
+use crate::plan::{brakes, restore};
 use crate::store::journal::Record;
 use pitstop_backend::clock::now;
-use pitstop_domain::resume::resume_blocker;
 use pitstop_domain::run::policy::WrapUp;
+use pitstop_domain::run::resume::resume_blocker;
 use pitstop_domain::{
     Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, Outcome, RunChange, RunCommand, RunEvent,
     RunId, RunResult, RunState, RunView, SkipReason, StepKind, StepView,

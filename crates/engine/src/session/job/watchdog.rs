@@ -10,11 +10,11 @@ use crate::setup::settings::Backends;
 use crate::store::lock::watch_idle;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::JobKey;
-use pitstop_domain::guard::grant_for;
-use pitstop_domain::node::Readiness;
-use pitstop_domain::notice::Cause;
-use pitstop_domain::run::job_of_holder;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::node::Readiness;
+use pitstop_domain::run::guard::grant_for;
+use pitstop_domain::run::notice::Cause;
+use pitstop_domain::run::remote::job_of_holder;
 use pitstop_domain::{
     Confirmation, Failure, FailureKind, GuardInput, Kind, LeaseRow, NodeName, NodeRow, Notice, Permit,
     PermitPurpose, PodKey, Policy, Request, cmd,

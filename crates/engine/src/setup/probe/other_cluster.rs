@@ -4,7 +4,7 @@ use super::{Baselines, ProbeRunner, RunningProbes};
 use futures::future::BoxFuture;
 use pitstop_backend::probe::Prober;
 use pitstop_backend::{Cluster, Dialer};
-use pitstop_domain::probe::Digest;
+use pitstop_domain::health::probe::Digest;
 use pitstop_domain::{Failure, ProbeSpec};
 use std::sync::Arc;
 

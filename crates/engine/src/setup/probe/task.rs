@@ -6,7 +6,7 @@ use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
 use pitstop_backend::probe::Prober;
 use pitstop_domain::ProbeSpec;
-use pitstop_domain::probe::compare;
+use pitstop_domain::health::probe::compare;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 

@@ -5,7 +5,7 @@ use crate::context::StepContext;
 use futures::FutureExt;
 use pitstop_backend::Error;
 use pitstop_backend::store::{Upload, retention};
-use pitstop_domain::text::pluralize;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{Change, Failure, FailureKind};
 use std::path::{Path, PathBuf};
 

@@ -7,8 +7,8 @@ use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::host::ArchiveContents;
 use pitstop_backend::store::object;
-use pitstop_domain::etcd::discovery::control_plane_paths;
-use pitstop_domain::text::format_bytes;
+use pitstop_domain::base::text::format_bytes;
+use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, RollGroup};
 use std::path::{Path, PathBuf};
 

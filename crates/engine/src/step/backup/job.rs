@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::BACKUP_DIRECTORY;
 use pitstop_backend::store::{Location, Upload, locality, retention};
-use pitstop_domain::roll::ExcludedNode;
+use pitstop_domain::run::roll::ExcludedNode;
 use pitstop_domain::{
     Change, ClusterState, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollGroup, Stamp, cmd,
 };

@@ -19,10 +19,10 @@ use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_backend::store::{self, Location, SnapshotEntry, SnapshotFile, encryption, locality};
-use pitstop_domain::etcd::discovery::control_plane_paths;
-use pitstop_domain::etcd::scheduled::newest;
-use pitstop_domain::text::{format_bytes, pluralize};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{format_bytes, pluralize};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
+use pitstop_domain::cluster::etcd::scheduled::newest;
 use pitstop_domain::{
     Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Plan, Step,
     StepKind, cmd,

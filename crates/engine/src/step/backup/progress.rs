@@ -4,8 +4,8 @@ use crate::context::StepContext;
 use crate::setup::text::millis;
 use parking_lot::Mutex;
 use pitstop_domain::Progress;
-use pitstop_domain::text::format_bytes;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::format_bytes;
+use pitstop_domain::base::time::format_duration;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -7,9 +7,9 @@ use crate::context::{StepContext, StepResult};
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
-use pitstop_domain::undo::defrag;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::undo::defrag;
 use pitstop_domain::{
     Change, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, Offender, Outcome, RunView, SkipReason,
     StepKind, StepState, StepView, Verdict, cmd,

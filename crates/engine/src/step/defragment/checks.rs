@@ -5,9 +5,9 @@ use futures::future::join_all;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;
-use pitstop_domain::node::annotation::REBOOT_REQUESTED;
-use pitstop_domain::text::format_bytes;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::format_bytes;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{
     EtcdView, Failure, Gate, GateId, MemberRow, MemberStatus, NodeName, Offender, Verdict, cmd,
 };

@@ -10,7 +10,7 @@ use crate::step::gates::{checks_failure, report_failing};
 use crate::store::checkpoint::ControlPlanePart;
 use pitstop_backend::Cluster;
 use pitstop_backend::clock::now;
-use pitstop_domain::actor::Leader;
+use pitstop_domain::cluster::actor::Leader;
 use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict, cmd};
 use std::collections::BTreeSet;
 use std::time::Duration;

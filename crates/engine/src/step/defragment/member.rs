@@ -6,7 +6,7 @@ use crate::context::{StepContext, StepResult};
 use crate::step::clearance::{self, Disruption};
 use crate::store::checkpoint::ControlPlanePart;
 use futures::FutureExt as _;
-use pitstop_domain::text::format_bytes;
+use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome};
 use std::time::Duration;
 use tokio::time::Instant;

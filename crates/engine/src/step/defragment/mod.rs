@@ -19,7 +19,7 @@ use crate::setup::settings::Backends;
 use futures::FutureExt as _;
 use pitstop_backend::etcd::EtcdCluster;
 use pitstop_backend::{Error, Etcd};
-use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, Gate, GateId, LockChoice, NodeName, Outcome, Request, Step, StepKind,
     Verdict,
@@ -104,7 +104,7 @@ async fn ensure_all_planned(ctx: &StepContext) -> Result<(), Failure> {
     if missing.is_empty() {
         return Ok(());
     }
-    let nodes = pitstop_domain::text::join(missing, ", ");
+    let nodes = pitstop_domain::base::text::join(missing, ", ");
     Err(failure!(Denied, "no etcd member was known on {nodes} when this run was planned")
         .with_hint("abort this run, and start a new one"))
 }

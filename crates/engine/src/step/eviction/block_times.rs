@@ -2,8 +2,8 @@
 
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
-use pitstop_domain::block_log::{MIN_BLOCK, PdbBlock};
-use pitstop_domain::run::BudgetWait;
+use pitstop_domain::observe::block_log::{MIN_BLOCK, PdbBlock};
+use pitstop_domain::run::progress::BudgetWait;
 use pitstop_domain::{BudgetKey, NodeName, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;

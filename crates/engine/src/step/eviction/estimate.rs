@@ -4,7 +4,7 @@ use super::ledger::{Ledger, Wait};
 use super::node_drain::NodeDrain;
 use super::pod_drain::EvictionState;
 use pitstop_backend::clock::now as wall;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{BudgetKey, Waiting};
 use std::collections::BTreeMap;
 use std::time::Duration;

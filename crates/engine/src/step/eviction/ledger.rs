@@ -8,13 +8,12 @@
 //! Accepted evictions are counted locally until the PDB's status reflects them. All nodes of a run share one ledger. It
 //! does no I/O, and callers pass in the current time.
 
-use crate::setup::reservations::Reservations;
-use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
+use crate::setup::reservations::{BudgetReservation, ReservationPurpose, Reservations};
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
+use pitstop_domain::cluster::operators;
 use pitstop_domain::{
     BudgetKey, BudgetRow, ClusterState, Delta, PodKey, PodPhase, PodRow, TableKind, UnhealthyPolicy, Waiting,
-    operators,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

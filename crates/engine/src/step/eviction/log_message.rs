@@ -1,6 +1,6 @@
 //! A message of a drain that has not been emitted yet.
 
-use pitstop_domain::run::note::NoteTopic;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{PodKey, RunChange};
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use crate::context::StepContext;
 use pitstop_backend::Error;
-use pitstop_domain::run::note::NoteTopic;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, FailureKind, PodKey, cmd};
 use std::fs::{OpenOptions, create_dir_all};
 use std::io::{ErrorKind, Write};

@@ -31,7 +31,7 @@ mod stop_times;
 mod tests;
 
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::command::LazyText;
+use pitstop_domain::base::command::LazyText;
 use pitstop_domain::{StepKind, cmd};
 use std::time::Duration;
 

@@ -14,9 +14,9 @@ use crate::setup::reservations::Reservations;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now as wall;
 use pitstop_backend::kube::{Eviction, RefusalClass};
-use pitstop_domain::drain::classify;
-use pitstop_domain::text::pluralize;
-use pitstop_domain::wave::Wave;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::forecast::pod_class::classify;
+use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{
     BudgetKey, Delta, DrainOptions, Failure, NodeName, PodClass, PodKey, PodRow, Text, WebhookBackends,
 };
@@ -208,7 +208,7 @@ impl NodeDrain {
         self.newly_moved.push(key.uid.clone().into());
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
         let is_permanent = entry.class == PodClass::Finished || entry.row.runs_once();
-        let app = pitstop_domain::apps::Application::from_pod(&entry.row);
+        let app = pitstop_domain::cluster::apps::Application::from_pod(&entry.row);
         self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, app, is_permanent });
     }
 

@@ -3,9 +3,9 @@
 //! The first replica is evicted alone. Each later one waits for a Ready replacement, except that a quarter of a large
 //! application may be down at a time, as in a Deployment's rolling update. It does no I/O.
 
-use pitstop_domain::apps::AppBefore;
-use pitstop_domain::forecast::{Health, predict_health};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::apps::AppBefore;
+use pitstop_domain::forecast::drain::{Health, predict_health};
 use pitstop_domain::{NodeName, PodKey, PodRow, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Tracks and describes the eviction state of a single pod.
 
 use super::ledger::Wait;
-use pitstop_domain::time::format_duration;
-use pitstop_domain::wave::Wave;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{Failure, GateId, PodClass, PodRow, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -8,9 +8,9 @@ use super::pod_drain::{EvictionState, PodDrain, truncate_to_secs};
 use super::replacement::{ReplacementLine, Replacements};
 use pitstop_backend::clock::now as wall;
 use pitstop_domain::Progress;
-use pitstop_domain::run::{BudgetWait, EvictionStatus, PodProgress};
-use pitstop_domain::text::pluralize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::progress::{BudgetWait, EvictionStatus, PodProgress};
 use tokio::time::Instant;
 
 /// Maximum number of successfully replaced pods to list.

@@ -1,8 +1,8 @@
 //! Matches evicted pods to their replacements by workload and describes the state of each replacement.
 
-use pitstop_domain::apps::Application;
-use pitstop_domain::pod::Owner;
-use pitstop_domain::run::{EvictionStatus, PodProgress};
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::pod::Owner;
+use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
 use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Shared, Table, Text};
 use std::collections::BTreeSet;
 
@@ -131,7 +131,7 @@ fn describe_replacement(row: &PodRow) -> (String, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pitstop_domain::pod::sample;
+    use pitstop_domain::cluster::pod::sample;
 
     fn pod_on(node: &str, name: &str) -> PodRow {
         PodRow { node: Some(node.into()), ..sample("shop", name) }

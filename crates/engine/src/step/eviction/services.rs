@@ -4,7 +4,7 @@ use crate::context::StepContext;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::apps::Application;
+use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::{Failure, NodeName, PodRow, StepKind};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,10 +7,10 @@ use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::local;
 use pitstop_backend::monitoring::{Alert, Coverage, Labels, Sample};
-use pitstop_domain::text::{abbreviate, join, pluralize, sanitize};
+use pitstop_domain::base::shell;
+use pitstop_domain::base::text::{abbreviate, join, pluralize, sanitize};
 use pitstop_domain::{
     ClusterState, Failure, FailureKind, Gate, GateId, NodeName, NodeRow, Offender, Plan, StepKind, Verdict,
-    shell,
 };
 use std::collections::BTreeMap;
 

@@ -4,8 +4,7 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::health_options::HealthOptions;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::CommandSpec;
-
-use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Outcome, Plan, Step, StepKind};
 
 fn configured(options: &HealthOptions, kind: StepKind) -> Option<&CommandSpec> {

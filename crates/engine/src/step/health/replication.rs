@@ -1,8 +1,8 @@
 //! Detects operators whose data replication a Ready pod does not prove, and which therefore need a health check.
 
 use crate::setup::settings::Backends;
-use pitstop_domain::operators::Operator;
-use pitstop_domain::text::join;
+use pitstop_domain::base::text::join;
+use pitstop_domain::cluster::operators::Operator;
 use pitstop_domain::{ClusterState, NodeName};
 use std::collections::BTreeSet;
 use std::time::Duration;

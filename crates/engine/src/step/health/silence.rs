@@ -3,13 +3,12 @@
 //! A silence is short and is renewed in the background, so it expires soon after pitstop is killed. Its comment holds
 //! the run ID, by which a resumed run finds it. A failure to silence is reported but never stops a run.
 
-use crate::context::StepContext;
-use crate::context::{Direction, RunContext};
+use crate::context::{Direction, RunContext, StepContext};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::monitoring::{Alertmanager, Silence};
-use pitstop_domain::text::sanitize;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Change, NodeName, NodeRow, Plan, RunView, Stamp, StepKind};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

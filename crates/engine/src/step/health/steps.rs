@@ -9,8 +9,8 @@
 use super::hooks;
 use crate::setup::health_options::{HealthOptions, disrupts_nodes};
 use crate::setup::plan_input::PlanInput;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{GateId, NodeName, Plan, Step, StepKind, cmd};
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::health_options::HealthCheck;
 use crate::step::gates::summarize_passed;
 use pitstop_backend::clock::now;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{
     Failure, FailureKind, Gate, GateId, Kind, NodeName, Outcome, Progress, RunView, Stamp, StepKind, Verdict,
 };

@@ -12,9 +12,9 @@ use super::patch::run_logged;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
 use pitstop_backend::local::{LocalCommand, Subject};
-use pitstop_domain::secret::redact;
-use pitstop_domain::shell::{self, split};
-use pitstop_domain::text::prefixed;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::shell::{self, split};
+use pitstop_domain::base::text::prefixed;
 use pitstop_domain::{Failure, FailureKind, Outcome, Request, Step, StepKind, cmd};
 use std::time::Duration;
 

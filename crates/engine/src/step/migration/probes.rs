@@ -4,10 +4,9 @@
 //! traffic. Any other probe reaches whichever cluster its address currently leads to.
 
 use super::run_pitstop;
-use crate::context::RunContext;
-use crate::context::{StepContext, StepResult};
-use pitstop_domain::probe::compare::{evaluate_run, summarize_baseline};
-use pitstop_domain::probe::{Digest, ProbeVerdict};
+use crate::context::{RunContext, StepContext, StepResult};
+use pitstop_domain::health::probe::compare::{evaluate_run, summarize_baseline};
+use pitstop_domain::health::probe::{Digest, ProbeVerdict};
 use pitstop_domain::{Failure, Outcome, Plan, ProbeSpec, StepKind};
 
 const NO_PROBES: &str = "no probe configured (--probe URL); check the applications manually";

@@ -8,8 +8,8 @@ use crate::context::{StepContext, StepResult};
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::NodeEvent;
-use pitstop_domain::host::{RebootNeed, RebootRequirement};
-use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, NodeName, Outcome, RunChange, Step, StepKind, cmd};
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ pub(crate) use steps::{plan_query, plan_select, query};
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Hosts};
-use pitstop_domain::host::{RebootNeed, RebootRequirement};
+use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::{Failure, NodeRow};
 
 /// Maximum number of hosts that are queried at the same time.

@@ -10,10 +10,10 @@ use pitstop_backend::host::{
     PatchLaunch, PatchProcess, PatchStatus, PolledOutput, patch_directory, unit_name,
 };
 use pitstop_backend::{Error, Hosts};
-use pitstop_domain::change::{PatchHistory, PatchState};
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::secret::redact;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::change::{PatchHistory, PatchState};
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, FailureKind, NodeRow, RunChange};
 use tokio::time::Instant;
 

@@ -7,8 +7,8 @@ use crate::setup::settings::Settings;
 use crate::step::preflight::member_baseline;
 use crate::store::checkpoint::{LostNode, MemberBefore};
 use pitstop_backend::clock::now;
-use pitstop_domain::text::short_boot_id;
-use pitstop_domain::time::{format_duration, format_timer};
+use pitstop_domain::base::text::short_boot_id;
+use pitstop_domain::base::time::{format_duration, format_timer};
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd,
 };

@@ -7,11 +7,11 @@ use crate::setup::plan_input::PlanInput;
 use crate::setup::text::join;
 use crate::step::command::{ensure_no_interrupted_command, run_journaled};
 use crate::store::checkpoint::{Checkpoint, LostNode};
-use pitstop_domain::etcd::discovery::Distribution;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::restore::{join_commands, join_credential_commands};
-use pitstop_domain::run::note::NoteTopic;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::etcd::discovery::Distribution;
+use pitstop_domain::health::restore::{join_commands, join_credential_commands};
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Change, NodeName, NodeRow, Outcome, Step, StepKind, cmd};
 use tokio::time::Instant;
 

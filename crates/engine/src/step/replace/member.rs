@@ -5,7 +5,7 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
 use crate::step::clearance::{self, Disruption};
 use crate::store::checkpoint::MemberBefore;
-use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, EtcdView, Failure, FailureKind, NodeName, Outcome, Step, StepKind};
 
 /// Plans the removal of the etcd members of `node`.

@@ -5,7 +5,7 @@ use crate::check::gate::verify_still_lost;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
 use pitstop_backend::Error;
-use pitstop_domain::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, FailureKind, NodeName, Outcome, Step, StepKind, cmd};
 
 /// Plans the deletion of the Node object.

@@ -2,8 +2,8 @@
 
 use super::surge::target_workload;
 use pitstop_backend::Cluster;
-use pitstop_domain::access::AccessRule;
 use pitstop_domain::remedy::{BudgetFacts, analyze};
+use pitstop_domain::run::access::AccessRule;
 use pitstop_domain::{Analysis, Remedy};
 
 /// The write that a remedy makes in addition to evictions. Reverting it needs the same permission.

@@ -5,9 +5,9 @@ use super::surge::ensure_surge_intact;
 use super::{load_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Cluster;
+use pitstop_domain::base::text::abbreviate;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::remedy::PendingNodes;
-use pitstop_domain::text::abbreviate;
-use pitstop_domain::time::format_duration;
 use pitstop_domain::{
     Analysis, BudgetKey, Failure, FailureKind, NodeName, NodeRow, Outcome, TemporaryChange,
 };
@@ -31,7 +31,7 @@ pub async fn diagnose_ahead(
     if !is_waiting {
         let nodes =
             facts.pods.iter().filter_map(|pod| pod.row.node.as_ref()).filter(|node| pending.contains(node));
-        let first = nodes.min_by(|a, b| pitstop_domain::text::natural_cmp(a.as_str(), b.as_str()));
+        let first = nodes.min_by(|a, b| pitstop_domain::base::text::natural_cmp(a.as_str(), b.as_str()));
         let on_first = facts.pods.iter().filter(|pod| first.is_some() && pod.row.node.as_ref() == first);
         let names: Vec<String> = on_first.map(|pod| pod.row.key.name.to_string()).collect();
         facts = load_facts(cluster, budget, &names).await?;

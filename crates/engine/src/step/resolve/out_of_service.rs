@@ -7,7 +7,7 @@ use super::eviction::wait_for_deletion;
 use super::planned_resolution;
 use crate::check::gate::verify_still_lost;
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::change::OUT_OF_SERVICE;
+use pitstop_domain::cluster::node::OUT_OF_SERVICE;
 use pitstop_domain::{Change, Confirmation, FailureKind, Outcome, Readiness, cmd};
 
 /// Taints the node as out of service and waits for the target pods to be deleted.

@@ -4,11 +4,12 @@ use super::stall::Stall;
 use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
-use pitstop_domain::forecast::{Health, predict_health};
+use pitstop_domain::base::text::prefixed;
+use pitstop_domain::forecast::drain::{Health, predict_health};
 use pitstop_domain::remedy::BudgetFacts;
-use pitstop_domain::text::prefixed;
-use pitstop_domain::{Amount, BudgetConstraint, BudgetRow, Failure, PodRow, Resolution, cmd};
-use pitstop_domain::{Outcome, Remedy};
+use pitstop_domain::{
+    Amount, BudgetConstraint, BudgetRow, Failure, Outcome, PodRow, Remedy, Resolution, cmd,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 

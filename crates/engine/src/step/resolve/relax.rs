@@ -4,8 +4,8 @@
 use super::{eviction, fetch_facts, planned_resolution, temporary, wait};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::kube::BudgetDetail;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::remedy::{PodToMove, analyze};
-use pitstop_domain::text::pluralize;
 use pitstop_domain::{BudgetRow, BudgetSpec, Failure, Outcome, PodKey, Remedy, UnhealthyPolicy};
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::context::StepContext;
 use crate::setup::settings::Backends;
 use crate::store::attach::command::{Action, LIFETIME, send, send_action};
 use crate::store::attach::status::Status;
-use pitstop_domain::run::job_of_holder;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::remote::job_of_holder;
 use pitstop_domain::{
     BudgetKey, Failure, FailureKind, NodeName, PodKey, PodRow, Remedy, RunCommand, RunState, RunView, cmd,
 };

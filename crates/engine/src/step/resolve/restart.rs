@@ -7,7 +7,7 @@ use super::{WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::{now, rfc3339};
-use pitstop_domain::change::ObjectKey;
+use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{Change, Failure, Outcome, TemporaryChange};
 use std::time::Duration;

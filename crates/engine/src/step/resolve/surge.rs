@@ -4,10 +4,10 @@ use super::stall::Stall;
 use super::wait::{self, BudgetCheck};
 use super::{WAIT_TIMEOUT, ahead, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::change::ObjectKey;
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, CoveredPod, Workload};
 use pitstop_domain::remedy::{BudgetFacts, analyze};
-use pitstop_domain::text::pluralize;
 use pitstop_domain::{BudgetRow, Change, Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange};
 
 /// Returns the workload that owns the targets, or the PDB's only workload.

@@ -54,7 +54,7 @@ pub(super) async fn watch_budget_until<Fut: Future<Output = Result<(), Failure>>
                 None
             }
             () = tokio::time::sleep_until(deadline) => {
-                let timeout = pitstop_domain::time::format_duration(timeout);
+                let timeout = pitstop_domain::base::time::format_duration(timeout);
                 let failure = failure!(Timeout, "PDB {key} did not allow a disruption within {timeout}");
                 return Err(failure.with_cause(last_message));
             }

@@ -1,8 +1,8 @@
 //! Queries a control-plane host for the available upgrade versions. Leaves the host unchanged.
 
 use crate::setup::settings::Backends;
-use pitstop_domain::command::LazyText;
-use pitstop_domain::upgrade::{AvailableUpgrades, Image};
+use pitstop_domain::base::command::LazyText;
+use pitstop_domain::health::upgrade::{AvailableUpgrades, Image};
 use pitstop_domain::{Failure, NodeRow, Version, cmd};
 
 const EXPLICIT_VERSION_HINT: LazyText =

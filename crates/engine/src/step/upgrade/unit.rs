@@ -8,8 +8,8 @@ use crate::step::reboot::require_hosts;
 use futures::FutureExt as _;
 use pitstop_backend::Error;
 use pitstop_backend::host::{Unit, unit_name};
-use pitstop_domain::secret::redact;
-use pitstop_domain::upgrade::{Task, diagnose_failure, error_lines};
+use pitstop_domain::base::secret::redact;
+use pitstop_domain::health::upgrade::{Task, diagnose_failure, error_lines};
 use pitstop_domain::{Change, Failure, NodeRow, cmd};
 
 /// Maximum number of output lines included in a failure.

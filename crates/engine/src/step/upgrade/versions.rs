@@ -7,15 +7,15 @@ use crate::step::gates::checks_failure;
 use futures::StreamExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Error, Etcd, Hosts};
-use pitstop_domain::drift::differences;
-use pitstop_domain::etcd::parse_version;
-use pitstop_domain::gate::GateGroup;
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::text::{pluralize, sanitize};
-use pitstop_domain::upgrade::{
+use pitstop_domain::base::text::{pluralize, sanitize};
+use pitstop_domain::base::version::parse_version;
+use pitstop_domain::health::drift::differences;
+use pitstop_domain::health::gate::GateGroup;
+use pitstop_domain::health::upgrade::{
     EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
     version_changes,
 };
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, NodeRow, Offender, Outcome, Plan,
     Step, StepKind, Verdict, Version,

@@ -7,8 +7,8 @@ use crate::store::lock::watch_idle;
 use crate::store::remote_runs;
 use pitstop_backend::clock::{ago, now};
 use pitstop_backend::kube::StatusObject;
-use pitstop_domain::run::{Contact, job_of_holder};
-use pitstop_domain::undo::unfinished_run_leftovers;
+use pitstop_domain::run::remote::{Contact, job_of_holder};
+use pitstop_domain::run::undo::unfinished_run_leftovers;
 use pitstop_domain::{Failure, FailureKind, OpId, RunChange, RunEvent, RunId, RunState, RunView, Stamp};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -40,7 +40,7 @@ pub async fn find_run(backends: &Backends, prefix: Option<&str>) -> Result<RunId
     }
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let status = backends.cluster.fetch_run_status().await.unwrap_or_default();
-    let published = status.entries.get(RUN_KEY).map(|id| RunId(pitstop_domain::text::sanitize(id)));
+    let published = status.entries.get(RUN_KEY).map(|id| RunId(pitstop_domain::base::text::sanitize(id)));
     let locked = lock.and_then(|lock| lock.run);
     let mut known = locked.clone().into_iter().chain(published);
     let run = known.find(|id| id.as_str().starts_with(prefix.unwrap_or_default())).ok_or_else(|| {

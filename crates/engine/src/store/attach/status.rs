@@ -6,7 +6,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::StatusObject;
-use pitstop_domain::secret::redact;
+use pitstop_domain::base::secret::redact;
 use pitstop_domain::{Failure, GateId, RunChange, RunEvent, RunId, RunView, Stamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -178,7 +178,7 @@ fn visit_leaves(value: &mut Value, key: &str, visit: &impl Fn(&str, &mut Value))
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| visit_leaves(item, key, visit)),
         Value::Object(fields) => {
-            fields.retain(|key, _| !key.contains(pitstop_domain::text::is_unprintable));
+            fields.retain(|key, _| !key.contains(pitstop_domain::base::text::is_unprintable));
             fields.iter_mut().for_each(|(key, field)| visit_leaves(field, key, visit));
         }
         leaf => visit(key, leaf),

@@ -5,7 +5,8 @@
 
 use super::Record;
 use super::legacy::subject;
-use pitstop_domain::{CommandTarget, Leftover, RunState, RunView, undo};
+use pitstop_domain::run::undo;
+use pitstop_domain::{CommandTarget, Leftover, RunState, RunView};
 use std::sync::Arc;
 
 impl Record {

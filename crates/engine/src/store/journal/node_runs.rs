@@ -2,7 +2,7 @@
 
 use super::record::read_alone;
 use super::{JournalCopy, Record, io_failure};
-use pitstop_domain::resume::is_upgrading;
+use pitstop_domain::run::resume::is_upgrading;
 use pitstop_domain::{Failure, Kind, RunId, RunState};
 use std::collections::BTreeSet;
 use std::path::Path;

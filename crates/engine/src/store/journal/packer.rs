@@ -9,7 +9,7 @@ use super::{MAX_COPY_MEMORY, directory, io_failure, is_run_id};
 use crate::store::untrusted::Footprint;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use pitstop_domain::secret::{REDACTED, is_secret_name, redact};
+use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
 use pitstop_domain::{Failure, RunId, RunState};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,10 +2,11 @@
 
 use super::{JournalCopy, JournalHeader, JournalLine, Origin, VERSION, io_failure, legacy, node_runs};
 use crate::store::checkpoint::Checkpoint;
-use pitstop_domain::resume::{OnResume, is_upgrading, repeat_presumed_reboot, resume_actions};
+use pitstop_domain::run::resume::{OnResume, is_upgrading, repeat_presumed_reboot, resume_actions};
+use pitstop_domain::run::undo;
 use pitstop_domain::{
     Change, Failure, Kind, LeaseRow, Leftover, NodeName, NodeRow, NodeRunView, Plan, Progress, Request,
-    RunChange, RunEvent, RunState, RunView, Stamp, StepKind, undo,
+    RunChange, RunEvent, RunState, RunView, Stamp, StepKind,
 };
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -390,7 +391,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
             record.unanswered.retain(|pending| pending.journal_key() != change);
         }
         JournalLine::Checkpoint { mut checkpoint, .. } => {
-            pitstop_domain::apps::merge_baseline(&mut checkpoint.apps, &record.checkpoint.apps);
+            pitstop_domain::cluster::apps::merge_baseline(&mut checkpoint.apps, &record.checkpoint.apps);
             checkpoint.found = checkpoint.found.take().or(record.checkpoint.found.take());
             let moved = std::mem::take(&mut record.checkpoint.moved);
             record.checkpoint = Checkpoint { moved, ..*checkpoint };

@@ -3,14 +3,14 @@
 //! The lock is lost if someone else holds it, if it was deleted, if the API server forbids renewing it, or if no
 //! renewal has succeeded within the lease duration, after which others may take it.
 
+use super::copier::Copier;
 use crate::setup::backoff::backoff_delay;
 use crate::setup::cancel::unless_cancelled;
-use crate::store::copier::Copier;
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{HeldLease, LeaseError};
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LeaseRow, Permit, Stamp};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::response::Response;
 use pitstop_backend::clock;
 use pitstop_backend::kube::LeaseClaim;
-use pitstop_domain::guard::grant;
+use pitstop_domain::run::guard::grant;
 use pitstop_domain::{Confirmation, GuardInput, Kind, Policy, Request};
 use serde_json::{Value, json};
 

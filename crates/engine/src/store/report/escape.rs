@@ -2,7 +2,7 @@
 //!
 //! Reports are also read unrendered, so only what a standard or GitHub renderer would interpret is escaped.
 
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
 
 /// Escapes text for a table cell, a heading or a list item.
 pub(super) fn text(raw: &str) -> String {

@@ -2,7 +2,7 @@
 
 use super::page::Markdown;
 use pitstop_domain::Stamp;
-use pitstop_domain::chart::{BarKind, ChartRow, RowState};
+use pitstop_domain::observe::chart::{BarKind, ChartRow, RowState};
 use std::cmp::Reverse;
 
 /// More nodes would be unreadable, and Mermaid refuses a diagram of more than 50,000 characters.

@@ -4,8 +4,8 @@ use super::remedies::Occasion;
 use super::{RunReport, UpdateReport};
 use crate::setup::rolling_updates;
 use crate::store::journal::{self, Record};
-use pitstop_domain::block_log::{BlockLog, BlockTotal};
-use pitstop_domain::rolling_update::UPDATE_ID_PREFIX;
+use pitstop_domain::observe::block_log::{BlockLog, BlockTotal};
+use pitstop_domain::observe::watched_update::UPDATE_ID_PREFIX;
 use pitstop_domain::{Failure, RollingUpdate, cmd};
 use std::path::Path;
 

@@ -2,9 +2,9 @@
 
 use super::RemedyReport;
 use crate::store::journal::Record;
-use pitstop_domain::impact::{AppOutage, FinalNodeState};
-use pitstop_domain::text::{join, pluralize};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{join, pluralize};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::observe::impact::{AppOutage, FinalNodeState};
 use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy, RunChange, Stamp, StepKind};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -138,7 +138,9 @@ impl ObservedImpact {
         }
         by_state
             .into_iter()
-            .map(|(state, nodes)| format!("{} ended {state}", pitstop_domain::text::abbreviate(nodes, 3)))
+            .map(|(state, nodes)| {
+                format!("{} ended {state}", pitstop_domain::base::text::abbreviate(nodes, 3))
+            })
             .collect()
     }
 }

@@ -1,14 +1,13 @@
 //! Renders a run report as Markdown, for use in tickets or chat.
 
-use super::Detail;
 use super::page::Markdown;
 use super::steps::describe_verdict;
-use super::{DecisionReport, DrivingProcess, ProbeReport, RemedyReport, RunReport, escape, gantt};
-use pitstop_domain::checklist::Count;
-use pitstop_domain::run::text::{describe_outcome, describe_probe};
-use pitstop_domain::state_diff::StateDiff;
-use pitstop_domain::text::abbreviate;
-use pitstop_domain::time::format_duration;
+use super::{DecisionReport, Detail, DrivingProcess, ProbeReport, RemedyReport, RunReport, escape, gantt};
+use pitstop_domain::base::text::abbreviate;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::checklist::Count;
+use pitstop_domain::run::progress::text::{describe_outcome, describe_probe};
+use pitstop_domain::run::state_diff::StateDiff;
 use pitstop_domain::{NodeName, Outcome, RunCommand, Stamp};
 use std::time::Duration;
 

@@ -25,12 +25,11 @@ pub use steps::{AttemptReport, GateReport, StepReport};
 pub use summary::Summary;
 pub use update::UpdateReport;
 
+use super::journal::{AnnouncedChange, JournalHeader, Record, read_node_runs};
 use crate::setup::text::millis;
-use crate::store::journal::Record;
-use crate::store::journal::{AnnouncedChange, JournalHeader, read_node_runs};
-use pitstop_domain::block_log::BlockLog;
-use pitstop_domain::run::text::{self, LogEntry};
-use pitstop_domain::state_diff::StateDiff;
+use pitstop_domain::observe::block_log::BlockLog;
+use pitstop_domain::run::progress::text::{self, LogEntry};
+use pitstop_domain::run::state_diff::StateDiff;
 use pitstop_domain::{
     ExpectedComponent, Kind, NodeName, PodKey, ProbeReading, ReportTrigger, RunChange, RunCommand, RunEvent,
     RunId, RunResult, RunState, RunView, Stamp,

@@ -4,7 +4,7 @@
 //! remedy from another terminal, and for old journals.
 
 use crate::store::journal::Record;
-use pitstop_domain::rolling_update::format_hour_minute;
+use pitstop_domain::observe::watched_update::format_hour_minute;
 use pitstop_domain::{BudgetKey, NodeName, PodKey, Remedy, RunId, RunState, Stamp};
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ pub struct RemedyReport {
     /// The changes that the remedy has left in place.
     pub left: Vec<String>,
     #[serde(skip)]
-    pub(super) outages: Vec<pitstop_domain::impact::AppOutage>,
+    pub(super) outages: Vec<pitstop_domain::observe::impact::AppOutage>,
 }
 
 impl RemedyReport {

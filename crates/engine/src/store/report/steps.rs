@@ -2,7 +2,7 @@
 
 use crate::setup::text::millis;
 use crate::store::journal::Record;
-use pitstop_domain::rehearsal::SimulatedResult;
+use pitstop_domain::run::rehearsal::SimulatedResult;
 use pitstop_domain::{Gate, NodeName, Outcome, RunChange, RunView, Stamp, Verdict};
 use serde::Serialize;
 
@@ -74,7 +74,7 @@ pub(super) fn step_reports(record: &Record) -> Vec<StepReport> {
 }
 
 fn empty_reports(view: &RunView) -> Vec<StepReport> {
-    let to_report = |(index, view): (usize, &pitstop_domain::run::StepView)| StepReport {
+    let to_report = |(index, view): (usize, &pitstop_domain::run::progress::StepView)| StepReport {
         number: index + 1,
         name: view.step.kind.name(),
         label: view.step.kind.label(),

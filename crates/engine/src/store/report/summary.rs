@@ -1,12 +1,12 @@
 //! Condenses the report of a run into the few lines and the chart with which it opens.
 
 use super::{RemedyReport, RunReport, StepReport};
-use pitstop_domain::block_log::BlockLog;
-use pitstop_domain::chart::{BarKind, ChartRow, RowState};
-use pitstop_domain::rolling_update::format_hour_minute;
-use pitstop_domain::run::text::describe_probe;
-use pitstop_domain::text::join;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::join;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::observe::block_log::BlockLog;
+use pitstop_domain::observe::chart::{BarKind, ChartRow, RowState};
+use pitstop_domain::observe::watched_update::format_hour_minute;
+use pitstop_domain::run::progress::text::describe_probe;
 use pitstop_domain::{NodeName, ReportTrigger, RunCommand, RunState, StepKind};
 use serde::Serialize;
 use std::time::Duration;
@@ -159,7 +159,7 @@ fn longest_waits(report: &RunReport) -> Vec<String> {
                 format!(
                     "{}{} {}",
                     step.label,
-                    pitstop_domain::text::prefixed(" of ", node),
+                    pitstop_domain::base::text::prefixed(" of ", node),
                     format_duration(span)
                 ),
             ));

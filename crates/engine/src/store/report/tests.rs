@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::journal::{self, Journal, JournalLine};
 use crate::testing::step;
-use pitstop_domain::run::PodForecast;
+use pitstop_domain::run::progress::PodForecast;
 use pitstop_domain::{Failure, FailureKind, Gate, OpId, Outcome, Plan, StepKind, Verdict};
 use std::path::Path;
 

@@ -6,11 +6,11 @@ use super::remedies::{Occasion, RemedyReport};
 use super::summary::Summary;
 use super::{Detail, escape, gantt};
 use crate::store::journal::Record;
-use pitstop_domain::block_log::BlockLog;
-use pitstop_domain::chart::ChartRow;
-use pitstop_domain::rolling_update::{NodePhase, NodeReport, TimelineEntry, TimelineEvent};
-use pitstop_domain::text::{pluralize, prefixed};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::text::{pluralize, prefixed};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::observe::block_log::BlockLog;
+use pitstop_domain::observe::chart::ChartRow;
+use pitstop_domain::observe::watched_update::{NodePhase, NodeReport, TimelineEntry, TimelineEvent};
 use pitstop_domain::{NodeName, RollEnd, RollStage, RollingUpdate, RunId, Stamp};
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use super::RunSpec;
 use crate::store::journal::{self, Record};
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{
     DrainOptions, Kind, LockChoice, NodeName, Outcome, Plan, RunChange, RunCommand, RunState, StepState,
     StepView,

@@ -26,7 +26,7 @@ struct StoredCheck {
     /// The command or query, with the time for which it is retried.
     value: SpecValue,
     bounds: Option<Bounds>,
-    #[serde(rename = "command_timeout_seconds", with = "pitstop_domain::time::seconds")]
+    #[serde(rename = "command_timeout_seconds", with = "pitstop_domain::base::time::seconds")]
     command_timeout: Duration,
     after_drain: bool,
 }

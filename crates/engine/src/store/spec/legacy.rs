@@ -6,9 +6,10 @@ use super::RunSpec;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use crate::setup::settings::Backends;
 use crate::store::journal::{self, Record};
-use pitstop_domain::plan::SHORT_TIMEOUT;
-use pitstop_domain::secret::REDACTED;
-use pitstop_domain::{Change, Kind, Plan, Step, StepKind, shell};
+use pitstop_domain::base::secret::REDACTED;
+use pitstop_domain::base::shell;
+use pitstop_domain::run::plan::SHORT_TIMEOUT;
+use pitstop_domain::{Change, Kind, Plan, Step, StepKind};
 use std::time::Duration;
 
 /// This version has fewer steps, and may show the patch command without quotes, which cannot be parsed unambiguously.

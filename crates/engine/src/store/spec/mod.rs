@@ -13,14 +13,14 @@ pub(crate) mod slot;
 
 pub use safeguards::Safeguard;
 
+use super::journal::Record;
 use crate::setup::hosts::HostAccess;
 use crate::setup::service::RebootMethod;
 use crate::setup::settings::{Backends, Settings};
-use crate::store::journal::Record;
 use health::HealthSpec;
-use pitstop_domain::checklist::ComponentSpec;
-use pitstop_domain::probe::{Budget, ProbePace};
-use pitstop_domain::text::sanitize;
+use pitstop_domain::base::text::sanitize;
+use pitstop_domain::health::checklist::ComponentSpec;
+use pitstop_domain::health::probe::{Budget, ProbePace};
 use pitstop_domain::{
     Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind, cmd,
 };

@@ -3,7 +3,7 @@
 use super::Safeguard;
 use super::health::HealthMerge;
 use pitstop_backend::monitoring::{Endpoint, Matchers, Monitoring, SilenceRule};
-use pitstop_domain::text::prefixed;
+use pitstop_domain::base::text::prefixed;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(crate) struct StoredMonitoring {
     silence: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     silence_rules: Vec<String>,
-    #[serde(rename = "timeout_seconds", with = "pitstop_domain::time::seconds")]
+    #[serde(rename = "timeout_seconds", with = "pitstop_domain::base::time::seconds")]
     pub(crate) timeout: Duration,
 }
 

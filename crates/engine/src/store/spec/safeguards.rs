@@ -1,7 +1,7 @@
 //! Lists the settings of a specification that another machine must share to perform the same run.
 
 use super::RunSpec;
-use pitstop_domain::time::format_duration;
+use pitstop_domain::base::time::format_duration;
 
 /// A setting that protects the cluster, or that decides what a run does to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

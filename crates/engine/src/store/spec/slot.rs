@@ -4,9 +4,10 @@ use super::with_node_steps;
 use crate::setup::service::{CommandSpec, RebootMethod};
 use crate::setup::settings::Settings;
 use pitstop_backend::store::{S3Options, Upload};
-use pitstop_domain::secret::{REDACTED, redact};
-use pitstop_domain::text::matches_glob;
-use pitstop_domain::{Plan, RollAction, StepKind, shell};
+use pitstop_domain::base::secret::{REDACTED, redact};
+use pitstop_domain::base::shell;
+use pitstop_domain::base::text::matches_glob;
+use pitstop_domain::{Plan, RollAction, StepKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -217,7 +218,7 @@ fn parse_upload(args: &[String], credentials: S3Options) -> Result<Upload, Strin
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SpecValue {
     pub(crate) args: SpecArgs,
-    #[serde(rename = "timeout_seconds", with = "pitstop_domain::time::seconds")]
+    #[serde(rename = "timeout_seconds", with = "pitstop_domain::base::time::seconds")]
     pub(crate) timeout: Duration,
 }
 

@@ -7,12 +7,13 @@ use super::progress::{elapsed, node_run, running_steps, step_label};
 use crate::commands::headless::status::{Line, Mark};
 use crate::commands::headless::summary::remedy_command;
 use crate::commands::headless::text::{capitalize, check_label, split_clauses};
-use crate::domain::run::note::NoteTopic;
-use crate::domain::run::phase::{RunPhase, describe_activity};
-use crate::domain::run::text::{LogEntry, log_entries};
-use crate::domain::run::{BudgetWait, RunResult, SkipReason};
-use crate::domain::time::format_timer;
-use crate::domain::undo::describe_deleted_pods;
+use crate::domain::base::time::format_timer;
+use crate::domain::run::progress::note::NoteTopic;
+use crate::domain::run::progress::phase::{RunPhase, describe_activity};
+use crate::domain::run::progress::text::{LogEntry, log_entries};
+use crate::domain::run::progress::{BudgetWait, SkipReason};
+use crate::domain::run::result::RunResult;
+use crate::domain::run::undo::describe_deleted_pods;
 use crate::domain::{
     BudgetKey, Kind, Level, Outcome, PodKey, ProbeReading, ReportTrigger, RunChange, RunEvent, RunId,
     RunState, RunView, Stamp, StepKind, StepView, Verdict, Waiting,

@@ -10,7 +10,7 @@ use crate::check::gate::table::evaluate_checks;
 use crate::context::run_state::StabilitySnapshot;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::pod::Owner;
+use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Readiness, Stamp};
 use std::collections::BTreeSet;
 

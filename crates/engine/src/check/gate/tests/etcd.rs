@@ -7,7 +7,7 @@ use super::{
 use crate::check::gate::failed_gates;
 use crate::check::gate::input::{GateInput, Samples};
 use crate::check::gate::table::evaluate_checks;
-use pitstop_domain::etcd::{HashReading, LAG_LIMIT};
+use pitstop_domain::cluster::etcd::{HashReading, LAG_LIMIT};
 use pitstop_domain::{EtcdView, Gate, MemberHealth, MemberRow, MemberStatus, Verdict};
 
 const CP_2: usize = 1;

@@ -5,7 +5,7 @@ use crate::check::gate::failed_gates;
 use crate::check::gate::input::{CheckPurpose, GateInput, unavailable};
 use crate::check::gate::loss::{HostPresence, LossEvidence};
 use crate::check::gate::table::{GatePhase, evaluate_checks, gate_names};
-use pitstop_domain::power::PowerState;
+use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::{EtcdView, Gate, LockChoice, MemberHealth, Readiness, Stamp, TableKind, Verdict};
 
 fn unreachable_host() -> HostPresence {
@@ -33,7 +33,7 @@ fn lost_node_input() -> GateInput {
     input
 }
 
-fn update_node(input: &mut GateInput, update: impl Fn(&mut pitstop_domain::node::NodeRow)) {
+fn update_node(input: &mut GateInput, update: impl Fn(&mut pitstop_domain::cluster::node::NodeRow)) {
     update(input.cluster.nodes.get_mut(&"cp-2".into()).expect("cp-2"));
 }
 

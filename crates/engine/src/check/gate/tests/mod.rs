@@ -9,14 +9,13 @@ mod topology;
 use super::input::{PermissionCheck, Samples};
 use super::*;
 use crate::setup::settings::Settings;
-use crate::store::checkpoint::Checkpoint;
-use crate::store::checkpoint::MemberBefore;
+use crate::store::checkpoint::{Checkpoint, MemberBefore};
 use crate::testing::{node, settings};
-use pitstop_domain::actor::Leader;
-use pitstop_domain::etcd::scheduled::ScheduledBackup;
-use pitstop_domain::etcd::{HashReading, KeyspaceHash};
-use pitstop_domain::host::{HostReadiness, Privilege};
-use pitstop_domain::pod::Owner;
+use pitstop_domain::cluster::actor::Leader;
+use pitstop_domain::cluster::etcd::scheduled::ScheduledBackup;
+use pitstop_domain::cluster::etcd::{HashReading, KeyspaceHash};
+use pitstop_domain::cluster::host::{HostReadiness, Privilege};
+use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{
     ClusterState, EtcdView, FailureKind, HostFacts, HostFinding, LeaseRow, LockChoice, MemberHealth,
     MemberRow, MemberStatus, NodeRow, Observation, PodRow, Readiness, Stamp, TableKind,
@@ -36,7 +35,7 @@ pub(super) fn pod(name: &str, node_name: &str, mirror: bool) -> PodRow {
         node: Some(node_name.into()),
         owner: Some(Owner { api_version, kind, name: "proxy".into(), uid: "u".into() }.into()),
         mirror,
-        ..pitstop_domain::pod::sample("kube-system", name)
+        ..pitstop_domain::cluster::pod::sample("kube-system", name)
     }
     .with_spec(|spec| spec.priority_class = "system-node-critical".into())
 }
@@ -152,7 +151,8 @@ pub(super) fn rebooted_input(checkpoint: Checkpoint) -> GateInput {
 pub(super) fn initial_checkpoint() -> Checkpoint {
     Checkpoint {
         boot_before: Some("boot-1".into()),
-        nodes_before: [("cp-2".into(), pitstop_domain::node::baseline::NodeBaseline::default())].into(),
+        nodes_before: [("cp-2".into(), pitstop_domain::cluster::node::baseline::NodeBaseline::default())]
+            .into(),
         member_before: Some(MemberBefore {
             id: 2,
             cluster_id: Some(7),

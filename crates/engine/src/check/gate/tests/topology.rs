@@ -9,8 +9,8 @@ use crate::check::gate::input::{CheckPurpose, GateInput};
 use crate::check::gate::table::evaluate_checks;
 use crate::context::run_state::StabilitySnapshot;
 use crate::store::checkpoint::Checkpoint;
-use pitstop_domain::actor::DaemonRow;
-use pitstop_domain::pod::Owner;
+use pitstop_domain::cluster::actor::DaemonRow;
+use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{Baseline, NodeRow, PodRow, Stamp, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -185,7 +185,7 @@ fn network_check_ignores_node_that_was_already_down() {
         priority_class: String::new(),
         app: String::new(),
         desired: None,
-        placement: pitstop_domain::placement::DaemonPlacement::default(),
+        placement: pitstop_domain::cluster::daemon_set::DaemonPlacement::default(),
     };
     input.daemons = Ok(vec![daemon]);
     input.node = None;

@@ -131,7 +131,8 @@ impl Drain<'_> {
             }
             bail!(NotFound, "node {name} was deleted");
         };
-        host.ends_with_pod = row.platform() == Some(pitstop_domain::node::platform::Platform::Fargate);
+        host.ends_with_pod =
+            row.platform() == Some(pitstop_domain::cluster::node::platform::Platform::Fargate);
         host.is_not_ready = !row.is_ready();
         host.not_ready_since = row.ready_since.filter(|_| host.is_not_ready);
         let hint = "find out who uncordoned it, then abort, or cordon it and retry";

@@ -7,12 +7,11 @@ use super::ledger::{EvictionDecision, Ledger};
 use super::node_drain::{DrainAction, NodeDrain};
 use super::progress::{DrainSummary, build_progress};
 use super::replacement::Replacements;
-use crate::setup::reservations::ReservationPurpose;
-use crate::setup::reservations::Reservations;
+use crate::setup::reservations::{ReservationPurpose, Reservations};
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::selector::Selector;
+use pitstop_domain::base::selector::Selector;
 use pitstop_domain::{
     Amount, BudgetConstraint, BudgetKey, BudgetRow, Delta, DrainOptions, FailureKind, PodKey, PodPhase,
     PodRow, Progress, Shared, UnhealthyPolicy,
@@ -25,7 +24,7 @@ fn pod(name: &str) -> PodRow {
     PodRow {
         key: PodKey { namespace: "shop".into(), name: name.into(), uid: format!("uid-{name}").into() },
         node: Some("w1".into()),
-        ..pitstop_domain::pod::sample_of("shop", "web", name)
+        ..pitstop_domain::cluster::pod::sample_of("shop", "web", name)
     }
 }
 
@@ -33,7 +32,12 @@ fn budget(name: &str, allowed: i32) -> BudgetRow {
     BudgetRow {
         key: BudgetKey { namespace: "shop".into(), name: name.into() },
         selector: Selector::default().into(),
-        ..pitstop_domain::budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(2)), 2 + allowed, 2, 4)
+        ..pitstop_domain::cluster::budget::sample(
+            BudgetConstraint::MinAvailable(Amount::Pods(2)),
+            2 + allowed,
+            2,
+            4,
+        )
     }
 }
 
@@ -434,7 +438,7 @@ async fn ignores_pod_that_returns_to_node() {
 #[tokio::test(start_paused = true)]
 async fn reports_stuck_pod_once() {
     let end = pitstop_backend::clock::now();
-    let held = PodRow { deleting: Some(pitstop_domain::time::Stamp(end.0 - 60_000)), ..pod("a") }
+    let held = PodRow { deleting: Some(pitstop_domain::base::time::Stamp(end.0 - 60_000)), ..pod("a") }
         .with_spec(|spec| spec.finalizers = vec!["example.net/x".into()]);
     let mut fixture = Fixture::new(vec![held.clone()], Vec::new());
     fixture.drain.reclassify(&BTreeMap::new());

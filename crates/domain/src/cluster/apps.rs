@@ -1,0 +1,209 @@
+//! Groups pods by workload, counts the Ready ones and explains why the others are not Ready.
+
+use super::pod::{PodPhase, PodRow, READINESS_GATES_NOT_READY};
+use crate::base::ids::Text;
+use crate::base::offender::Offender;
+use crate::base::time::Stamp;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The top-level workload that manages a pod: a Deployment rather than its ReplicaSet.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Application {
+    pub namespace: Text,
+    pub kind: Text,
+    pub name: Text,
+}
+
+impl Application {
+    /// Returns the workload that manages `pod`, or `None` for bare pods, static pods and pods that run to completion.
+    pub fn from_pod(pod: &PodRow) -> Option<Self> {
+        let owner = pod.owner.as_ref().filter(|owner| owner.kind != "Node" && !pod.runs_to_completion())?;
+        let name = pod.workload()?;
+        let kind = match owner.kind.as_str() {
+            _ if name == owner.name.as_str() => owner.kind.clone(),
+            _ if pod.labels.contains_key("pod-template-hash") => "Deployment".into(),
+            _ => "Rollout".into(),
+        };
+        Some(Self { namespace: pod.key.namespace.clone(), kind, name: name.into() })
+    }
+}
+
+impl_display!(Application, |app| "{} {}/{}", app.kind, app.namespace, app.name);
+
+/// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed to have
+/// been Ready before, and is not measured.
+pub const MAX_STARTUP_TIME: Duration = Duration::from_mins(15);
+
+/// The desired replica count of an application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppSize {
+    pub app: Application,
+    pub desired: usize,
+    /// The reason why its pods cannot be created, if any.
+    pub failure: Option<String>,
+}
+
+/// The pods of an application that are neither finished nor terminating.
+#[derive(Debug, Clone, Default)]
+pub struct AppPods<'a> {
+    pub ready: Vec<&'a PodRow>,
+    pub unready: Vec<&'a PodRow>,
+}
+
+impl AppPods<'_> {
+    /// Returns the `apiVersion` of the pods' controller if it is a custom resource.
+    pub fn custom_api_version(&self) -> Option<Text> {
+        let owner = self.ready.iter().chain(&self.unready).find_map(|pod| pod.owner.as_ref())?;
+        (!owner.is_builtin()).then(|| owner.api_version.clone())
+    }
+
+    /// Estimates how long a pod takes from its scheduling to Ready, or returns zero if no pod can be measured.
+    ///
+    /// Uses the fastest pod, because one that restarted or whose node was down became Ready a second time.
+    pub fn startup_time(&self) -> Duration {
+        let never_restarted = self.ready.iter().filter(|pod| pod.restarts == 0);
+        let spans = never_restarted.filter_map(|pod| {
+            let scheduled = pod.created?.plus(Duration::from_secs(pod.unscheduled_secs.unwrap_or(0).into()));
+            Some(pod.ready_changed?.since(scheduled))
+        });
+        spans.filter(|span| *span <= MAX_STARTUP_TIME).min().unwrap_or_default()
+    }
+}
+
+/// The state of an application before its node was disrupted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppBefore {
+    #[serde(flatten)]
+    pub app: Application,
+    pub ready: usize,
+    #[serde(rename = "starts_in_seconds", with = "crate::base::time::seconds")]
+    pub starts_in: Duration,
+    /// The `apiVersion` of the application if it is a custom resource that controls its pods directly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_version: Option<Text>,
+}
+
+/// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an application from
+/// the journal once they had reported it as under-replicated.
+pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
+    let app_pods: BTreeSet<&Application> = baseline.iter().map(|one| &one.app).collect();
+    let missing: Vec<AppBefore> =
+        earlier.iter().filter(|one| !app_pods.contains(&one.app)).cloned().collect();
+    baseline.extend(missing);
+}
+
+/// Groups pods by application, skipping finished and terminating pods.
+pub fn group_by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
+    let mut apps: BTreeMap<Application, AppPods<'_>> = BTreeMap::new();
+    for pod in pods.into_iter().filter(|pod| pod.is_active()) {
+        if let Some(app) = Application::from_pod(pod) {
+            let app_pods = apps.entry(app).or_default();
+            if pod.ready { app_pods.ready.push(pod) } else { app_pods.unready.push(pod) }
+        }
+    }
+    apps
+}
+
+/// Builds the offender for an application that has fewer than `desired` Ready pods, with the likely cause and a hint.
+pub fn under_replicated(
+    app: &Application,
+    pods: &AppPods<'_>,
+    desired: usize,
+    failure: Option<&str>,
+) -> Offender {
+    let ready_summary = format!("has {}/{desired} pods Ready", pods.ready.len());
+    let offender =
+        |message: String| Offender::new(&app.kind, app.name.as_str(), message).in_namespace(&app.namespace);
+    let namespace = &app.namespace;
+    // Prefer a pod with a waiting reason over one that is only starting.
+    let Some(pod) = pods.unready.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
+        let reason = failure.unwrap_or("the remaining pods were not created");
+        let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
+        return offender(format!("{ready_summary}: {reason}")).hint(hint);
+    };
+    let default_reason = if pod.phase == PodPhase::Pending { "has not started" } else { "is not Ready" };
+    let reason = pod.waiting.as_deref().unwrap_or(default_reason);
+    let name = &pod.key.name;
+    let describe = crate::cmd!("kubectl -n {} describe pod {}", namespace, name);
+    let hint = match reason.split([':', ' ']).next().unwrap_or_default() {
+        "Unschedulable" => format!("free up capacity or uncordon a node: {describe}"),
+        "ImagePullBackOff" | "ErrImagePull" => {
+            format!("check that the image exists and the registry is reachable: {describe}")
+        }
+        "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
+        READINESS_GATES_NOT_READY => {
+            format!("check the controller that sets this readiness gate: {describe}")
+        }
+        _ if pod.phase == PodPhase::Running && pod.waiting.is_none() => {
+            format!("check its readiness probe and its logs: {describe}")
+        }
+        _ => format!("check for a missing image, volume or secret: {describe}"),
+    };
+    let since = pods.unready.iter().filter_map(|pod| unready_since(pod)).min();
+    let offender = offender(format!("{ready_summary}: {reason} ({name})"));
+    Offender { pod: Some(name.to_string()), since, ..offender }.on_node(pod.node.as_ref()).hint(hint)
+}
+
+/// Returns the time since which an unready pod has not been Ready.
+pub fn unready_since(pod: &PodRow) -> Option<Stamp> {
+    pod.ready_changed.or(pod.created)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::pod::{Owner, sample};
+
+    #[test]
+    fn resolves_top_level_workload_of_pod() {
+        let mut pod = sample("shop", "web-5d9-a");
+        assert_eq!(
+            Application::from_pod(&pod).map(|app| app.to_string()).as_deref(),
+            Some("ReplicaSet shop/web")
+        );
+        let owned = |kind: &str, name: &str| Owner {
+            api_version: "apps/v1".into(),
+            kind: kind.into(),
+            name: name.into(),
+            uid: "u".into(),
+        };
+        pod.owner = Some(owned("ReplicaSet", "web-5d9").into());
+        pod.labels.insert("pod-template-hash".into(), "5d9".into());
+        assert_eq!(
+            Application::from_pod(&pod).map(|app| app.to_string()).as_deref(),
+            Some("Deployment shop/web")
+        );
+        pod.owner = Some(owned("Job", "migrate").into());
+        assert_eq!(Application::from_pod(&pod), None);
+        let step = PodRow { owner: Some(owned("Workflow", "export").into()), may_exit: true, ..pod };
+        assert_eq!(Application::from_pod(&step), None);
+    }
+
+    #[test]
+    fn under_replicated_reports_workload_and_waiting_reason() {
+        let waiting_pod = |name: &str, reason: Option<&str>| PodRow {
+            ready: false,
+            waiting: reason.map(str::to_owned),
+            ..sample("shop", name)
+        };
+        let pods = [sample("shop", "a"), waiting_pod("b", None), waiting_pod("c", Some("ImagePullBackOff"))];
+        let apps = group_by_app(&pods);
+        let (app, pods) = apps.first_key_value().expect("an application");
+        let offender = under_replicated(app, pods, 3, None);
+        assert_eq!(offender.describe(), "shop/web has 1/3 pods Ready: ImagePullBackOff (c)");
+        assert!(offender.hint.is_some_and(|hint| hint.contains("registry")));
+        let ready = |secs: i64, restarts| PodRow {
+            created: Some(Stamp(0)),
+            ready_changed: Some(Stamp(secs * 1000)),
+            restarts,
+            ..sample("shop", "d")
+        };
+        let (late, quick, restarted) = (ready(600, 0), ready(20, 0), ready(5, 1));
+        let app_pods = AppPods { ready: vec![&late, &quick, &restarted], unready: Vec::new() };
+        assert_eq!(app_pods.startup_time(), Duration::from_secs(20));
+        let offender = under_replicated(app, &AppPods::default(), 2, Some("exceeded quota: pods"));
+        assert_eq!(offender.describe(), "shop/web has 0/2 pods Ready: exceeded quota: pods");
+    }
+}

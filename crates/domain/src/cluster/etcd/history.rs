@@ -1,0 +1,145 @@
+//! The recent health of each etcd member, and the changes of leader.
+
+use super::{EtcdView, MemberRow};
+use crate::base::time::Stamp;
+use crate::cluster::feed::DELAYED_AFTER;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How far back the history reaches.
+pub const WINDOW: Duration = Duration::from_mins(5);
+
+/// A member's state, ordered by which one to show if a period had several.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealthMark {
+    Healthy,
+    Unknown,
+    Elected,
+    /// The member was down because its node was being serviced.
+    Serviced,
+    Down,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberHistory {
+    /// When each state began, oldest first. The first can be older than the window.
+    states: Vec<(Stamp, HealthMark)>,
+    /// When the member became the leader.
+    pub elections: Vec<Stamp>,
+    is_leader: Option<bool>,
+}
+
+impl MemberHistory {
+    fn enter(&mut self, at: Stamp, mark: HealthMark) {
+        if self.states.last().is_none_or(|(_, last)| *last != mark) {
+            self.states.push((at, mark));
+        }
+        while self.states.get(1).is_some_and(|(since, _)| at.since(*since) > WINDOW) {
+            self.states.remove(0);
+        }
+        self.elections.retain(|election| at.since(*election) <= WINDOW);
+    }
+
+    /// Returns since when the member has been seen healthy without a break, or `None` if it is not healthy.
+    pub fn healthy_since(&self) -> Option<Stamp> {
+        let (since, mark) = self.states.last()?;
+        (*mark == HealthMark::Healthy).then_some(*since)
+    }
+
+    /// Returns when a healthy member last came back, and from what, if that is within the window.
+    pub fn last_return(&self) -> Option<(Stamp, HealthMark)> {
+        self.healthy_since()?;
+        let outage = self.states.windows(2).rfind(|pair| pair[0].1 >= HealthMark::Serviced)?;
+        Some((self.healthy_since()?, outage[0].1))
+    }
+
+    /// Divides the window into `count` periods, and returns the worst state in each, or `None` before the first sample.
+    pub fn strip(&self, now: Stamp, count: u32) -> Vec<Option<HealthMark>> {
+        let step = WINDOW / count;
+        let period = |index: u32| {
+            let ages = step * index..step * (index + 1);
+            let at_start = self.states.iter().rfind(|(since, _)| now.since(*since) >= ages.end);
+            let within = self.states.iter().filter(|(since, _)| ages.contains(&now.since(*since)));
+            let elected = self
+                .elections
+                .iter()
+                .filter(|at| ages.contains(&now.since(**at)))
+                .map(|_| HealthMark::Elected);
+            within.chain(at_start).map(|(_, mark)| *mark).chain(elected).max()
+        };
+        (0..count).rev().map(period).collect()
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EtcdHistory {
+    /// By the member's ID in hexadecimal, because JSON has only text keys.
+    members: BTreeMap<String, MemberHistory>,
+    last_sample: Option<Stamp>,
+}
+
+impl EtcdHistory {
+    pub fn of(&self, member: &MemberRow) -> Option<&MemberHistory> {
+        self.members.get(&format!("{:x}", member.id))
+    }
+
+    /// Returns the number of leader changes within the window.
+    pub fn election_count(&self) -> usize {
+        self.members.values().map(|member| member.elections.len()).sum()
+    }
+
+    pub fn record(&mut self, view: &EtcdView, is_serviced: impl Fn(&MemberRow) -> bool) {
+        // A suspended process has seen nothing since its previous sample.
+        let gap = self.last_sample.replace(view.at).filter(|last| view.at.since(*last) > DELAYED_AFTER);
+        let mut earlier = std::mem::take(&mut self.members);
+        for cluster in view.clusters() {
+            for member in &cluster.members {
+                let key = format!("{:x}", member.id);
+                let mut history = earlier.remove(&key).unwrap_or_default();
+                if let Some(since) = gap {
+                    history.enter(since, HealthMark::Unknown);
+                }
+                let mark = if member.health.is_healthy() {
+                    HealthMark::Healthy
+                } else if is_serviced(member) {
+                    HealthMark::Serviced
+                } else if cluster.is_unreachable() {
+                    HealthMark::Unknown
+                } else {
+                    HealthMark::Down
+                };
+                history.enter(view.at, mark);
+                if let Some(leader) = cluster.leader() {
+                    let is_leader = leader.id == member.id;
+                    if history.is_leader.replace(is_leader) == Some(false) && is_leader {
+                        history.elections.push(view.at);
+                    }
+                }
+                self.members.insert(key, history);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use HealthMark::{Down, Elected, Healthy};
+
+    #[test]
+    fn a_short_outage_shows_until_it_leaves_the_window() {
+        let mut history = MemberHistory { elections: vec![Stamp(290_000)], ..MemberHistory::default() };
+        for (at, mark) in [(70_000, Healthy), (130_000, Down), (132_000, Healthy)] {
+            history.enter(Stamp(at), mark);
+        }
+        assert_eq!(
+            history.strip(Stamp(300_000), 5),
+            [None, Some(Healthy), Some(Down), Some(Healthy), Some(Elected)]
+        );
+        assert_eq!(history.last_return(), Some((Stamp(132_000), Down)));
+        history.enter(Stamp(600_000), Healthy);
+        assert_eq!((history.last_return(), history.healthy_since()), (None, Some(Stamp(132_000))));
+    }
+}

@@ -1,0 +1,90 @@
+//! What the API server reports about pods' owners, references, quotas and admission.
+
+use super::pod::PodRow;
+use super::scheduling::{NamespaceLabels, ResourceAmounts};
+use crate::base::ids::{PodKey, Text};
+use crate::base::selector::Selector;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The reason why evicting a pod is harmful although its PDB may allow it, most severe first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Hazard {
+    /// Only the pod keeps its data from being deleted.
+    DataLoss(String),
+    /// The replacement needs an object that is missing, or would not be admitted.
+    CannotStart(String),
+    /// No replacement can be created now, but waiting should resolve that: an admission webhook is unavailable, or the
+    /// pod is about to be deleted with its namespace or owner.
+    Transient(String),
+    /// The dry run was denied but the pod's controller may be treated differently, or an image pull secret is missing.
+    Inconclusive(String),
+}
+
+/// The pod that an owner would create now in place of a running one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewPod {
+    /// The running pod's row, with the new spec.
+    pub row: PodRow,
+    pub limits: ResourceAmounts,
+    /// Whether the template names the node, so that the scheduler is not involved.
+    pub names_node: bool,
+    /// Set if a StatefulSet would create the pod from another revision.
+    pub revision: Option<Revision>,
+}
+
+/// A revision of a StatefulSet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Revision {
+    pub name: String,
+    pub has_ready_pod: bool,
+}
+
+/// The result of checking pods' references and admission against the API server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Inspection {
+    /// The most severe hazard of each pod that has one.
+    pub hazards: BTreeMap<PodKey, Hazard>,
+    /// The UIDs of the StatefulSets with `podManagementPolicy: Parallel`.
+    pub parallel_sets: BTreeSet<Text>,
+    pub new_pods: BTreeMap<PodKey, NewPod>,
+    /// Whether each claim that was read, by namespace and name, can be used on only one node at a time.
+    pub single_node_claims: BTreeMap<(Text, Text), bool>,
+    /// The ResourceQuotas of the pods' namespaces, or `None` if they were not read.
+    pub quotas: Option<Vec<Quota>>,
+    pub namespace_labels: NamespaceLabels,
+    /// One sentence for each reason why something was not checked.
+    pub notes: Vec<String>,
+}
+
+impl Inspection {
+    /// Returns the pod that would replace `pod`, or `pod` itself if its owner was not read.
+    pub(crate) fn successor<'a>(&'a self, pod: &'a PodRow) -> &'a PodRow {
+        self.new_pods.get(&pod.key).map_or(pod, |new| &new.row)
+    }
+
+    /// Records `hazard` unless the pod has a more severe one.
+    pub fn add(&mut self, pod: &PodKey, hazard: Hazard) {
+        if self.hazards.get(pod).is_none_or(|known| hazard < *known) {
+            self.hazards.insert(pod.clone(), hazard);
+        }
+    }
+
+    /// Returns why the pod's replacement would not start, if that is established.
+    pub fn start_failure(&self, pod: &PodKey) -> Option<&String> {
+        match self.hazards.get(pod)? {
+            Hazard::CannotStart(why) | Hazard::Transient(why) => Some(why),
+            Hazard::DataLoss(_) | Hazard::Inconclusive(_) => None,
+        }
+    }
+}
+
+/// A ResourceQuota.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Quota {
+    pub namespace: Text,
+    pub name: Text,
+    /// The scopes that a pod must have, as requirements on labels of the same names.
+    pub scopes: Selector,
+    /// The limit minus the usage of each resource, in thousandths.
+    pub free: BTreeMap<String, i128>,
+}

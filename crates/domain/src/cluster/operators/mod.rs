@@ -1,0 +1,265 @@
+//! Operators that manage PDBs: when each allows an eviction, its own commands, and what bypassing its PDB would risk.
+//!
+//! Known operators are listed in the `table` module. Others are inferred from the owners of their pods.
+
+mod table;
+
+use super::pod::PodRow;
+use crate::base::command::{self, Argument};
+use crate::base::labels::Labels;
+
+/// How an operator allows the eviction of a pod whose PDB allows no disruptions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// The operator allows the eviction after the node is cordoned.
+    AfterCordon,
+    /// Like `AfterCordon`, but never for a single instance.
+    ToReplica,
+    /// The operator adjusts the PDB when the data is safe without the pod.
+    WhenDataIsSafe,
+    /// The operator refuses every eviction regardless of the PDB, and moves the pod itself when it can.
+    OnRequest,
+    /// Like `OnRequest` if pods with this `app` label are running. Otherwise only the PDB applies.
+    OnRequestTo(&'static str),
+    /// The PDB allows the next eviction once the previous pod is Ready again.
+    OneByOne,
+    /// The eviction is accepted immediately, but the pod stops only when the operator allows it, which can take hours.
+    WhileStopping,
+    /// The eviction requires a manual step.
+    Manual,
+}
+
+impl Release {
+    /// Returns `true` if the operator itself acts to unblock the eviction.
+    pub fn is_automatic(self) -> bool {
+        !matches!(self, Self::OneByOne | Self::WhileStopping | Self::Manual)
+    }
+}
+
+/// A known operator and its eviction behavior.
+#[derive(Debug)]
+pub struct Operator {
+    pub name: &'static str,
+    /// The labels that all of its pods have. An empty value matches any value.
+    labels: &'static [(&'static str, &'static str)],
+    /// The label whose value names the custom resource that the pod belongs to. Empty if there is none.
+    cluster_label: &'static str,
+    pub release: Release,
+    /// The condition that it waits for, phrased to follow `allows the eviction`.
+    pub when: &'static str,
+    /// The consequence of bypassing its PDB.
+    pub loss: &'static str,
+    /// Whether its pods can run again only on the same node, or only once that node is schedulable.
+    pub is_node_bound: bool,
+    /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}` and `{cluster}`.
+    commands: &'static [&'static str],
+}
+
+impl Operator {
+    /// Returns the first known operator that matches a pod's labels.
+    pub fn from_labels(labels: &Labels) -> Option<&'static Self> {
+        let has = |(key, value): &(&str, &str)| {
+            labels.get(key).is_some_and(|found| value.is_empty() || found == *value)
+        };
+        table::OPERATORS.iter().find(|operator| operator.labels.iter().all(has))
+    }
+
+    /// Returns the operator's commands for `pod`, omitting any with a placeholder that cannot be filled.
+    pub fn commands(&self, pod: &PodRow) -> Vec<String> {
+        let values = [
+            ("{namespace}", Some(pod.key.namespace.as_str())),
+            ("{pod}", Some(pod.key.name.as_str())),
+            ("{node}", pod.node.as_ref().map(|node| node.as_str())),
+            ("{cluster}", pod.labels.get(self.cluster_label)),
+        ];
+        let fill = |template: &&str| {
+            let value_at = |at: usize| values.iter().find(|(name, _)| template[at..].starts_with(name));
+            let used = template.match_indices('{').filter_map(|(at, _)| value_at(at));
+            let arguments: Vec<Argument> =
+                used.map(|(_, value)| value.map(Argument::from)).collect::<Option<_>>()?;
+            let positional =
+                values.iter().fold((*template).to_owned(), |text, (name, _)| text.replace(name, "{}"));
+            Some(command::render(&positional, &arguments))
+        };
+        self.commands.iter().filter_map(fill).collect()
+    }
+
+    /// Returns `true` if the operator decides on evictions in addition to PDBs, based on state that is not observed.
+    pub fn intercepts_evictions<'a>(&self, mut pods: impl Iterator<Item = &'a PodRow>) -> bool {
+        match self.release {
+            Release::OnRequest => true,
+            Release::OnRequestTo(app) => {
+                pods.any(|pod| pod.labels.get("app").is_some_and(|found| found == app))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if the operator may allow the node's remaining evictions after the first, even though the PDB
+    /// status does not show it.
+    pub fn may_release_whole_node(&self) -> bool {
+        self.is_node_bound && self.release == Release::WhenDataIsSafe
+    }
+
+    /// Describes the operator's condition, such as `Longhorn allows the eviction when …`.
+    pub fn describe(&self) -> String {
+        format!("{} allows the eviction {}", self.name, self.when)
+    }
+}
+
+/// Whether an operator will allow an eviction that the PDB normally forbids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AllowsEviction {
+    Automatically,
+    /// The eviction depends on a condition that is not observed.
+    Conditionally,
+    Never,
+    /// The operator does not intervene, so the PDB decides.
+    PerBudget,
+}
+
+/// An operator that may unblock a PDB that allows no disruptions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BudgetManager {
+    pub description: String,
+    pub allows: AllowsEviction,
+    /// Whether the operator is a known one, rather than inferred from the pod's owner.
+    pub is_known: bool,
+}
+
+/// Describes what a blocked eviction is waiting for if an operator may still allow it.
+pub fn awaited_condition(pod: &PodRow) -> Option<String> {
+    if let Some(operator) = Operator::from_labels(&pod.labels) {
+        return operator.release.is_automatic().then(|| operator.describe());
+    }
+    let owner = pod.owner.as_ref().filter(|owner| !owner.is_builtin())?;
+    Some(format!("the operator of {} {} may allow the eviction after the cordon", owner.kind, owner.name))
+}
+
+/// Finds the operator that manages `pod`. `neighbors` are the pods in its namespace.
+///
+/// Returns `None` if only built-in controllers manage the pod, in which case its PDB will not be adjusted.
+pub fn find_budget_manager<'a>(
+    pod: &PodRow,
+    neighbors: impl IntoIterator<Item = &'a PodRow>,
+) -> Option<BudgetManager> {
+    if let Some(operator) = Operator::from_labels(&pod.labels) {
+        let cluster_of = |pod: &PodRow| pod.labels.get(operator.cluster_label).map(str::to_owned);
+        let is_member = |other: &&PodRow| {
+            other.key != pod.key
+                && !other.is_finished()
+                && cluster_of(other) == cluster_of(pod)
+                && other.labels.contains_key(operator.cluster_label)
+        };
+        let others: Vec<&PodRow> = neighbors.into_iter().filter(is_member).collect();
+        // A switchover requires all other instances to be Ready and on other nodes.
+        let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
+        let allows = match operator.release {
+            Release::ToReplica if others.is_empty() => AllowsEviction::Never,
+            Release::AfterCordon | Release::ToReplica if can_switch_over => AllowsEviction::Automatically,
+            release if release.is_automatic() => AllowsEviction::Conditionally,
+            _ => AllowsEviction::PerBudget,
+        };
+        let description = match allows {
+            AllowsEviction::Never => {
+                let command = operator.commands(pod).pop().unwrap_or_default();
+                format!("{} never allows evicting its only instance: {command}", operator.name)
+            }
+            _ => operator.describe(),
+        };
+        return Some(BudgetManager { description, allows, is_known: true });
+    }
+    let description = awaited_condition(pod)?;
+    Some(BudgetManager { description, allows: AllowsEviction::Conditionally, is_known: false })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::pod::{Owner, sample};
+
+    fn labelled(labels: &[(&str, &str)]) -> PodRow {
+        PodRow { labels: labels.iter().copied().collect::<Labels>().into(), ..sample("data", "db-0") }
+    }
+
+    #[test]
+    fn finds_each_operator_by_its_labels() {
+        for operator in table::OPERATORS {
+            let value = |value: &'static str| if value.is_empty() { "x" } else { value };
+            let labels: Vec<_> = operator.labels.iter().map(|(key, text)| (*key, value(text))).collect();
+            let found = Operator::from_labels(&labelled(&labels).labels).map(|found| found.name);
+            assert_eq!(found, Some(operator.name), "an earlier entry matches its pods");
+            assert!(
+                !operator.labels.is_empty() && !operator.when.ends_with('.') && !operator.loss.is_empty()
+            );
+        }
+        assert!(Operator::from_labels(&labelled(&[("app", "web")]).labels).is_none());
+    }
+
+    #[test]
+    fn omits_commands_with_unfilled_placeholders() {
+        for operator in table::OPERATORS {
+            let mut pod = labelled(&[(operator.cluster_label, "orders db")]);
+            for command in operator.commands(&pod) {
+                assert!(!command.contains(['{', '}']) || command.contains("jsonpath"), "{command}");
+            }
+            pod.labels = Labels::default().into();
+            pod.node = None;
+            assert!(operator.commands(&pod).iter().all(|command| !command.contains("{cluster}")));
+        }
+        let pod = labelled(&[("cnpg.io/cluster", "orders")]);
+        let commands =
+            Operator::from_labels(&pod.labels).map(|operator| operator.commands(&pod)).unwrap_or_default();
+        assert!(
+            commands.iter().any(|command| command.contains("cnpg status -n data orders")),
+            "{commands:?}"
+        );
+    }
+
+    #[test]
+    fn infers_unknown_operator_from_pod_owner() {
+        let mut pod = sample("data", "db-0");
+        assert_eq!(find_budget_manager(&pod, []), None, "a ReplicaSet does not manage a PDB");
+        let owner = Owner {
+            api_version: "example.net/v1".into(),
+            kind: "Broker".into(),
+            name: "b".into(),
+            uid: "u".into(),
+        };
+        pod.owner = Some(owner.into());
+        let manager = find_budget_manager(&pod, []).expect("a PDB manager");
+        assert!(
+            manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
+            "{manager:?}"
+        );
+    }
+
+    #[test]
+    fn switchover_requires_another_ready_instance() {
+        let allows_for = |labels: &[(&str, &str)], others: &[(&str, bool)]| {
+            let neighbors = others.iter().map(|(cluster, ready)| {
+                let mut other = labelled(labels);
+                other.key.name = format!("{cluster}-{ready}").into();
+                (other.ready, other.node) = (*ready, Some("another".into()));
+                let cluster_label = other.labels.keys().last().expect("its cluster").to_owned();
+                other.labels.insert(cluster_label, (*cluster).to_owned());
+                other
+            });
+            let neighbors: Vec<PodRow> = neighbors.collect();
+            find_budget_manager(&labelled(labels), &neighbors).map(|manager| manager.allows)
+        };
+        let cnpg = [("cnpg.io/cluster", "orders")];
+        assert_eq!(allows_for(&cnpg, &[("orders", true)]), Some(AllowsEviction::Automatically));
+        assert_eq!(allows_for(&cnpg, &[("orders", false)]), Some(AllowsEviction::Conditionally));
+        assert_eq!(allows_for(&cnpg, &[("another", true)]), Some(AllowsEviction::Never));
+        assert_eq!(
+            allows_for(&[("application", "spilo"), ("cluster-name", "orders")], &[]),
+            Some(AllowsEviction::Automatically)
+        );
+        assert_eq!(
+            allows_for(&[("kubevirt.io", "virt-launcher")], &[]),
+            Some(AllowsEviction::Conditionally),
+            "it may not migrate live"
+        );
+    }
+}

@@ -1,0 +1,165 @@
+//! Condenses a forecast into a few rows: what blocks, what goes down and what is lost, with counts for the rest.
+
+use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, WarningKind};
+use crate::base::text::{abbreviate, pluralize};
+use crate::cluster::node::load_balancer::BalancedService;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use std::collections::BTreeSet;
+
+/// The most pods that are described individually under one label.
+const MAX_DESCRIBED: usize = 3;
+
+/// The warnings that take one row for all their pods: the kind, the label, and the text before the count.
+const COUNTED: [(WarningKind, &str, &str); 5] = [
+    (WarningKind::NotRecreated, "Deleted", "nothing recreates"),
+    (WarningKind::EmptyDir, "Data lost", "emptyDir of"),
+    (WarningKind::HostPath, "Data lost", "hostPath data stays behind for"),
+    (WarningKind::Work, "Work lost", "--wait-for-pods auto waits for"),
+    (WarningKind::Bypass, "Bypasses", "the PDBs of"),
+];
+/// The warnings that share one row.
+const MINOR: [WarningKind; 4] =
+    [WarningKind::Doubt, WarningKind::Replacement, WarningKind::Revision, WarningKind::Slow];
+
+/// Returns labeled rows, most important first. The pods that the drain options refuse are not included.
+pub fn digest(
+    nodes: &[NodeForecast],
+    cluster: &ClusterState,
+    balanced: &[BalancedService],
+) -> Vec<(&'static str, String)> {
+    let pods: Vec<&Forecast> = nodes.iter().flat_map(|node| &node.pods).collect();
+    let mut rows = Vec::new();
+    let mut add =
+        |label: &'static str, texts: Vec<String>| rows.extend(texts.into_iter().map(|text| (label, text)));
+    let verdict = DrainVerdict::combine(nodes.iter().map(|node| &node.verdict));
+    match &verdict {
+        DrainVerdict::Blocked { by } => {
+            let blocks: Vec<DrainBlock> = by.iter().filter(|block| !block.refused).cloned().collect();
+            add("Blocked", shorten(DrainBlock::lines(&blocks), 2 * MAX_DESCRIBED));
+            let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
+            add(
+                "Remedies",
+                shorten(
+                    budgets.iter().map(|budget| crate::cmd!("pitstop plan resolve {}", budget)).collect(),
+                    2 * MAX_DESCRIBED,
+                ),
+            );
+        }
+        DrainVerdict::Unclear { why } => add("Unknown", shorten(why.clone(), MAX_DESCRIBED)),
+        DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
+    }
+    let victims: BTreeSet<_> =
+        pods.iter().flat_map(|pod| &pod.preempts).map(|victim| (victim.violates.is_none(), victim)).collect();
+    if !victims.is_empty() {
+        add(
+            "Preempts",
+            vec![format!("possibly {}", abbreviate(victims.iter().map(|(_, victim)| victim), MAX_DESCRIBED))],
+        );
+    }
+    add("Downtime", downtime(&pods, cluster, balanced));
+    let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
+    let degraded = pods.iter().filter(|pod| !is_down(pod) && stays_down(pod));
+    add("Degraded", first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()));
+    for (kind, label, text) in COUNTED {
+        let affected: Vec<_> =
+            pods.iter().filter(|pod| pod.warning(kind).is_some()).map(|pod| &pod.pod).collect();
+        match affected[..] {
+            [] => {}
+            [only] => add(label, vec![format!("{text} {only}")]),
+            _ => add(label, vec![format!("{text} {}", pluralize(affected.len(), "pod"))]),
+        }
+    }
+    if let DrainVerdict::Waits { on } = &verdict {
+        add("Waits for", vec![format!("PDB {}", abbreviate(on, 2))]);
+    }
+    let mut minor = Vec::new();
+    for kind in MINOR {
+        let others = pods.iter().filter(|pod| kind != WarningKind::Replacement || !stays_down(pod));
+        minor.extend(others.filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(kind)?))));
+    }
+    add("Warning", first_and_count(minor));
+    rows
+}
+
+/// Describes the outages that users would notice first, and counts the others.
+fn downtime(pods: &[&Forecast], cluster: &ClusterState, balanced: &[BalancedService]) -> Vec<String> {
+    let mut outages = Vec::new();
+    for pod in pods.iter().filter(|pod| pod.warning(WarningKind::Outage).is_some()) {
+        let Some(row) = cluster.pods().rows().get(&pod.pod) else { continue };
+        let role = role(row, balanced);
+        let name = format!("{}/{}", row.key.namespace, row.application());
+        let rank = (
+            !pod.replacement.is_lasting_loss(),
+            role != Some(BALANCED),
+            !stays_down(pod),
+            role.is_none(),
+            row.claims.is_empty(),
+        );
+        let is_notable = role.is_some() || stays_down(pod);
+        outages.push((
+            rank,
+            is_notable,
+            format!("{name}{}{}", crate::base::text::prefixed(", ", role), duration(pod)),
+        ));
+    }
+    outages.sort();
+    let notable = outages.iter().take(MAX_DESCRIBED).take_while(|(_, is_notable, _)| *is_notable).count();
+    let rest = outages.split_off(notable);
+    let mut lines: Vec<String> = outages.into_iter().map(|(.., text)| text).collect();
+    let is_brief = rest.iter().all(|(_, is_notable, _)| !is_notable);
+    if is_brief && (1..=2).contains(&rest.len()) {
+        lines.push(format!(
+            "{}, until a replacement is Ready",
+            abbreviate(rest.iter().map(|(.., text)| text), 2)
+        ));
+    } else if !rest.is_empty() {
+        let noun = if lines.is_empty() { "application" } else { "other application" };
+        lines.push(format!("{} without a replica elsewhere", pluralize(rest.len(), noun)));
+    }
+    lines
+}
+
+const BALANCED: &str = "behind a LoadBalancer Service";
+
+fn role(row: &PodRow, balanced: &[BalancedService]) -> Option<&'static str> {
+    if balanced.iter().any(|service| service.selects(row)) {
+        Some(BALANCED)
+    } else if row.rules.as_ref().is_some_and(|rules| !rules.ports.is_empty()) {
+        Some("which serves a host port")
+    } else {
+        row.priority_class.starts_with("system-").then_some("a system-critical pod")
+    }
+}
+
+fn stays_down(pod: &Forecast) -> bool {
+    pod.replacement.why().is_some() && !matches!(pod.replacement, Replacement::Returns { .. })
+}
+
+/// Says for how long the pod is missing, if that is longer than its replacement takes to start.
+fn duration(pod: &Forecast) -> String {
+    match &pod.replacement {
+        Replacement::Nowhere { returns: true, tied_to: Some(node), .. } => {
+            format!(", until {node} is back (pinned)")
+        }
+        Replacement::Nowhere { returns: true, .. } => ", until its node is back".to_owned(),
+        Replacement::Unclear { .. } => ", possibly until its node is back".to_owned(),
+        other => crate::base::text::prefixed(": ", other.warning().filter(|_| stays_down(pod))),
+    }
+}
+
+fn shorten(mut lines: Vec<String>, limit: usize) -> Vec<String> {
+    if lines.len() > limit + 1 {
+        let more = lines.split_off(limit).len();
+        lines.push(format!("and {more} more"));
+    }
+    lines
+}
+
+fn first_and_count(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > 1 {
+        let more = lines.split_off(1).len();
+        lines[0] += &format!("; {more} more");
+    }
+    lines
+}

@@ -1,0 +1,80 @@
+//! Predicts whether an unready pod will become Ready.
+
+use crate::base::text::pluralize;
+use crate::base::time::{Stamp, format_duration};
+use crate::cluster::node::NodeRow;
+use crate::cluster::pod::{CONTAINER_ERRORS, PodRow};
+use std::time::Duration;
+
+/// The restart count at which an unready pod is considered stuck.
+const STUCK_RESTARTS: u32 = 3;
+/// The age after which an unready pod is no longer assumed to be starting.
+const STARTUP_LIMIT: Duration = Duration::from_mins(10);
+
+/// The expected readiness of a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Health {
+    /// The pod is Ready or is starting normally.
+    Ready,
+    /// The pod will not become Ready unless something changes, for this reason.
+    Stuck(String),
+    /// The pod may or may not become Ready, for this reason.
+    Uncertain(String),
+}
+
+/// Predicts whether `pod` will become Ready, from its node, waiting reason, restarts and age.
+pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Health {
+    if pod.ready {
+        return Health::Ready;
+    }
+    if pod.is_finished() {
+        return Health::Stuck("terminated".to_owned());
+    }
+    if let Some(node) = node.filter(|node| !node.is_ready()) {
+        return Health::Stuck(format!("not Ready (node {} is not Ready)", node.name));
+    }
+    if let Some(reason) = &pod.waiting {
+        let code = reason.split([':', ' ']).next().unwrap_or(reason);
+        if code == "Unschedulable" {
+            return Health::Stuck("Pending (unschedulable)".to_owned());
+        }
+        if CONTAINER_ERRORS.contains(&code) || code == "SchedulingGated" {
+            return Health::Stuck(format!("not Ready ({code})"));
+        }
+    }
+    if pod.restarts >= STUCK_RESTARTS {
+        return Health::Stuck(format!("not Ready after {} restarts", pod.restarts));
+    }
+    let age = pod.created.map_or(Duration::ZERO, |created| now.since(created));
+    match (pod.restarts, age > STARTUP_LIMIT) {
+        (0, false) => Health::Ready,
+        (0, true) => Health::Uncertain(format!("not Ready, created {} ago", format_duration(age))),
+        (restarts, _) => {
+            Health::Uncertain(format!("not Ready after {}", pluralize(restarts as usize, "restart")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::pod::sample;
+
+    #[test]
+    fn distinguishes_stuck_pods_from_starting_pods() {
+        let unready = PodRow { ready: false, ..sample("shop", "a") };
+        let predict = |pod: &PodRow| predict_health(pod, None, Stamp(3_600_000));
+        assert_eq!(predict(&sample("shop", "a")), Health::Ready);
+        assert_eq!(predict(&unready), Health::Ready);
+        let waiting = |reason: &str| PodRow { waiting: Some(reason.into()), ..unready.clone() };
+        assert_eq!(predict(&waiting("ContainerCreating")), Health::Ready);
+        assert!(
+            matches!(predict(&waiting("CrashLoopBackOff")), Health::Stuck(message) if message.contains("CrashLoop"))
+        );
+        assert!(matches!(predict(&waiting("Unschedulable: 0/3 nodes")), Health::Stuck(_)));
+        let restarted = |restarts| PodRow { restarts, ..unready.clone() };
+        assert!(matches!(predict(&restarted(17)), Health::Stuck(_)));
+        assert!(matches!(predict(&restarted(1)), Health::Uncertain(_)));
+        assert!(matches!(predict(&PodRow { created: Some(Stamp(0)), ..unready }), Health::Uncertain(_)));
+    }
+}

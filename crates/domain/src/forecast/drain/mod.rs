@@ -1,0 +1,282 @@
+//! Predicts the outcome of a drain: which pods are evicted, delayed or blocked, and what happens to their replacements.
+//!
+//! The whole drain is simulated. An eviction uses one of a PDB's allowed disruptions, and a replacement that is
+//! scheduled and becomes Ready restores it. Unknowns, such as where the scheduler places a pod or whether a pod
+//! recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
+
+mod budgets;
+mod digest;
+mod hazards;
+mod health;
+mod play;
+mod preemption;
+mod quota;
+mod recovery;
+mod replicas;
+mod scheduling;
+mod simulation;
+mod starting;
+mod verdict;
+mod warnings;
+
+use super::options::DrainOptions;
+use super::placement::{Preference, SchedulingModel};
+use super::pod_class::PodClass;
+use super::wave::WebhookBackends;
+use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::time::Stamp;
+use crate::cluster::feed::TableKind;
+use crate::cluster::inspection::Inspection;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+pub use digest::digest;
+pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
+pub use health::{Health, predict_health};
+pub use play::{RemedyForecast, RemedyStep, play};
+pub use preemption::Victim;
+pub use replicas::{is_protected, replicated_app};
+use serde::{Deserialize, Serialize};
+use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
+use std::collections::BTreeSet;
+pub(crate) use verdict::uncounted_ready_pods;
+pub use verdict::{DrainBlock, DrainVerdict, permanent_block};
+pub(crate) use warnings::data_warnings;
+pub use warnings::{PodWarning, WarningKind};
+
+/// The typical scheduler comes first, and then its opposite.
+const PREFERENCES: [Preference; 3] = [Preference::Spread, Preference::LeastFreeCpu, Preference::MostFreeCpu];
+/// A forecast for more nodes omits the last preference. Each of them is forecast again before its drain.
+const MAX_THOROUGH_NODES: usize = 20;
+
+/// The cluster state that a forecast is based on.
+#[derive(Debug, Clone)]
+pub struct ForecastInput<'a> {
+    pub cluster: &'a ClusterState,
+    /// The namespace and name of DaemonSets that own pods but no longer exist.
+    pub missing_daemonsets: BTreeSet<(String, String)>,
+    pub admission: WebhookBackends,
+    /// What the API server reported about the pods to be evicted. Empty if it was not queried.
+    pub inspection: Inspection,
+    pub now: Stamp,
+}
+
+impl<'a> ForecastInput<'a> {
+    /// Uses only what `cluster` holds, which excludes deleted DaemonSets and the backends of webhooks.
+    pub fn from_state(cluster: &'a ClusterState, now: Stamp) -> Self {
+        Self {
+            cluster,
+            missing_daemonsets: BTreeSet::new(),
+            admission: WebhookBackends::default(),
+            inspection: Inspection::clone(&cluster.inspection),
+            now,
+        }
+    }
+
+    fn scheduling_model(&'a self, leaving: impl Iterator<Item = &'a PodRow>) -> SchedulingModel<'a> {
+        let mut model =
+            SchedulingModel::for_pods(self.cluster, leaving.map(|pod| self.inspection.successor(pod)));
+        model.namespace_labels = Some(&self.inspection.namespace_labels);
+        model
+    }
+
+    /// Describes missing information about where `pod` can run or whether it will be recreated, if any.
+    fn missing_information(&self, pod: &PodRow, needs_slots: bool) -> Option<&'static str> {
+        let has = |table| self.cluster.was_listed(table);
+        if pod.claims.iter().any(|claim| !pod.is_ephemeral(claim)) && !has(TableKind::Volumes) {
+            Some("could not check if its volume is bound to this node")
+        } else if needs_slots && !has(TableKind::Slots) {
+            Some("the volume limits of the other nodes are unknown")
+        } else if pod.rules.as_ref().is_some_and(|rules| !rules.devices.is_empty()) {
+            Some("could not check if another node has the device it claims")
+        } else if pod.owner_kind() == "Job" && !has(TableKind::Jobs) {
+            Some("could not check if its Job will retry")
+        } else {
+            None
+        }
+    }
+}
+
+/// The predicted result of evicting one pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "is")]
+pub enum Expectation {
+    /// The pod can be evicted immediately, because its PDB allows it or none applies.
+    Moves,
+    /// The pod can be evicted once its PDB allows another disruption.
+    Waits { budget: BudgetKey, why: String },
+    /// The pod cannot be evicted unless something changes.
+    Blocked {
+        /// The blocking PDB, or `None` if the cause is something else.
+        budget: Option<BudgetKey>,
+        why: String,
+        /// The condition under which waiting would help, or `None` if it never does.
+        helps: Option<String>,
+    },
+    /// The result cannot be predicted.
+    Unclear { budget: Option<BudgetKey>, why: String },
+    /// The drain skips the pod.
+    Stays,
+}
+
+/// The predicted fate of an evicted pod's replacement.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "is")]
+pub enum Replacement {
+    /// The pod is not evicted or is already gone.
+    None,
+    /// The replacement is scheduled on another node.
+    Elsewhere,
+    /// The replacement is unschedulable.
+    Nowhere {
+        why: String,
+        /// The node that the pod is pinned to. The pod starts there again when the node returns.
+        tied_to: Option<NodeName>,
+        /// Whether the pod can run again once its node returns.
+        #[serde(default)]
+        returns: bool,
+    },
+    /// The replacement needs an object that is missing, or would not be admitted.
+    CannotStart { why: String },
+    /// The replacement may or may not be schedulable.
+    Unclear { why: String },
+    /// The replacement is scheduled, but has a revision that is not known to work.
+    Untested { why: String },
+    /// No controller recreates the pod.
+    Lost,
+    /// Stopping the pod makes its Job fail permanently.
+    FailsJob { why: String },
+    /// An earlier pod of the StatefulSet is stuck, which may keep the replacement from starting.
+    Behind { why: String },
+    /// The replacement may be scheduled on the drained node again.
+    Returns { why: String },
+}
+
+/// The forecast for one pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forecast {
+    pub pod: PodKey,
+    pub class: PodClass,
+    pub expectation: Expectation,
+    pub replacement: Replacement,
+    /// Side effects and risks, such as lost local data, a missing controller or a single replica.
+    pub warnings: Vec<PodWarning>,
+    /// The pods that its replacement could preempt.
+    pub preempts: BTreeSet<Victim>,
+}
+
+impl Forecast {
+    pub fn warning(&self, kind: WarningKind) -> Option<&PodWarning> {
+        self.warnings.iter().find(|warning| warning.kind == kind)
+    }
+}
+
+/// The forecast for draining one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeForecast {
+    pub node: NodeName,
+    pub verdict: DrainVerdict,
+    /// The node's pods, in eviction order.
+    pub pods: Vec<Forecast>,
+}
+
+impl Replacement {
+    /// Returns the reason why the replacement may not run on another node.
+    pub fn why(&self) -> Option<&str> {
+        match self {
+            Self::Nowhere { why, .. }
+            | Self::CannotStart { why }
+            | Self::Unclear { why }
+            | Self::Untested { why }
+            | Self::FailsJob { why }
+            | Self::Behind { why }
+            | Self::Returns { why } => Some(why),
+            Self::None | Self::Elsewhere | Self::Lost => None,
+        }
+    }
+
+    /// Returns whether a pod that should be replaced would stay down even after its node is back.
+    pub fn is_lasting_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Nowhere { returns: false, .. }
+                | Self::CannotStart { .. }
+                | Self::FailsJob { .. }
+                | Self::Behind { .. }
+        )
+    }
+
+    /// Returns a warning if the replacement may not run normally on another node.
+    pub fn warning(&self) -> Option<String> {
+        Some(match self {
+            Self::Nowhere { tied_to: Some(node), returns: true, .. } => {
+                format!("pinned to {node}; down until the node is back")
+            }
+            Self::Nowhere { why, returns: true, .. } => format!("down until its node is back: {why}"),
+            Self::Nowhere { why, .. } => format!("unschedulable on all nodes, including its own: {why}"),
+            Self::CannotStart { why } => format!("its replacement would not start: {why}"),
+            Self::Unclear { why } => format!("may be down until its node is back: {why}"),
+            Self::FailsJob { why } => why.clone(),
+            Self::Behind { why } | Self::Untested { why } => format!("may not restart: {why}"),
+            Self::Returns { why } => format!("may be rescheduled to this node and stay there: {why}"),
+            Self::None | Self::Elsewhere | Self::Lost => return None,
+        })
+    }
+}
+
+/// Predicts the result of cordoning all `nodes` and then draining them one at a time.
+pub fn forecast(input: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
+    forecast_in_waves(input, &[nodes.to_vec()], options)
+}
+
+/// Predicts the result of draining nodes in waves.
+///
+/// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting pod
+/// placement and PDB status.
+pub fn forecast_in_waves(
+    input: &ForecastInput<'_>,
+    waves: &[Vec<NodeName>],
+    options: &DrainOptions,
+) -> Vec<NodeForecast> {
+    let nodes = waves.concat();
+    let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
+    let space = input.scheduling_model(leaving_pods(input.cluster, waves));
+    let preferences = if nodes.len() > MAX_THOROUGH_NODES { &PREFERENCES[..2] } else { &PREFERENCES };
+    // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
+    // uncertain.
+    for &preference in preferences {
+        let run =
+            |recovers| simulate(input, space.clone(), waves, options, Assumption { recovers, preference });
+        let (drains, is_uncertain) = run(false);
+        simulations.push(drains);
+        simulations.extend(is_uncertain.then(|| run(true).0));
+    }
+    let siblings = warnings::count_pods_by_owner(input.cluster, &nodes);
+    let final_replacements = verdict::stranded_replacements(&simulations);
+    let to_forecast = |merged: verdict::MergedPod<'_>| Forecast {
+        warnings: warnings::for_pod(input, options, &merged, &siblings),
+        pod: merged.row.key.clone(),
+        class: merged.class,
+        expectation: merged.expectation,
+        replacement: merged.replacement,
+        preempts: merged.victims,
+    };
+    let forecast_node = |(index, node): (usize, &NodeName)| {
+        let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
+        let merged = verdict::merge(input, &scenarios, &final_replacements);
+        let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+        let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
+        NodeForecast { node: node.clone(), verdict, pods }
+    };
+    let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
+    replicas::warn_about_last_replicas(input.cluster, waves, options, &mut forecasts);
+    forecasts
+}
+
+/// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also checks.
+pub(super) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
+    let key = pod.owner.as_ref().map(|owner| (String::from(&pod.key.namespace), String::from(&owner.name)));
+    !pod.is_daemon() || key.is_none_or(|key| !input.missing_daemonsets.contains(&key))
+}
+
+#[cfg(test)]
+mod tests;

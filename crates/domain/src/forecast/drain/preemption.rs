@@ -1,0 +1,199 @@
+//! Predicts which pods the scheduler removes to make room for one of higher priority. It avoids violating a PDB if it can,
+//! but does not have to.
+
+use super::simulation::DrainSimulation;
+use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::text::prefixed;
+use crate::cluster::pod::PodRow;
+use crate::forecast::placement::PlacedPod;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The scheduler, too, examines only a sample of a large cluster.
+const MAX_EXAMINED_NODES: usize = 200;
+/// The search ends early once this many nodes need no violation of a PDB.
+const ENOUGH_NODES: usize = 8;
+
+/// A pod that a replacement could preempt.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Victim {
+    pub pod: PodKey,
+    pub node: NodeName,
+    /// The PDB that the preemption would violate.
+    pub violates: Option<BudgetKey>,
+}
+
+impl_display!(
+    Victim,
+    |victim| "{} on {}{}",
+    victim.pod,
+    victim.node,
+    prefixed(" past PDB ", victim.violates.as_ref())
+);
+
+/// A pod of lower priority.
+#[derive(Clone, Copy)]
+struct Resident<'a> {
+    id: usize,
+    placed: PlacedPod<'a>,
+    violates: Option<&'a BudgetKey>,
+}
+
+/// A node on which the pod fits after a preemption.
+pub(super) struct Candidate<'a> {
+    node_index: usize,
+    victims: Vec<Resident<'a>>,
+    /// The victims, and the pods that could be chosen instead because the scheduler breaks ties by start time.
+    possible: Vec<Resident<'a>>,
+}
+
+impl Candidate<'_> {
+    fn violations(&self) -> usize {
+        self.victims.iter().filter(|victim| victim.violates.is_some()).count()
+    }
+
+    /// The scheduler's criteria, of which less is better.
+    fn cost(&self) -> (usize, Option<i32>, usize) {
+        (
+            self.violations(),
+            self.victims.iter().map(|victim| victim.placed.row.priority).max(),
+            self.victims.len(),
+        )
+    }
+}
+
+impl<'a> DrainSimulation<'a> {
+    /// Removes the pods that `pod` would preempt, and returns their node. `cause` is the ID of the evicted pod to blame.
+    pub(super) fn preempt(&mut self, pod: &PodRow, cause: usize) -> Option<usize> {
+        let best = self.record_possible_victims(pod, cause)?;
+        for Resident { id, placed, .. } in best.victims {
+            if self.is_ready(id) {
+                self.budgets.record_lost(placed.row);
+            }
+            let queued = self.pending.len();
+            self.remove_pod(id, placed.row);
+            if let Some(pending) = self.pending.get_mut(queued) {
+                pending.cause = cause;
+                // The victim may itself have replaced an evicted pod.
+                pending.origin = self.replacements.get(&id).copied().unwrap_or(id);
+            }
+        }
+        Some(best.node_index)
+    }
+
+    /// Records every pod that `pod` could preempt, and returns the most likely choice.
+    pub(super) fn record_possible_victims(&mut self, pod: &PodRow, cause: usize) -> Option<Candidate<'a>> {
+        let candidates = self.find_candidates(pod);
+        let must_violate = candidates.iter().all(|candidate| candidate.violations() > 0);
+        let likely = candidates.iter().filter(|candidate| must_violate || candidate.violations() == 0);
+        for resident in likely.take(ENOUGH_NODES).flat_map(|candidate| &candidate.possible) {
+            let row = resident.placed.row;
+            // What happens to a replacement is part of the forecast for the pod that it replaces.
+            if let Some(node) = row.node.clone().filter(|_| !self.replacements.contains_key(&resident.id)) {
+                let violates = resident.violates.filter(|_| must_violate).cloned();
+                self.victims.entry(cause).or_default().insert(Victim {
+                    pod: row.key.clone(),
+                    node,
+                    violates,
+                });
+            }
+        }
+        candidates.into_iter().min_by_key(Candidate::cost)
+    }
+
+    fn find_candidates(&mut self, pod: &PodRow) -> Vec<Candidate<'a>> {
+        let cluster = self.input.cluster;
+        let lowest = self
+            .lowest_priority
+            .get_or_init(|| cluster.pods().all().map(|row| row.priority).min().unwrap_or(0));
+        if pod.never_preempts || pod.priority <= *lowest {
+            return Vec::new();
+        }
+        let (mut candidates, mut examined) = (Vec::new(), 0);
+        for node_index in self.space.crowded_nodes(pod) {
+            let residents = self.residents_below(pod.priority, node_index);
+            if residents.is_empty() {
+                continue;
+            }
+            candidates.extend(self.examine(pod, node_index, residents));
+            examined += 1;
+            let harmless = candidates.iter().filter(|candidate| candidate.violations() == 0).count();
+            if examined == MAX_EXAMINED_NODES || harmless == ENOUGH_NODES {
+                break;
+            }
+        }
+        candidates
+    }
+
+    fn residents_below(&mut self, priority: i32, node_index: usize) -> Vec<Resident<'a>> {
+        let cluster = self.input.cluster;
+        let Some(node) = self.space.node(node_index).filter(|_| !self.targets.contains(&node_index)) else {
+            return Vec::new();
+        };
+        for row in cluster.pods().on_node(&node.name).iter().filter(|row| row.priority < priority) {
+            self.space.track_namespace(cluster, &row.key.namespace);
+            self.budgets.include(row);
+        }
+        let mut allowed: BTreeMap<&BudgetKey, i32> = BTreeMap::new();
+        let mut residents = Vec::new();
+        for (id, placed) in self.space.pods_on(node_index) {
+            if placed.row.priority >= priority || placed.row.is_finished() {
+                continue;
+            }
+            let mut violates = None;
+            for budget in cluster.budgets_covering(placed.row).filter(|_| self.is_ready(id)) {
+                let left = allowed.entry(&budget.key).or_insert_with(|| self.budgets.allowed(budget));
+                *left -= 1;
+                if *left < 0 {
+                    violates = Some(&budget.key);
+                }
+            }
+            residents.push(Resident { id, placed, violates });
+        }
+        residents
+    }
+
+    fn examine(
+        &mut self,
+        pod: &PodRow,
+        node_index: usize,
+        mut residents: Vec<Resident<'a>>,
+    ) -> Option<Candidate<'a>> {
+        let victims = self.select_victims(pod, node_index, &mut residents)?;
+        residents.reverse();
+        let others = self.select_victims(pod, node_index, &mut residents)?;
+        residents.retain(|resident| {
+            victims.iter().chain(&others).any(|victim| victim.placed.row.owner == resident.placed.row.owner)
+        });
+        Some(Candidate { node_index, victims, possible: residents })
+    }
+
+    /// Takes all `residents` away, then spares as many as possible: protected ones first, then by priority.
+    fn select_victims(
+        &mut self,
+        pod: &PodRow,
+        node_index: usize,
+        residents: &mut [Resident<'a>],
+    ) -> Option<Vec<Resident<'a>>> {
+        residents
+            .sort_by_key(|resident| (resident.violates.is_none(), Reverse(resident.placed.row.priority)));
+        let node = BTreeSet::from([node_index]);
+        for resident in &*residents {
+            self.space.lift(resident.id);
+        }
+        let can_fit = self.space.fits_any(pod, &node);
+        let mut victims = Vec::new();
+        for resident in &*residents {
+            self.space.put_back(resident.id, resident.placed);
+            if can_fit && !self.space.fits_any(pod, &node) {
+                self.space.lift(resident.id);
+                victims.push(*resident);
+            }
+        }
+        for victim in &victims {
+            self.space.put_back(victim.id, victim.placed);
+        }
+        can_fit.then_some(victims)
+    }
+}

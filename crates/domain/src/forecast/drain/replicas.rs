@@ -1,0 +1,72 @@
+//! Finds the applications that have all their Ready replicas on the nodes being drained.
+
+use super::{NodeForecast, PodWarning, Replacement, WarningKind};
+use crate::base::ids::{NodeName, PodKey, Text};
+use crate::base::text::abbreviate;
+use crate::cluster::apps::{Application, group_by_app};
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::options::DrainOptions;
+use crate::forecast::pod_class::PodClass;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the pod's application if a built-in controller keeps a fixed number of its pods running.
+pub fn replicated_app(pod: &PodRow) -> Option<Application> {
+    let is_replicated = matches!(pod.owner_kind(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
+    Application::from_pod(pod).filter(|_| is_replicated)
+}
+
+/// Returns whether a PDB already ensures that the pod's application keeps a Ready pod.
+pub fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
+    cluster.budgets_covering(pod).any(|budget| budget.desired > 0)
+}
+
+/// Adds a warning to the first pod of each application whose Ready replicas are all evicted in the same wave.
+///
+/// A single replica has its own warning.
+pub(super) fn warn_about_last_replicas(
+    cluster: &ClusterState,
+    waves: &[Vec<NodeName>],
+    options: &DrainOptions,
+    forecasts: &mut [NodeForecast],
+) {
+    let wave_of_node = waves.iter().enumerate().flat_map(|(index, wave)| wave.iter().map(move |_| index));
+    let mut evicted: BTreeMap<&PodKey, (usize, bool)> = BTreeMap::new();
+    for (node, wave) in forecasts.iter().zip(wave_of_node) {
+        for pod in node.pods.iter().filter(|pod| pod.class == PodClass::Evict) {
+            let can_move = matches!(pod.replacement, Replacement::Elsewhere | Replacement::Returns { .. });
+            evicted.insert(&pod.pod, (wave, can_move));
+        }
+    }
+    let namespaces: BTreeSet<&Text> = evicted.keys().map(|key| &key.namespace).collect();
+    let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
+    let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
+    for (app, pods) in group_by_app(rows.map(|row| &**row)) {
+        let fates: Option<Vec<(usize, bool)>> =
+            pods.ready.iter().map(|pod| evicted.get(&pod.key).copied()).collect();
+        let (Some(fates), Some(first)) = (fates, pods.ready.first()) else { continue };
+        let (ready, total) = (pods.ready.len(), pods.ready.len() + pods.unready.len());
+        if total == 1
+            || fates.iter().any(|(wave, _)| *wave != fates[0].0)
+            || replicated_app(first).is_none()
+            || (!options.disable_eviction && is_protected(cluster, first))
+        {
+            continue;
+        }
+        let app = format!("{} {}", app.kind, app.name);
+        let nodes: BTreeSet<&NodeName> = pods.ready.iter().filter_map(|pod| pod.node.as_ref()).collect();
+        let all = format!("all {ready} Ready replicas of {app} are on {}", abbreviate(nodes, 3));
+        let warning = if ready == 1 {
+            WarningKind::Outage
+                .with(format!("last Ready replica of {app} (1/{total}): unavailable until another is Ready"))
+        } else if fates.iter().any(|(_, can_move)| *can_move) && !options.disable_eviction {
+            WarningKind::Slow.with(format!("{all}: evictions wait for Ready replacements"))
+        } else {
+            WarningKind::Outage.with(format!("{all}: unavailable until one is Ready again"))
+        };
+        warnings.insert(first.key.clone(), warning);
+    }
+    for pod in forecasts.iter_mut().flat_map(|node| &mut node.pods) {
+        pod.warnings.extend(warnings.remove(&pod.pod));
+    }
+}

@@ -1,0 +1,265 @@
+//! Schedules replacement pods in a simulated drain and explains why some are unschedulable.
+
+use super::Replacement;
+use super::health::{Health, predict_health};
+use super::simulation::DrainSimulation;
+use crate::base::ids::Text;
+use crate::base::text::{join, pluralize};
+use crate::cluster::node::NodeRow;
+use crate::cluster::node::platform::Platform;
+use crate::cluster::pod::PodRow;
+use crate::forecast::placement::Obstacle;
+use std::collections::{BTreeMap, HashMap};
+
+/// A replacement pod that has not been scheduled yet.
+pub(super) struct PendingPod<'a> {
+    /// The ID of the pod that it replaces.
+    pub origin: usize,
+    pub row: &'a PodRow,
+    pub was_ready: bool,
+    /// The reason why it is pending, or `None` if the scheduler's filters rejected every node.
+    pub reason: Option<String>,
+    /// Whether the quotas count it.
+    pub is_admitted: bool,
+    /// The ID of the evicted pod that is to blame for its preemptions.
+    pub cause: usize,
+    /// Whether a remedy adds it beside the pod that it copies.
+    pub is_extra: bool,
+}
+
+impl<'a> PendingPod<'a> {
+    pub(super) fn new(origin: usize, row: &'a PodRow, was_ready: bool) -> Self {
+        Self { origin, row, was_ready, reason: None, is_admitted: false, cause: origin, is_extra: false }
+    }
+}
+
+/// The reason why a replacement could not be scheduled.
+pub(super) enum Unscheduled {
+    /// Scheduling is retried after any change. Holds the reason, unless it is the scheduler's filters.
+    Retry(Option<String>),
+    /// No node fits until capacity is freed.
+    NoCapacity,
+    /// Required information is missing, so retrying does not help.
+    Unknown(&'static str),
+}
+
+/// Replacements that need not be retried in the current state.
+#[derive(Default)]
+pub(super) struct ParkedPods<'a> {
+    /// Each pod and its missing information, by the ID of the pod it replaces. `None` means that no node fits.
+    pods: HashMap<usize, (&'a PodRow, Option<&'static str>)>,
+    by_namespace: HashMap<&'a Text, Vec<usize>>,
+    awaiting_capacity: Vec<PendingPod<'a>>,
+    /// The capacity generation at which the last pod was parked.
+    generation: u64,
+}
+
+impl<'a> ParkedPods<'a> {
+    fn insert(&mut self, pending: &PendingPod<'a>, unknown: Option<&'static str>) {
+        self.pods.insert(pending.origin, (pending.row, unknown));
+        self.by_namespace.entry(&pending.row.key.namespace).or_default().push(pending.origin);
+    }
+
+    /// Parks a replacement permanently because information is missing.
+    pub(super) fn park_unknown(&mut self, pending: &PendingPod<'a>, reason: &'static str) {
+        self.insert(pending, Some(reason));
+    }
+
+    /// Parks a replacement until the capacity generation changes.
+    pub(super) fn park_until_capacity(&mut self, pending: PendingPod<'a>, generation: u64) {
+        self.insert(&pending, None);
+        self.awaiting_capacity.push(pending);
+        self.generation = generation;
+    }
+
+    /// Removes and returns the replacements that wait for capacity, if any was freed since they were parked.
+    pub(super) fn release(&mut self, generation: u64) -> Vec<PendingPod<'a>> {
+        if self.awaiting_capacity.is_empty() || self.generation == generation {
+            return Vec::new();
+        }
+        self.pods.retain(|_, (_, unknown)| unknown.is_some());
+        let pods = &self.pods;
+        self.by_namespace.values_mut().for_each(|ids| ids.retain(|origin| pods.contains_key(origin)));
+        std::mem::take(&mut self.awaiting_capacity)
+    }
+
+    /// Returns `true` if the replacement of the pod `origin` is parked.
+    pub(super) fn contains(&self, origin: usize) -> bool {
+        self.pods.contains_key(&origin)
+    }
+
+    /// Returns the parked replacements in `namespace`, with the IDs of the pods they replace.
+    pub(super) fn in_namespace(&self, namespace: &Text) -> impl Iterator<Item = (usize, &'a PodRow)> {
+        let ids = self.by_namespace.get(namespace).into_iter().flatten();
+        ids.filter_map(|origin| Some((*origin, self.pods.get(origin)?.0)))
+    }
+}
+
+/// Caches scheduling failures by owner UID, since the pods of one owner fail for the same reason.
+#[derive(Default)]
+pub(super) struct UnschedulableCache<'a> {
+    reasons: HashMap<&'a str, String>,
+    /// The capacity generation at which no node fit the owner's pods.
+    full_at: HashMap<&'a str, u64>,
+}
+
+impl<'a> DrainSimulation<'a> {
+    /// Schedules a replacement, or returns the reason why it cannot be scheduled.
+    pub(super) fn schedule(&mut self, pending: &mut PendingPod<'a>) -> Result<(), Unscheduled> {
+        let row = pending.row;
+        if !pending.is_admitted {
+            self.quotas.admit(row).map_err(|why| Unscheduled::Retry(Some(why)))?;
+            pending.is_admitted = true;
+        }
+
+        let owner = row.owner.as_ref().map(|owner| owner.uid.as_str());
+
+        if let Some(owner) = plain_owner(row)
+            && self.unschedulable.full_at.get(owner) == Some(&self.space.capacity_generation())
+        {
+            return Err(Unscheduled::NoCapacity);
+        }
+        if let Some(missing) = self.input.missing_information(row, self.space.has_limited_volumes(row)) {
+            self.is_uncertain = true;
+            if !self.assumptions.recovers {
+                return Err(Unscheduled::Unknown(missing));
+            }
+        }
+        let is_ordered = owner.is_none_or(|owner| !self.input.inspection.parallel_sets.contains(owner));
+        if is_ordered && let Some(why) = self.stuck_predecessor(row) {
+            self.lost.push(row);
+            self.replacement_outcomes.insert(pending.origin, Replacement::Behind { why });
+            return Ok(());
+        }
+        if is_ordered && self.has_unready_predecessor(row) {
+            // The policy of a StatefulSet that was not read is unknown.
+            self.is_uncertain = true;
+            if !self.assumptions.recovers || self.input.inspection.new_pods.contains_key(&row.key) {
+                let why = "a StatefulSet pod with a lower ordinal is not Ready".to_owned();
+                return Err(Unscheduled::Retry(Some(why)));
+            }
+        }
+        self.place(pending)
+    }
+
+    /// Finds a node for a pod that its owner has created.
+    fn place(&mut self, pending: &PendingPod<'a>) -> Result<(), Unscheduled> {
+        let row = pending.row;
+        // Fargate starts a new node for each pod.
+        let origin = row.node.as_ref().and_then(|node| self.input.cluster.nodes.get(node));
+        if origin.and_then(NodeRow::platform) == Some(Platform::Fargate) {
+            self.replacement_outcomes.insert(pending.origin, Replacement::Elsewhere);
+            if pending.was_ready {
+                self.budgets.record_ready(row);
+                self.on_new_nodes.push(row);
+            }
+            return Ok(());
+        }
+        if self.input.inspection.new_pods.get(&row.key).is_some_and(|new| new.names_node) {
+            self.return_to_node(pending, "its template sets nodeName, which a cordon does not affect");
+            return Ok(());
+        }
+        let returns = row.tolerates_cordon && self.space.fits_any(row, &self.targets);
+        let target = self.space.select_node(row, self.assumptions.preference, &self.targets);
+        self.is_uncertain |= returns && target.is_some();
+        if returns && (target.is_none() || !self.assumptions.recovers) {
+            self.return_to_node(pending, "it tolerates the cordon and may be rescheduled to this node");
+            return Ok(());
+        }
+        let Some(target) = target.or_else(|| self.preempt(row, pending.cause)) else {
+            let Some(owner) = plain_owner(row) else { return Err(Unscheduled::Retry(None)) };
+            self.unschedulable.full_at.insert(owner, self.space.capacity_generation());
+            return Err(Unscheduled::NoCapacity);
+        };
+        self.bind(pending, target, Replacement::Elsewhere);
+        Ok(())
+    }
+
+    fn return_to_node(&mut self, pending: &PendingPod<'a>, why: &str) {
+        let own = pending.row.node.as_ref().and_then(|node| self.space.node_index(node));
+        if let Some(index) = own {
+            self.bind(pending, index, Replacement::Returns { why: why.to_owned() });
+        }
+    }
+
+    /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order and would
+    /// wait for it.
+    fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
+        let is_earlier = predecessor_test(row)?;
+        let mut unbound = self.input.cluster.pods().unbound().iter();
+        if let Some(other) = unbound.find(|other| is_earlier(other) && other.unschedulable_reason().is_some())
+        {
+            return Some(format!("earlier pod {} is unschedulable", other.key.name));
+        }
+        let mut residents = self.space.pods_in(&row.key.namespace);
+        residents.find_map(|(id, other)| {
+            if !is_earlier(other.row) || self.is_ready(id) || self.replacements.contains_key(&id) {
+                return None;
+            }
+            match predict_health(other.row, self.space.node(other.node_index), self.input.now) {
+                Health::Stuck(why) => Some(format!("earlier pod {} is {why}", other.row.key.name)),
+                _ => None,
+            }
+        })
+    }
+
+    /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays ordered
+    /// creation.
+    fn has_unready_predecessor(&self, row: &PodRow) -> bool {
+        let Some(is_lower) = predecessor_test(row) else { return false };
+        let mut residents = self.space.pods_in(&row.key.namespace);
+        self.pending.iter().any(|pending| is_lower(pending.row))
+            || self.parked.in_namespace(&row.key.namespace).any(|(_, other)| is_lower(other))
+            || residents.any(|(id, other)| is_lower(other.row) && !self.is_ready(id))
+    }
+
+    /// Explains why the replacement of the pod `origin` has not been scheduled.
+    pub(super) fn unschedulable_reason(&mut self, origin: usize) -> String {
+        let row = match self.parked.pods.get(&origin) {
+            Some((_, Some(message))) => return (*message).to_owned(),
+            Some((row, None)) => *row,
+            None => match self.pending.iter().find(|pending| pending.origin == origin) {
+                Some(PendingPod { reason: Some(message), .. }) => return message.clone(),
+                Some(pending) => pending.row,
+                None => return String::new(),
+            },
+        };
+        let owner = row.owner.as_ref().map(|owner| owner.uid.as_str()).filter(|_| row.rules.is_none());
+        if let Some(cached) = owner.and_then(|owner| self.unschedulable.reasons.get(owner)) {
+            return cached.clone();
+        }
+        let reason = describe_obstacles(&self.space.feasible_nodes(row).1);
+        if let Some(owner) = owner {
+            self.unschedulable.reasons.insert(owner, reason.clone());
+        }
+        reason
+    }
+}
+
+/// Returns the owner's UID if all of its pods fit or fail alike. A pod with inter-pod rules may fit once others have moved.
+fn plain_owner(row: &PodRow) -> Option<&str> {
+    let is_plain = row.rules.is_none() && row.claims.is_empty() && !row.tolerates_cordon;
+    row.owner.as_ref().filter(|_| is_plain).map(|owner| owner.uid.as_str())
+}
+
+/// Returns a test for the pods that precede `pod` in its StatefulSet, or `None` if it has no StatefulSet.
+fn predecessor_test(pod: &PodRow) -> Option<impl Fn(&PodRow) -> bool> {
+    let (owner, ordinal) = stateful_set_ordinal(pod)?;
+    Some(move |other: &PodRow| {
+        stateful_set_ordinal(other).is_some_and(|(uid, n)| uid == owner && n < ordinal)
+    })
+}
+
+/// Returns the owner UID and ordinal of a StatefulSet pod.
+fn stateful_set_ordinal(pod: &PodRow) -> Option<(&str, u32)> {
+    let owner = pod.owner.as_ref().filter(|owner| owner.kind == "StatefulSet")?;
+    let ordinal = pod.key.name.rsplit_once('-')?.1.parse().ok()?;
+    Some((&owner.uid, ordinal))
+}
+
+/// Formats scheduling obstacles, such as `0/5 nodes available: 3 cordoned, 2 with insufficient CPU`.
+fn describe_obstacles(obstacles: &BTreeMap<Obstacle, usize>) -> String {
+    let total: usize = obstacles.values().sum();
+    let parts = obstacles.iter().map(|(obstacle, nodes)| format!("{nodes} {}", obstacle.describe()));
+    format!("0/{} available: {}", pluralize(total, "node"), join(parts, ", "))
+}

@@ -1,0 +1,418 @@
+//! Simulates a drain in rounds until nothing changes.
+
+use super::budgets::{BlockReason, BudgetModel};
+use super::health::{Health, predict_health};
+use super::quota::QuotaModel;
+use super::recovery::count_missing_pods;
+use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
+use super::starting::StartingPod;
+use super::{ForecastInput, Replacement, Victim, has_daemonset};
+use crate::base::ids::{BudgetKey, NodeName, Text};
+use crate::cluster::job::JobDisruption;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::options::DrainOptions;
+use crate::forecast::placement::{PlacedPod, Preference, SchedulingModel};
+use crate::forecast::pod_class::PodClass;
+use crate::forecast::pod_wait::classify_before_wait;
+use crate::forecast::wave::Wave;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// The assumed outcomes of things that cannot be predicted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Assumption {
+    /// Whether uncertain conditions resolve favorably.
+    pub recovers: bool,
+    pub preference: Preference,
+}
+
+/// The simulated result of evicting one pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum PodOutcome {
+    /// The pod was evicted. Holds the reason for the delay if an earlier attempt was refused.
+    Evicted(Option<BlockReason>),
+    /// The eviction was refused. Also lists the pods that the PDB is waiting for.
+    Blocked(BlockReason, Vec<String>),
+    /// The drain skips or refuses the pod.
+    Stays,
+}
+
+/// The simulation result for one pod on a drained node.
+#[derive(Debug, Clone)]
+pub(super) struct SimulatedPod<'a> {
+    pub row: &'a PodRow,
+    pub class: PodClass,
+    pub outcome: PodOutcome,
+    pub replacement: Replacement,
+    /// Whether the pod is itself a replacement that was scheduled during the simulation.
+    pub is_replacement: bool,
+    pub victims: BTreeSet<Victim>,
+}
+
+/// The simulation result for one node.
+pub(super) type SimulatedDrain<'a> = Vec<SimulatedPod<'a>>;
+
+/// The state of a drain simulation. Pods and nodes are identified by their index in `space`.
+pub(super) struct DrainSimulation<'a> {
+    pub(super) input: &'a ForecastInput<'a>,
+    options: &'a DrainOptions,
+    pub(super) assumptions: Assumption,
+    pub(super) space: SchedulingModel<'a>,
+    pub(super) budgets: BudgetModel<'a>,
+    pub(super) quotas: QuotaModel<'a>,
+    /// The readiness of the pods that the simulation has created or changed.
+    pub(super) ready: HashMap<usize, bool>,
+    /// The reason why each stuck pod will not become Ready, by pod ID.
+    pub(super) stuck: BTreeMap<usize, String>,
+    pub(super) pending: Vec<PendingPod<'a>>,
+    pub(super) starting: Vec<StartingPod<'a>>,
+    /// The Ready replacements that got a new node of their own.
+    pub(super) on_new_nodes: Vec<&'a PodRow>,
+    /// The pods that could be preempted, by the ID of the pod whose eviction leads to that.
+    pub(super) victims: BTreeMap<usize, BTreeSet<Victim>>,
+    pub(super) lowest_priority: OnceCell<i32>,
+    pub(super) parked: ParkedPods<'a>,
+    pub(super) replacement_outcomes: BTreeMap<usize, Replacement>,
+    /// The nodes of the current wave.
+    pub(super) targets: BTreeSet<usize>,
+    /// Evicted pods that will not run again.
+    pub(super) lost: Vec<&'a PodRow>,
+    /// The IDs of the pods created by the simulation, each with that of the pod that it replaces.
+    pub(super) replacements: BTreeMap<usize, usize>,
+    /// The number of pods stopped so far, by Job UID and by the UID of the original pod.
+    stopped: BTreeMap<&'a Text, u32>,
+    /// The number of pods that each PDB expects but that do not exist.
+    pub(super) missing: BTreeMap<&'a BudgetKey, i32>,
+    has_settled: bool,
+    /// Whether any result depended on the recovery assumption.
+    pub(super) is_uncertain: bool,
+    pub(super) unschedulable: UnschedulableCache<'a>,
+}
+
+/// Simulates draining nodes wave by wave.
+///
+/// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave, which starts
+/// from the resulting placement. Also returns whether the result depended on the recovery assumption.
+pub(super) fn simulate<'a>(
+    input: &'a ForecastInput<'a>,
+    space: SchedulingModel<'a>,
+    waves: &[Vec<NodeName>],
+    options: &'a DrainOptions,
+    assumptions: Assumption,
+) -> (Vec<SimulatedDrain<'a>>, bool) {
+    let mut simulation =
+        DrainSimulation::new(input, space, leaving_pods(input.cluster, waves), options, assumptions);
+    let mut drains = Vec::new();
+    for (index, wave) in waves.iter().enumerate() {
+        if index > 0 {
+            simulation.uncordon_wave();
+        }
+        for node in wave {
+            simulation.cordon(node);
+        }
+        drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
+    }
+    let is_uncertain = simulation.is_uncertain || simulation.budgets.is_uncertain;
+    (drains, is_uncertain)
+}
+
+/// Returns the pods on the nodes of all waves.
+pub(super) fn leaving_pods<'a>(
+    cluster: &'a ClusterState,
+    waves: &[Vec<NodeName>],
+) -> impl Iterator<Item = &'a PodRow> {
+    waves.iter().flatten().flat_map(|node| cluster.pods().on_node(node)).map(|pod| &**pod)
+}
+
+/// A pod on the node being drained.
+struct DrainedPod<'a> {
+    id: usize,
+    row: &'a PodRow,
+    class: PodClass,
+    blocked_by: Option<BlockReason>,
+    is_done: bool,
+}
+
+impl<'a> DrainSimulation<'a> {
+    /// Starts from the observed state. `leaving` are the pods that may be removed.
+    pub(super) fn new(
+        input: &'a ForecastInput<'a>,
+        space: SchedulingModel<'a>,
+        leaving: impl IntoIterator<Item = &'a PodRow>,
+        options: &'a DrainOptions,
+        assumptions: Assumption,
+    ) -> Self {
+        let budgets = BudgetModel::new(input.cluster, leaving, assumptions);
+        Self {
+            ready: HashMap::new(),
+            missing: count_missing_pods(input.cluster, &budgets),
+            budgets,
+            quotas: QuotaModel::new(&input.inspection),
+            input,
+            options,
+            assumptions,
+            space,
+            stuck: BTreeMap::new(),
+            pending: Vec::new(),
+            starting: Vec::new(),
+            on_new_nodes: Vec::new(),
+            victims: BTreeMap::new(),
+            lowest_priority: OnceCell::new(),
+            parked: ParkedPods::default(),
+            replacement_outcomes: BTreeMap::new(),
+            targets: BTreeSet::new(),
+            lost: Vec::new(),
+            replacements: BTreeMap::new(),
+            stopped: BTreeMap::new(),
+            has_settled: false,
+            is_uncertain: false,
+            unschedulable: UnschedulableCache::default(),
+        }
+    }
+
+    pub(super) fn cordon(&mut self, node: &NodeName) {
+        if let Some(index) = self.space.node_index(node) {
+            self.space.cordon(index);
+            self.targets.insert(index);
+        }
+    }
+
+    /// Returns `true` if the pod is Ready in the simulation.
+    pub(super) fn is_ready(&self, id: usize) -> bool {
+        let Some(pod) = self.space.pod(id) else { return false };
+        self.ready.get(&id).copied().unwrap_or(pod.row.ready && pod.row.deleting.is_none())
+    }
+
+    fn drain(&mut self, node: &NodeName) -> SimulatedDrain<'a> {
+        let Some(node_index) = self.space.node_index(node) else { return Vec::new() };
+        let mut targets = self.targets_on(node_index);
+        loop {
+            let mut has_moved = false;
+            for target in targets.iter_mut().filter(|target| !target.is_done) {
+                match self.try_evict(target) {
+                    Ok(()) => {
+                        target.is_done = true;
+                        has_moved = true;
+                        self.remove_pod(target.id, target.row);
+                    }
+                    Err(block) => target.blocked_by = Some(block),
+                }
+            }
+            if !self.settle() && !has_moved {
+                break;
+            }
+        }
+        targets.into_iter().map(|target| self.finish_pod(target)).collect()
+    }
+
+    /// Uncordons the nodes of the finished wave and retries unscheduled replacements.
+    fn uncordon_wave(&mut self) {
+        for node_index in std::mem::take(&mut self.targets) {
+            self.space.restore_cordon(node_index);
+        }
+        while self.settle() {}
+    }
+
+    fn targets_on(&self, node_index: usize) -> Vec<DrainedPod<'a>> {
+        let to_target = |(id, PlacedPod { row, .. })| {
+            let class =
+                classify_before_wait(row, self.options, has_daemonset(self.input, row), self.input.now);
+            let class = super::hazards::reclassify(&self.input.inspection, &row.key, class);
+            let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
+            DrainedPod { id, row, class, blocked_by: None, is_done }
+        };
+        let mut targets: Vec<DrainedPod<'a>> = self.space.pods_on(node_index).map(to_target).collect();
+        targets.sort_by_cached_key(|pod| (Wave::of(pod.row, &self.input.admission), pod.row.key.clone()));
+        targets
+    }
+
+    fn try_evict(&mut self, target: &DrainedPod<'a>) -> Result<(), BlockReason> {
+        let is_ready = self.is_ready(target.id);
+        match target.class {
+            PodClass::Evict if !self.options.disable_eviction => {
+                return self.budgets.try_evict(target.row, is_ready);
+            }
+            PodClass::Evict if is_ready => self.budgets.record_lost(target.row),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Removes a pod that is not replaced.
+    pub(super) fn delete(&mut self, id: usize, row: &'a PodRow) {
+        self.stuck.remove(&id);
+        self.space.remove(id);
+        self.quotas.release(row);
+    }
+
+    /// Removes a pod and queues its replacement if a controller would create one.
+    pub(super) fn remove_pod(&mut self, id: usize, row: &'a PodRow) {
+        let was_ready = self.is_ready(id);
+        self.delete(id, row);
+        let kind = row.owner.as_ref().map(|owner| owner.kind.as_str());
+        let is_replaced = row.deleting.is_some() && kind != Some("StatefulSet");
+        let replacement = match kind {
+            _ if row.is_finished() => Replacement::None,
+            // Its controller already replaced it when it was deleted.
+            _ if is_replaced => Replacement::None,
+            _ if self.options.expects_completion(row) => Replacement::None,
+            _ if row.is_guard() || row.operator().is_some_and(|operator| operator.is_node_bound) => {
+                Replacement::Nowhere {
+                    why: "its operator recreates it only on this node".to_owned(),
+                    tied_to: row.node.clone(),
+                    returns: true,
+                }
+            }
+            None => Replacement::Lost,
+            Some(_) if row.runs_once() => Replacement::Lost,
+            Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
+            Some("DaemonSet") => Replacement::Returns {
+                why: "its controller runs a pod on every node, even if cordoned".to_owned(),
+            },
+            Some(_) => {
+                let job_failure = self.record_job_disruption(row).map(|why| Replacement::FailsJob { why });
+                let start_failure = self.input.inspection.start_failure(&row.key).cloned();
+                let Some(failure) = job_failure.or(start_failure.map(|why| Replacement::CannotStart { why }))
+                else {
+                    // A terminating pod is no longer Ready, even if it was before.
+                    let was_ready = was_ready || (row.deleting.is_some() && row.waiting.is_none());
+                    self.pending.push(PendingPod::new(id, self.input.inspection.successor(row), was_ready));
+                    return;
+                };
+                failure
+            }
+        };
+        if matches!(
+            replacement,
+            Replacement::Lost | Replacement::FailsJob { .. } | Replacement::CannotStart { .. }
+        ) {
+            self.lost.push(row);
+        }
+        self.replacement_outcomes.insert(id, replacement);
+    }
+
+    /// Counts a stopped pod against its Job, and returns the reason if that makes the Job fail permanently.
+    fn record_job_disruption(&mut self, row: &'a PodRow) -> Option<String> {
+        let owner = row.owner.as_ref().filter(|owner| owner.kind == "Job")?;
+        let job = self.input.cluster.jobs.get(&owner.uid)?;
+        let by_eviction = !self.options.disable_eviction;
+        let [stopped, repeats] = [&job.uid, &row.key.uid].map(|uid| {
+            let count = self.stopped.entry(uid).or_default();
+            *count += 1;
+            *count
+        });
+        let index_failures = u32::from(row.index_failures.unwrap_or(0)) + repeats;
+        let why = job.predict_failure(JobDisruption { stopped, index_failures, by_eviction })?;
+        Some(format!("Job {} {why}", owner.name))
+    }
+
+    /// Simulates one round of controller and scheduler activity. Returns whether anything changed.
+    pub(super) fn settle(&mut self) -> bool {
+        let mut has_changed = false;
+        if !self.has_settled {
+            self.has_settled = true;
+            has_changed |= self.recover();
+        }
+        let mut queue = self.parked.release(self.space.capacity_generation());
+        queue.append(&mut self.pending);
+        // A StatefulSet waits until the old pod is gone, so other replacements get ahead of its pods.
+        queue.sort_by_key(|pending| {
+            (pending.row.owner_kind() == "StatefulSet", std::cmp::Reverse(pending.row.priority))
+        });
+        for mut pending in queue {
+            match self.schedule(&mut pending) {
+                Ok(()) => has_changed = true,
+                Err(Unscheduled::Retry(why)) => self.pending.push(PendingPod { reason: why, ..pending }),
+                Err(Unscheduled::NoCapacity) => {
+                    self.parked.park_until_capacity(pending, self.space.capacity_generation());
+                }
+                Err(Unscheduled::Unknown(why)) => self.parked.park_unknown(&pending, why),
+            }
+        }
+        self.start_pods() || has_changed
+    }
+
+    /// Marks a pod as Ready or stuck according to `health`. Returns whether it became Ready.
+    pub(super) fn apply_health(&mut self, id: usize, row: &PodRow, health: Health) -> bool {
+        self.is_uncertain |= matches!(health, Health::Uncertain(_));
+        match health {
+            Health::Ready => {}
+            Health::Uncertain(_) if self.assumptions.recovers => {}
+            Health::Uncertain(why) | Health::Stuck(why) => {
+                self.stuck.insert(id, why);
+                return false;
+            }
+        }
+        self.ready.insert(id, true);
+        self.budgets.record_ready(row);
+        true
+    }
+
+    fn finish_pod(&mut self, target: DrainedPod<'a>) -> SimulatedPod<'a> {
+        let outcome = match (&target.class, target.is_done, target.blocked_by) {
+            (PodClass::Skip(_) | PodClass::Refuse(_), ..) => PodOutcome::Stays,
+            (_, false, Some(block)) => {
+                let awaited = self.awaited_pods(&block, target.row);
+                PodOutcome::Blocked(block, awaited)
+            }
+            (_, _, block) => PodOutcome::Evicted(block),
+        };
+        let replacement = self.replacement_of(target.id, target.row);
+        let is_replacement = self.replacements.contains_key(&target.id);
+        let victims = self.victims.remove(&target.id).unwrap_or_default();
+        SimulatedPod { row: target.row, class: target.class, outcome, replacement, is_replacement, victims }
+    }
+
+    /// Returns what has become of the replacement of a removed pod.
+    pub(super) fn replacement_of(&mut self, id: usize, row: &'a PodRow) -> Replacement {
+        let pending = self.pending.iter().find(|pending| pending.origin == id);
+        if pending.is_none() && !self.parked.contains(id) {
+            return self.replacement_outcomes.get(&id).cloned().unwrap_or(Replacement::None);
+        }
+        let is_denied = pending.is_some_and(|pending| !pending.is_admitted);
+        let (why, row) = (self.unschedulable_reason(id), self.input.inspection.successor(row));
+        if is_denied {
+            return Replacement::CannotStart { why };
+        }
+        Replacement::Nowhere {
+            why,
+            tied_to: self.space.pinned_node(row).cloned(),
+            returns: self.space.can_return_to_node(row),
+        }
+    }
+
+    /// Describes each pod that must become Ready before the blocking PDB allows another disruption.
+    fn awaited_pods(&mut self, block: &BlockReason, blocked_pod: &PodRow) -> Vec<String> {
+        let BlockReason::Exhausted(key, ..) = block else { return Vec::new() };
+        let Some(budget) = self.input.cluster.budgets().get(key) else { return Vec::new() };
+        let mut awaited = Vec::new();
+        for (id, resident) in self.space.pods_in(&key.namespace) {
+            if let Some(why) = self.stuck.get(&id)
+                && resident.row.key != blocked_pod.key
+                && budget.covers(resident.row)
+            {
+                awaited.push(format!("{} ({why})", resident.row.key));
+            }
+        }
+        for pod in self.input.cluster.pods_covered_by(budget).filter(|pod| pod.node.is_none()) {
+            if let Health::Stuck(why) | Health::Uncertain(why) = predict_health(pod, None, self.input.now) {
+                awaited.push(format!("{} ({why})", pod.key));
+            }
+        }
+        let pending = self.pending.iter().map(|pending| (pending.origin, pending.row));
+        let unscheduled = pending.chain(self.parked.in_namespace(&key.namespace));
+        let unscheduled =
+            unscheduled.filter(|(_, row)| budget.covers(row)).map(|(origin, row)| (origin, &row.key));
+        for (origin, key) in unscheduled.collect::<Vec<_>>() {
+            awaited.push(format!("the replacement of {key} ({})", self.unschedulable_reason(origin)));
+        }
+        if let Some(count) = self.missing.get(key) {
+            awaited.push(format!("{count} of the desired replicas (not created)"));
+        }
+        for row in self.lost.iter().filter(|row| budget.covers(row)) {
+            awaited.push(format!("{} (will not be recreated)", row.key));
+        }
+        awaited
+    }
+}

@@ -1,0 +1,430 @@
+//! Merges simulation results into a verdict on whether a drain will finish, and describes each obstacle.
+
+use super::budgets::BlockReason;
+use super::simulation::{PodOutcome, SimulatedDrain, SimulatedPod};
+use super::{Expectation, Forecast, ForecastInput, Replacement};
+use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::text::{abbreviate, join, pluralize};
+use crate::base::time::format_duration;
+use crate::cluster::node::{OUT_OF_SERVICE, Readiness};
+use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release, find_budget_manager};
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::pod_class::PodClass;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long past its grace period a terminating pod must be to count as stuck.
+const OVERDUE: Duration = Duration::from_mins(1);
+
+/// A pod that prevents a drain from finishing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainBlock {
+    pub pod: PodKey,
+    /// The PDB that blocks the eviction, or `None` if the cause is something else.
+    pub budget: Option<BudgetKey>,
+    /// Whether the drain options refuse the pod, in which case the drain does not start.
+    pub refused: bool,
+    pub why: String,
+    /// The condition under which waiting would help, or `None` if it never does.
+    pub helps: Option<String>,
+}
+
+impl DrainBlock {
+    /// Describes the blocking PDB, the reason and whether waiting helps.
+    fn describe(&self) -> String {
+        let prefix = self.budget.as_ref().map(|key| format!("blocked by PDB {key}: ")).unwrap_or_default();
+        let wait = match &self.helps {
+            _ if self.refused => String::new(),
+            None => "; waiting will not help".to_owned(),
+            Some(when) => format!("; waiting helps only if {when}"),
+        };
+        format!("{prefix}{}{wait}", self.why)
+    }
+
+    /// Formats one line for each group of pods that are blocked for the same reason.
+    pub fn lines(blocks: &[Self]) -> Vec<String> {
+        let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+        for block in blocks {
+            let (description, pod) = (block.describe(), block.pod.to_string());
+            match groups.iter_mut().find(|(existing, _)| *existing == description) {
+                Some((_, pods)) => pods.push(pod),
+                None => groups.push((description, vec![pod])),
+            }
+        }
+        groups.iter().map(|(description, pods)| format!("{}: {description}", abbreviate(pods, 2))).collect()
+    }
+}
+
+/// The predicted result of a drain.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "is")]
+pub enum DrainVerdict {
+    /// Every pod can be evicted immediately.
+    #[default]
+    Finishes,
+    /// The drain finishes, but some evictions wait for these PDBs.
+    Waits { on: Vec<BudgetKey> },
+    /// The drain cannot finish unless something changes.
+    Blocked { by: Vec<DrainBlock> },
+    /// The result cannot be predicted.
+    Unclear { why: Vec<String> },
+}
+
+impl DrainVerdict {
+    /// Describes the verdict in one line.
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Finishes => "will finish".to_owned(),
+            Self::Waits { on } => format!("will finish after waiting for {}", join(on, ", ")),
+            Self::Blocked { by } => format!("will not finish: {}", summarize_blocks(by)),
+            Self::Unclear { why } => format!("unknown: {}", why.join("; ")),
+        }
+    }
+
+    pub fn is_blocked(&self) -> bool {
+        matches!(self, Self::Blocked { .. })
+    }
+
+    /// Combines the verdicts of several drains into the most severe one, merging the details of that severity.
+    pub fn combine<'v>(verdicts: impl IntoIterator<Item = &'v DrainVerdict>) -> DrainVerdict {
+        let (mut on, mut by, mut why) = (BTreeSet::new(), Vec::new(), Vec::new());
+        for verdict in verdicts {
+            match verdict {
+                Self::Finishes => {}
+                Self::Waits { on: items } => on.extend(items.iter().cloned()),
+                Self::Blocked { by: items } => by.extend(items.iter().cloned()),
+                Self::Unclear { why: items } => why.extend(items.iter().cloned()),
+            }
+        }
+        Self::most_severe(on, by, why)
+    }
+
+    /// Returns the most severe verdict that has any details.
+    fn most_severe(on: BTreeSet<BudgetKey>, by: Vec<DrainBlock>, why: Vec<String>) -> Self {
+        if !by.is_empty() {
+            Self::Blocked { by }
+        } else if !why.is_empty() {
+            Self::Unclear { why }
+        } else if !on.is_empty() {
+            Self::Waits { on: on.into_iter().collect() }
+        } else {
+            Self::Finishes
+        }
+    }
+}
+
+/// Summarizes blocked pods, such as `2 pods refused, 3 pods blocked by billing/ledger`.
+fn summarize_blocks(by: &[DrainBlock]) -> String {
+    let refused = by.iter().filter(|block| block.refused).count();
+    let mut budgets: BTreeMap<String, usize> = BTreeMap::new();
+    for block in by.iter().filter(|block| !block.refused) {
+        let cause = match &block.budget {
+            Some(budget) => format!("by {budget}"),
+            None => format!("({})", block.why),
+        };
+        *budgets.entry(cause).or_default() += 1;
+    }
+    let refused =
+        (refused > 0).then(|| format!("{} not evictable with these options", pluralize(refused, "pod")));
+    let blocked = budgets.iter().map(|(cause, pods)| format!("{} blocked {cause}", pluralize(*pods, "pod")));
+    refused.into_iter().chain(blocked).collect::<Vec<_>>().join(", ")
+}
+
+/// The result for one pod, merged across all simulated scenarios.
+pub(super) struct MergedPod<'a> {
+    pub row: &'a PodRow,
+    pub class: PodClass,
+    pub expectation: Expectation,
+    pub replacement: Replacement,
+    pub victims: BTreeSet<super::Victim>,
+}
+
+/// Finds replacements that landed on another drained node and were unschedulable after the second eviction, keyed by
+/// the original pod.
+///
+/// The result is unclear if this happens only in some scenarios.
+pub(super) fn stranded_replacements<'a>(
+    simulations: &[Vec<SimulatedDrain<'a>>],
+) -> BTreeMap<&'a PodKey, Replacement> {
+    let mut found: BTreeMap<&PodKey, (usize, String)> = BTreeMap::new();
+    for simulation in simulations {
+        let mut seen = BTreeSet::new();
+        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement) {
+            if let Replacement::Nowhere { why, .. } = &pod.replacement
+                && seen.insert(&pod.row.key)
+            {
+                found.entry(&pod.row.key).or_insert((0, why.clone())).0 += 1;
+            }
+        }
+    }
+    let to_replacement = |(occurrences, why): (usize, String)| {
+        if occurrences == simulations.len() {
+            Replacement::Nowhere { why, tied_to: None, returns: true }
+        } else {
+            Replacement::Unclear { why }
+        }
+    };
+    found.into_iter().map(|(key, occurrences)| (key, to_replacement(occurrences))).collect()
+}
+
+/// Merges the scenarios pod by pod. A result on which they disagree becomes unclear.
+pub(super) fn merge<'a>(
+    input: &ForecastInput<'a>,
+    scenarios: &[&SimulatedDrain<'a>],
+    stranded: &BTreeMap<&'a PodKey, Replacement>,
+) -> Vec<MergedPod<'a>> {
+    let Some((first, others)) = scenarios.split_first() else { return Vec::new() };
+    let index = |scenario: &&SimulatedDrain<'a>| -> BTreeMap<&'a PodKey, SimulatedPod<'a>> {
+        scenario.iter().filter(|pod| !pod.is_replacement).map(|pod| (&pod.row.key, pod.clone())).collect()
+    };
+    let others: Vec<_> = others.iter().map(index).collect();
+    let originals = first.iter().filter(|pod| !pod.is_replacement);
+    originals
+        .map(|pod| {
+            let mut all = vec![pod.clone()];
+            all.extend(others.iter().filter_map(|scenario| scenario.get(&pod.row.key).cloned()));
+            let merged = merge_replacements(&all);
+            let stranded = stranded.get(&pod.row.key).filter(|_| merged == Replacement::Elsewhere);
+            let replacement = stranded.cloned().unwrap_or(merged);
+            let expectation = termination_expectation(input, pod.row, &pod.class)
+                .unwrap_or_else(|| merge_expectations(input, &all));
+            let replacement = match (replacement, &expectation) {
+                // It is unknown whether the pod is evicted at all.
+                (Replacement::Nowhere { why, .. }, Expectation::Unclear { .. }) => {
+                    Replacement::Unclear { why }
+                }
+                (other, _) => other,
+            };
+            let victims = all.into_iter().flat_map(|scenario| scenario.victims).collect();
+            MergedPod { row: pod.row, class: pod.class.clone(), expectation, replacement, victims }
+        })
+        .collect()
+}
+
+/// Says what an exhausted PDB is waiting for if its status counts fewer healthy pods than there are. The controller updates
+/// the status only after a pod has become Ready, and the two are not read at the same instant.
+fn describe_lag(input: &ForecastInput<'_>, block: &BlockReason) -> Option<String> {
+    let BlockReason::Exhausted(key, ..) = block else { return None };
+    let budget = input.cluster.budgets().get(key)?;
+    uncounted_ready_pods(input.cluster, budget)
+        .map(|ready| format!("its status catches up with its {ready} Ready pods"))
+}
+
+/// Returns the number of Ready pods if it allows a disruption that the PDB's status does not show yet.
+pub(crate) fn uncounted_ready_pods(
+    cluster: &ClusterState,
+    budget: &crate::cluster::budget::BudgetRow,
+) -> Option<i32> {
+    let ready = cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()).count();
+    i32::try_from(ready).ok().filter(|ready| *ready > budget.healthy.max(budget.desired))
+}
+
+fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>]) -> Expectation {
+    let refusals: Vec<(&BlockReason, &Vec<String>)> = scenarios
+        .iter()
+        .filter_map(|scenario| match &scenario.outcome {
+            PodOutcome::Blocked(block, awaited) => Some((block, awaited)),
+            _ => None,
+        })
+        .collect();
+    if let Some(unclear) = data_safety_expectation(scenarios, refusals.is_empty()) {
+        return unclear;
+    }
+    if let Some((block, awaited)) = refusals.first() {
+        let budget = block.budget().cloned();
+        if let Some(expectation) = operator_expectation(input.cluster, scenarios[0].row, block) {
+            return expectation;
+        }
+        let why = describe_block(block, awaited);
+        return if refusals.len() == scenarios.len() {
+            let condition = if awaited.len() == 1 { "it becomes Ready" } else { "they become Ready" };
+            let helps =
+                (!awaited.is_empty()).then(|| condition.to_owned()).or_else(|| describe_lag(input, block));
+            Expectation::Blocked { budget, why, helps }
+        } else {
+            Expectation::Unclear { budget, why }
+        };
+    }
+    match scenarios.first().map(|scenario| (&scenario.outcome, &scenario.class)) {
+        Some((PodOutcome::Stays, PodClass::Refuse(reasons))) => {
+            Expectation::Blocked { budget: None, why: reasons.join("; "), helps: None }
+        }
+        None | Some((PodOutcome::Stays, _)) => Expectation::Stays,
+        Some((PodOutcome::Evicted(Some(block)), _)) => {
+            block.budget().cloned().map_or(Expectation::Moves, |budget| {
+                let why = match block {
+                    BlockReason::Exhausted(_, desired, healthy) => {
+                        format!("requires {desired} healthy, has {healthy} until another is Ready")
+                    }
+                    other => describe_block(other, &[]),
+                };
+                Expectation::Waits { budget, why }
+            })
+        }
+        Some(_) => Expectation::Moves,
+    }
+}
+
+/// Returns an unclear result if an operator adjusts the PDB according to data safety, because pod readiness then does
+/// not predict evictions.
+fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> Option<Expectation> {
+    let operator = Operator::from_labels(&scenarios.first()?.row.labels)?;
+    let is_unpredictable =
+        operator.release == Release::WhenDataIsSafe && (is_evicted || operator.may_release_whole_node());
+    let budget = scenarios.iter().find_map(|scenario| match &scenario.outcome {
+        PodOutcome::Evicted(Some(BlockReason::Exhausted(budget, ..)))
+        | PodOutcome::Blocked(BlockReason::Exhausted(budget, ..), _) => Some(budget),
+        _ => None,
+    });
+    let budget = budget.filter(|_| is_unpredictable)?.clone();
+    Some(Expectation::Unclear { budget: Some(budget), why: operator.describe() })
+}
+
+/// Returns the PDB that blocks `pod` wherever any replacement is scheduled, and why. This needs no simulation, so it is
+/// cheap enough for every pod of a cluster.
+pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKey, String)> {
+    let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
+    let block =
+        super::budgets::BudgetModel::new(cluster, [pod], assumption).try_evict(pod, pod.ready).err()?;
+    let is_permanent = match block {
+        BlockReason::MultipleBudgets(_) => true,
+        BlockReason::Never(..) => {
+            matches!(operator_expectation(cluster, pod, &block), None | Some(Expectation::Blocked { .. }))
+        }
+        BlockReason::Stale(_) | BlockReason::Exhausted(..) | BlockReason::Operator(..) => false,
+    };
+    Some((block.budget().filter(|_| is_permanent)?.clone(), describe_block(&block, &[])))
+}
+
+/// Returns what the pod's operator makes of a PDB that never allows an eviction, if it intervenes.
+fn operator_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason) -> Option<Expectation> {
+    let BlockReason::Never(key, _) = block else { return None };
+    let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
+    let BudgetManager { allows, description: why, .. } = find_budget_manager(pod, neighbors)?;
+    match allows {
+        AllowsEviction::Automatically => Some(Expectation::Waits { budget: key.clone(), why }),
+        AllowsEviction::Conditionally => Some(Expectation::Unclear { budget: Some(key.clone()), why }),
+        AllowsEviction::Never => Some(Expectation::Blocked { budget: Some(key.clone()), why, helps: None }),
+        AllowsEviction::PerBudget => None,
+    }
+}
+
+fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
+    match block {
+        BlockReason::MultipleBudgets(keys) => {
+            let names = join(keys.iter().map(|key| &key.name), ", ");
+            format!("covered by multiple PDBs ({names}), so eviction always fails")
+        }
+        BlockReason::Never(_, why) | BlockReason::Operator(_, why) => why.clone(),
+        BlockReason::Stale(_) => "its status is out of date, so allowed disruptions are unknown".to_owned(),
+        BlockReason::Exhausted(_, desired, healthy) if awaited.is_empty() && healthy > desired => {
+            format!("0 disruptions allowed yet ({healthy} healthy, {desired} required)")
+        }
+        BlockReason::Exhausted(_, desired, healthy) if awaited.is_empty() => {
+            format!("0 disruptions allowed ({healthy} healthy, {desired} required)")
+        }
+        BlockReason::Exhausted(_, desired, healthy) => {
+            format!("{healthy} healthy, {desired} required; missing {}", abbreviate(awaited, 2))
+        }
+    }
+}
+
+fn merge_replacements(scenarios: &[SimulatedPod<'_>]) -> Replacement {
+    let evicted = scenarios.iter().filter(|scenario| matches!(scenario.outcome, PodOutcome::Evicted(_)));
+    common_replacement(&evicted.map(|scenario| &scenario.replacement).collect::<Vec<_>>())
+}
+
+/// Returns the outcome on which all scenarios agree, or an unclear one.
+pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
+    let Some(first) = evicted.first() else { return Replacement::None };
+    if evicted.iter().all(|other| std::mem::discriminant(*other) == std::mem::discriminant(*first)) {
+        return (*first).clone();
+    }
+    Replacement::Unclear { why: evicted.iter().find_map(|other| other.why()).unwrap_or_default().to_owned() }
+}
+
+/// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going away.
+fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodClass) -> Option<Expectation> {
+    if matches!(class, PodClass::Skip(_) | PodClass::Refuse(_)) {
+        return None;
+    }
+    let blocked = |why: String, helps: &str| {
+        Some(Expectation::Blocked { budget: None, why, helps: Some(helps.to_owned()) })
+    };
+    let unclear = |why: String| Some(Expectation::Unclear { budget: None, why });
+    let overdue = pod.deleting.map(|deadline| input.now.since(deadline)).filter(|delay| *delay > OVERDUE);
+    let overdue = overdue.map(format_duration);
+    let finalizers = pod.custom_finalizers();
+    if !finalizers.is_empty() {
+        let finalizers = finalizers.join(", ");
+        return match overdue {
+            Some(delay) => blocked(
+                format!("blocked by finalizer {finalizers}, {delay} past its grace period"),
+                "the finalizer's controller removes it",
+            ),
+            None => unclear(format!("not deleted until its controller removes finalizer {finalizers}")),
+        };
+    }
+    if pod.is_finished() {
+        return None;
+    }
+    let node = pod.node.as_ref().and_then(|node| input.cluster.nodes.get(node));
+    match node.map(|node| node.readiness) {
+        Some(Readiness::Unknown) => {
+            let name = pod.node.as_ref().map_or("", |node| node.as_str());
+            let condition = format!(
+                "the node recovers. If it is permanently off, run {} or {}",
+                crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", name, OUT_OF_SERVICE),
+                crate::cmd!("pitstop replace {}", name)
+            );
+            blocked("its node is down, so the pod cannot terminate".to_owned(), &condition)
+        }
+        Some(Readiness::NotReady) => {
+            unclear("its node is not Ready, so the pod may not terminate".to_owned())
+        }
+        _ => unclear(format!("still Terminating {} after its grace period", overdue?)),
+    }
+}
+
+/// Derives the verdict for one node from the forecasts of its pods.
+pub(super) fn node_verdict(
+    cluster: &ClusterState,
+    node: &NodeName,
+    pods: &[Forecast],
+    scenarios: &[&SimulatedDrain<'_>],
+) -> DrainVerdict {
+    if !cluster.nodes.contains_key(node) {
+        return DrainVerdict::Unclear { why: vec![format!("node {node} not found")] };
+    }
+    let (mut on, mut by, mut uncertainties) = (BTreeSet::new(), Vec::new(), Vec::new());
+    for pod in pods {
+        match &pod.expectation {
+            Expectation::Moves | Expectation::Stays => {}
+            Expectation::Waits { budget, .. } => drop(on.insert(budget.clone())),
+            Expectation::Blocked { budget, why, helps } => by.push(DrainBlock {
+                pod: pod.pod.clone(),
+                budget: budget.clone(),
+                refused: matches!(pod.class, PodClass::Refuse(_)),
+                why: why.clone(),
+                helps: helps.clone(),
+            }),
+            Expectation::Unclear { why, .. } => uncertainties.push(format!("{}: {why}", pod.pod)),
+        }
+    }
+    uncertainties.extend(blocked_replacements(scenarios));
+    DrainVerdict::most_severe(on, by, uncertainties)
+}
+
+fn blocked_replacements(scenarios: &[&SimulatedDrain<'_>]) -> BTreeSet<String> {
+    let pods = scenarios.iter().copied().flatten().filter(|pod| pod.is_replacement);
+    pods.filter_map(|pod| match &pod.outcome {
+        PodOutcome::Blocked(block, awaited) => {
+            let why = describe_block(block, awaited);
+            Some(format!("the replacement of {}, if scheduled here: {why}", pod.row.key))
+        }
+        _ => None,
+    })
+    .collect()
+}

@@ -1,0 +1,168 @@
+//! Builds warnings about the side effects of evicting a pod.
+
+use super::verdict::MergedPod;
+use super::{ForecastInput, has_daemonset};
+use crate::base::ids::{NodeName, Text};
+use crate::base::time::format_duration;
+use crate::cluster::inspection::Hazard;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::options::DrainOptions;
+use crate::forecast::pod_class::PodClass;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// What a warning is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WarningKind {
+    /// The application has no other Ready pod.
+    Outage,
+    /// The replacement may not run on another node.
+    Replacement,
+    /// A check of the replacement was inconclusive.
+    Doubt,
+    Preemption,
+    NotRecreated,
+    EmptyDir,
+    HostPath,
+    /// The pod runs to completion, or is marked do-not-disrupt.
+    Work,
+    Revision,
+    Bypass,
+    /// The eviction may take long.
+    Slow,
+}
+
+impl WarningKind {
+    pub(super) fn with(self, text: impl Into<String>) -> PodWarning {
+        PodWarning { kind: self, text: text.into() }
+    }
+}
+
+/// A side effect or risk of evicting a pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodWarning {
+    pub kind: WarningKind,
+    pub text: String,
+}
+
+impl_display!(PodWarning, |warning| "{}", warning.text);
+
+/// The number of active pods by owner UID.
+type OwnerCounts<'a> = BTreeMap<&'a str, usize>;
+
+/// Counts active pods by owner UID in the namespaces that have pods on `nodes`.
+pub(super) fn count_pods_by_owner<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> OwnerCounts<'a> {
+    let leaving = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
+    let namespaces: BTreeSet<&Text> = leaving.map(|pod| &pod.key.namespace).collect();
+    let mut siblings = BTreeMap::new();
+    for pod in namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace)) {
+        if let Some(owner) = pod.owner.as_ref().filter(|_| pod.is_active()) {
+            *siblings.entry(owner.uid.as_str()).or_default() += 1;
+        }
+    }
+    siblings
+}
+
+/// Returns the warnings for one pod, such as lost local data, finalizers or bypassed PDBs.
+pub(super) fn for_pod(
+    input: &ForecastInput<'_>,
+    options: &DrainOptions,
+    pod: &MergedPod<'_>,
+    siblings: &OwnerCounts<'_>,
+) -> Vec<PodWarning> {
+    let (row, mut warnings) = (pod.row, Vec::new());
+    if let (PodClass::Terminating, Some(deadline)) = (&pod.class, row.deleting)
+        && input.now > deadline
+    {
+        let delay = format_duration(input.now.since(deadline));
+        warnings
+            .push(WarningKind::Slow.with(format!("its grace period expired {delay} ago; it may be stuck")));
+    }
+    let finalizers = row.custom_finalizers();
+    if matches!(pod.class, PodClass::Evict | PodClass::Terminating) && !finalizers.is_empty() {
+        warnings.push(
+            WarningKind::Slow
+                .with(format!("not deleted until its finalizers are removed: {}", finalizers.join(", "))),
+        );
+    }
+    if matches!(pod.class, PodClass::Evict | PodClass::Refuse(_)) {
+        warnings.extend(
+            crate::forecast::pod_wait::warning(row, options).map(|text| WarningKind::Work.with(text)),
+        );
+    }
+    if pod.class != PodClass::Evict {
+        return warnings;
+    }
+    warnings.extend(data_warnings(row));
+    warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
+    warnings.extend(owner_warning(input, row, siblings));
+    warnings.extend(pod.replacement.warning().map(|text| WarningKind::Replacement.with(text)));
+    if let Some(Hazard::Inconclusive(why)) = input.inspection.hazards.get(&row.key) {
+        warnings.push(WarningKind::Doubt.with(format!("its replacement may not start: {why}")));
+    }
+    let revision = input.inspection.new_pods.get(&row.key).and_then(|new| new.revision.as_ref());
+    if let Some(revision) = revision.filter(|revision| revision.has_ready_pod) {
+        warnings
+            .push(WarningKind::Revision.with(format!("returns with another revision, {}", revision.name)));
+    }
+    if !pod.victims.is_empty() {
+        warnings.push(WarningKind::Preemption.with(format!(
+            "its replacement could preempt {}",
+            crate::base::text::abbreviate(&pod.victims, 3)
+        )));
+    }
+    if options.disable_eviction {
+        let covering = input.cluster.budgets_covering(row);
+        warnings.extend(covering.map(|budget| {
+            WarningKind::Bypass.with(format!("bypasses PDB {} ({})", budget.key, budget.demand))
+        }));
+    }
+    warnings
+}
+
+/// Returns the warnings about data that does not move with `row`.
+pub(crate) fn data_warnings(row: &PodRow) -> Vec<PodWarning> {
+    let mut warnings = Vec::new();
+    if !row.empty_dirs.is_empty() {
+        warnings.push(
+            WarningKind::EmptyDir
+                .with(format!("local data will be lost: emptyDir {}", row.empty_dirs.join(", "))),
+        );
+    }
+    if let Some(rules) = row.rules.as_ref().filter(|rules| !rules.host_paths.is_empty()) {
+        let paths = rules.host_paths.join(", ");
+        warnings.push(
+            WarningKind::HostPath
+                .with(format!("hostPath data in {paths} stays on this node and is unavailable elsewhere")),
+        );
+    }
+    warnings
+}
+
+fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> {
+    let grace = if options.grace_period < 0 { row.grace_secs } else { options.grace_period };
+    let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
+    (!options.timeout.is_zero() && grace > options.timeout).then(|| {
+        let (grace, timeout) = (format_duration(grace), format_duration(options.timeout));
+        format!("may take up to {grace} to terminate, longer than --timeout ({timeout})")
+    })
+}
+
+fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts<'_>) -> Option<PodWarning> {
+    let Some(owner) = &row.owner else {
+        return (!row.is_guard()).then(|| WarningKind::NotRecreated.with("will not be recreated"));
+    };
+    if !has_daemonset(input, row) {
+        return Some(WarningKind::NotRecreated.with("will not be recreated; its DaemonSet no longer exists"));
+    }
+    let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
+    let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
+    (is_replicated && is_only).then(|| {
+        WarningKind::Outage.with(format!(
+            "single replica of {} {}: unavailable until its replacement is Ready",
+            owner.kind, owner.name
+        ))
+    })
+}

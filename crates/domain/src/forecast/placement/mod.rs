@@ -1,0 +1,11 @@
+//! Models where a pod can be scheduled, from its requirements and the capacity of nodes.
+//!
+//! Only the filters of kube-scheduler (`pkg/scheduler/framework/plugins`) are modeled. Preferences are omitted because
+//! they never keep a pod from running.
+
+mod anti_affinity;
+pub(crate) mod filters;
+mod model;
+
+pub use filters::Obstacle;
+pub use model::{PlacedPod, Preference, SchedulingModel};

@@ -1,0 +1,124 @@
+//! Identifies the pods that lose work when they are evicted, and those that a run waits for (`--wait-for-pods`).
+
+use super::options::DrainOptions;
+use super::pod_class::{PodClass, classify};
+use crate::base::selector;
+use crate::base::shell::quote;
+use crate::base::time::{Stamp, format_duration};
+use crate::cluster::pod::PodRow;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The selector that stands for all pods that run to completion or are marked do-not-disrupt.
+pub const AUTO: &str = "auto";
+
+/// The default of `--wait-for-pods-timeout`.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// The pods to wait for between the cordon and the evictions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodWait {
+    /// Unparsed label selectors, or [`AUTO`]. A pod must match at least one.
+    pub selectors: Vec<String>,
+    /// The timeout for each node, or zero for none.
+    #[serde(rename = "timeout_seconds", with = "crate::base::time::seconds")]
+    pub timeout: Duration,
+}
+
+impl PodWait {
+    /// Waits for the pods that [`AUTO`] selects, with the default timeout.
+    pub fn auto() -> Self {
+        Self { selectors: vec![AUTO.to_owned()], timeout: DEFAULT_TIMEOUT }
+    }
+
+    /// Returns an error message if a selector is empty or invalid.
+    pub fn validate(&self) -> Result<(), String> {
+        for text in &self.selectors {
+            let parsed = if text.trim().is_empty() {
+                Err(format!("must be a label selector or {AUTO}"))
+            } else {
+                selector::parse(text)
+            };
+            parsed.map_err(|error| format!("invalid --wait-for-pods {text:?}: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if `pod` is selected and has not ended. DaemonSet and static pods never end, so they are ignored.
+    pub fn awaits(&self, pod: &PodRow) -> bool {
+        let is_selected = |text: &String| match text.as_str() {
+            AUTO => pod.runs_to_completion() || pod.do_not_disrupt.is_some(),
+            text => selector::parse(text).is_ok_and(|selector| selector.matches(&pod.labels)),
+        };
+        pod.is_active() && pod.needs_eviction() && self.selectors.iter().any(is_selected)
+    }
+
+    /// Describes the wait, such as `up to 30m for pods that match app=ci`.
+    pub fn describe(&self) -> String {
+        let describe = |text: &String| match text.as_str() {
+            AUTO => "run to completion or are marked do-not-disrupt".to_owned(),
+            text => format!("match {text}"),
+        };
+        let pods: Vec<String> = self.selectors.iter().map(describe).collect();
+        format!("{} for pods that {}", self.describe_timeout(), pods.join(", or "))
+    }
+
+    /// Describes the timeout, such as `up to 30m`.
+    pub fn describe_timeout(&self) -> String {
+        if self.timeout.is_zero() {
+            "indefinitely".to_owned()
+        } else {
+            format!("up to {}", format_duration(self.timeout))
+        }
+    }
+
+    /// Returns the equivalent command-line arguments, unquoted.
+    pub fn args(&self) -> Vec<String> {
+        let timeout = format!("--wait-for-pods-timeout={}s", self.timeout.as_secs());
+        let selectors = self.selectors.iter().map(|text| format!("--wait-for-pods={text}"));
+        selectors.chain((self.timeout != DEFAULT_TIMEOUT).then_some(timeout)).collect()
+    }
+
+    /// Formats the arguments for a shell, each preceded by a space.
+    pub fn flags(&self) -> String {
+        self.args().iter().fold(String::new(), |flags, arg| format!("{flags} {}", quote(arg)))
+    }
+}
+
+impl DrainOptions {
+    /// Returns `true` if the run waits for `pod` and the pod is expected to finish, so that it needs no eviction.
+    pub fn expects_completion(&self, pod: &PodRow) -> bool {
+        pod.runs_to_completion() && self.wait.as_ref().is_some_and(|wait| wait.awaits(pod))
+    }
+}
+
+/// Like [`classify`], but for a time before the wait. A pod that will have finished is neither evicted nor refused.
+pub(crate) fn classify_before_wait(
+    pod: &PodRow,
+    options: &DrainOptions,
+    daemonset_exists: bool,
+    now: Stamp,
+) -> PodClass {
+    match classify(pod, options, daemonset_exists, now) {
+        PodClass::Evict | PodClass::Refuse(_) if options.expects_completion(pod) => PodClass::Awaited,
+        class => class,
+    }
+}
+
+/// Returns the warning for evicting a pod that runs to completion, is marked do-not-disrupt or is waited for.
+pub(crate) fn warning(pod: &PodRow, options: &DrainOptions) -> Option<String> {
+    if let Some(wait) = options.wait.as_ref().filter(|wait| wait.awaits(pod)) {
+        let timeout = wait.describe_timeout();
+        return Some(format!(
+            "does not run to completion, but the run waits {timeout} for it (--wait-for-pods)"
+        ));
+    }
+    let lost = "runs to completion and loses its work if evicted";
+    let reason = match (pod.runs_to_completion(), pod.do_not_disrupt) {
+        (true, None) => lost.to_owned(),
+        (true, Some(marker)) => format!("{lost}, and is marked {marker}"),
+        (false, Some(marker)) => format!("is marked {marker}, which does not prevent this eviction"),
+        (false, None) => return None,
+    };
+    PodWait::auto().awaits(pod).then(|| format!("{reason}; to wait for it, add --wait-for-pods {AUTO}"))
+}

@@ -1,0 +1,261 @@
+//! The one assessment of a cluster's health. Every front end displays it, and none adds a rule of its own.
+
+mod nodes;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+use super::finding::Finding;
+use super::gate::GateId;
+use super::startup::StartupChain;
+use crate::base::ids::NodeName;
+use crate::base::offender::Offender;
+use crate::base::time::Stamp;
+use crate::cluster::etcd::history::EtcdHistory;
+use crate::cluster::etcd::space::ALARM_KIND;
+use crate::cluster::feed::{Liveness, Source, SourceState};
+use crate::cluster::state::ClusterState;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use sources::{is_isolated, quorum_loss};
+
+/// An assessment is made for every frame, so it lists no more findings than this.
+const MAX_FINDINGS: usize = 50;
+/// How long a pod that has just been created or moved may take to become Ready.
+const POD_GRACE: Duration = Duration::from_secs(30);
+const MAINTENANCE_ONLY_CHECKS: [GateId; 5] =
+    [GateId::Cordons, GateId::Budgets, GateId::Locks, GateId::EtcdBackup, GateId::Permissions];
+
+/// Work that interrupts a node on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    /// The work is progressing. Holds its name, such as `rebooting`.
+    OnTime(&'static str),
+    /// The node should have been back by now.
+    Overdue,
+}
+
+/// Everything that is known about a cluster at `now`.
+#[derive(Clone, Copy)]
+pub struct Observations<'a> {
+    pub now: Stamp,
+    pub cluster: &'a ClusterState,
+    pub sources: &'a BTreeMap<Source, Liveness>,
+    /// The results of the checks on `cluster`.
+    pub findings: &'a [Finding],
+    pub etcd_history: &'a EtcdHistory,
+    pub chains: &'a BTreeMap<NodeName, StartupChain>,
+    /// Returns the work that interrupts a node, if any.
+    pub service: &'a dyn Fn(&NodeName) -> Option<Service>,
+}
+
+/// What a problem is about. A kind can cause those after it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ProblemKind {
+    /// Nothing responds, which suggests a fault of this machine.
+    Isolated,
+    QuorumLost,
+    EtcdFull,
+    /// A component on a control-plane or etcd node is known to be broken.
+    ControlPlaneComponent,
+    ApiUnavailable,
+    ControlPlaneNode,
+    Worker,
+    Other,
+    MissingData,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Urgency {
+    /// Something is down.
+    Critical,
+    Warning,
+    /// It is likely to pass in a moment, so it raises no alarm. It still prevents an all-clear.
+    Pending,
+    /// It is the outage of a node that is being serviced, and is on time.
+    Expected,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    pub kind: ProblemKind,
+    pub urgency: Urgency,
+    pub text: String,
+    /// The nodes on whose hosts the cause is to be found.
+    pub nodes: Vec<NodeName>,
+    /// The errors and the symptoms that belong to the problem.
+    pub details: Vec<String>,
+    pub next_steps: Vec<String>,
+    /// The object that a check has reported, if that is the whole problem.
+    #[serde(skip)]
+    pub offender: Option<Offender>,
+}
+
+impl Problem {
+    fn new(kind: ProblemKind, urgency: Urgency, text: String) -> Self {
+        Self {
+            kind,
+            urgency,
+            text,
+            nodes: Vec::new(),
+            details: Vec::new(),
+            next_steps: Vec::new(),
+            offender: None,
+        }
+    }
+
+    pub fn is_alarm(&self) -> bool {
+        self.urgency <= Urgency::Warning
+    }
+}
+
+/// Returns the cluster's problems, with causes before their symptoms. Only an empty list is an all-clear.
+pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
+    let is_fault =
+        |finding: &&Finding| finding.gates.iter().any(|gate| !MAINTENANCE_ONLY_CHECKS.contains(gate));
+    let mut findings: Vec<&Finding> = seen.findings.iter().filter(is_fault).collect();
+    // The limit must not let expected findings displace others.
+    findings.sort_by_cached_key(|finding| {
+        seen.node_of(finding).is_some_and(|node| seen.expected_activity(&node).is_some())
+    });
+    findings.truncate(MAX_FINDINGS);
+
+    let mut problems = sources::problems(seen);
+    problems.extend(nodes::problems(seen, &findings));
+    for finding in findings {
+        let node = seen.node_of(finding);
+        match problems.iter_mut().find(|problem| explains(problem, finding, node.as_ref())) {
+            Some(cause) if cause.offender.as_ref() == Some(&finding.offender) => {}
+            Some(cause) => cause.details.push(describe(&finding.offender)),
+            None => problems.push(problem_of(seen, finding, node)),
+        }
+    }
+    problems.sort_by_key(|problem| (problem.urgency.max(Urgency::Warning), problem.kind, problem.urgency));
+    problems
+}
+
+fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bool {
+    match problem.kind {
+        ProblemKind::Isolated | ProblemKind::QuorumLost | ProblemKind::EtcdFull => {
+            finding.offender.kind.starts_with("Etcd")
+        }
+        ProblemKind::ControlPlaneComponent | ProblemKind::ControlPlaneNode | ProblemKind::Worker => {
+            node.is_some_and(|node| problem.nodes.contains(node))
+        }
+        ProblemKind::ApiUnavailable | ProblemKind::Other | ProblemKind::MissingData => false,
+    }
+}
+
+fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>) -> Problem {
+    let offender = &finding.offender;
+    let is_new = offender.since.is_some_and(|since| seen.now.since(since) < POD_GRACE);
+    let is_static = finding.gates.contains(&GateId::StaticPods);
+    let urgency = if node.as_ref().is_some_and(|node| seen.expected_activity(node).is_some()) {
+        Urgency::Expected
+    } else if offender.kind == "EtcdCluster" {
+        Urgency::Critical
+    } else if offender.kind == "Pod" && is_new && !is_static {
+        Urgency::Pending
+    } else {
+        Urgency::Warning
+    };
+    let is_on_host = is_static || matches!(offender.kind.as_str(), "Node" | "Lease" | "APIServer");
+    Problem {
+        nodes: node.filter(|_| is_on_host).into_iter().collect(),
+        details: offender.event.iter().chain(&offender.log).cloned().collect(),
+        next_steps: offender.hint.iter().cloned().collect(),
+        offender: Some(offender.clone()),
+        ..Problem::new(ProblemKind::Other, urgency, describe(offender) + &seen.duration_since(offender.since))
+    }
+}
+
+fn describe(offender: &Offender) -> String {
+    match offender.kind.as_str() {
+        "EtcdMember" => format!("etcd on {}", offender.describe()),
+        "Node" | "EtcdCluster" | ALARM_KIND | "StaticPod" | "Pod" => offender.describe(),
+        kind => format!("{kind} {}", offender.describe()),
+    }
+}
+
+impl Observations<'_> {
+    fn state(&self, source: Source) -> SourceState {
+        SourceState::new(self.sources.get(&source), self.now)
+    }
+
+    fn duration_since(&self, since: Option<Stamp>) -> String {
+        crate::base::text::prefixed(
+            " for ",
+            since.map(|since| crate::base::time::format_rounded(self.now.since(since))),
+        )
+    }
+
+    /// Returns the work that explains an outage of `node`, unless it is overdue or a component is known to be broken.
+    pub fn expected_activity(&self, node: &NodeName) -> Option<&'static str> {
+        let Service::OnTime(activity) = (self.service)(node)? else { return None };
+        self.chains.get(node).is_none_or(|chain| chain.broken().is_none()).then_some(activity)
+    }
+
+    fn node_of(&self, finding: &Finding) -> Option<NodeName> {
+        let offender = &finding.offender;
+        match offender.kind.as_str() {
+            "Node" | "Lease" => Some(NodeName::from(offender.name.as_str()))
+                .filter(|name| self.cluster.nodes.contains_key(name)),
+            "EtcdMember" => self
+                .cluster
+                .etcd
+                .as_ref()?
+                .all_members()
+                .find(|member| member.label() == offender.name)?
+                .node
+                .clone(),
+            _ => offender.node.clone(),
+        }
+    }
+
+    /// Returns why the final check would not let `node` go down now, as far as the observations show it.
+    pub fn obstacle_to_disrupting(&self, node: &NodeName) -> Option<String> {
+        let cluster = self.cluster;
+        if let Some(down) = cluster.unready_control_plane(node) {
+            return Some(format!("control-plane node {} is not Ready", down.name));
+        }
+        if let Some(other) = cluster.control_planes().find(|row| row.name != *node && row.is_reboot_pending) {
+            return Some(format!("control-plane node {} has a pending reboot", other.name));
+        }
+        if cluster.hosts_control_plane_or_etcd(node)
+            && let Some(problem) = self.current_etcd().and_then(|etcd| etcd.unreliable_peer(node))
+        {
+            return Some(problem);
+        }
+        self.state(Source::Api).is_lost().then(|| "the API server does not respond".to_owned())
+    }
+
+    /// Returns why the preflight of a reboot of `node` would fail, as far as the observations show it.
+    pub fn obstacle_to_starting(&self, node: &NodeName) -> Option<String> {
+        let hosts_etcd = self.cluster.hosts_control_plane_or_etcd(node);
+        let applies = |gate: &GateId| match gate {
+            GateId::ControlPlanes | GateId::StaticPods | GateId::Leaders | GateId::ApiEndpoints => true,
+            GateId::EtcdHealthy | GateId::EtcdQuorum => hosts_etcd,
+            _ => false,
+        };
+        let blocks =
+            |finding: &&Finding| finding.offender.kind == ALARM_KIND || finding.gates.iter().any(applies);
+        let first = self
+            .findings
+            .iter()
+            .filter(blocks)
+            .find(|finding| self.node_of(finding).as_ref() != Some(node))?;
+        Some(describe(&first.offender))
+    }
+
+    /// Returns the view of etcd, unless it is outdated or no member has responded.
+    fn current_etcd(&self) -> Option<&crate::cluster::etcd::EtcdView> {
+        self.cluster
+            .etcd
+            .as_ref()
+            .filter(|etcd| !etcd.is_unreachable() && !self.state(Source::Etcd).is_lost())
+    }
+}

@@ -1,0 +1,13 @@
+//! Judges the cluster: checks, findings, the assessment, probes, and the rules for upgrading it and restoring etcd.
+
+pub mod assessment;
+pub mod baseline;
+pub mod checklist;
+pub mod drain_findings;
+pub mod drift;
+pub mod finding;
+pub mod gate;
+pub mod probe;
+pub mod restore;
+pub mod startup;
+pub mod upgrade;

@@ -1,0 +1,198 @@
+//! Predicts which PDBs will block the nodes that a rolling update has not reached yet.
+
+use super::node_forecasts::NodeForecasts;
+use super::timeline::{TimelineEntry, TimelineEvent};
+use super::{NodeTracker, RollingUpdate};
+use crate::base::ids::{BudgetKey, NodeName};
+use crate::base::text::{abbreviate, prefixed};
+use crate::base::time::{Stamp, format_rounded};
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::remedy::PendingNodes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval for a large cluster, in which a forecast reads many pods.
+const BATCHED_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a new block must last while a node is being updated. A PDB's counts are briefly off when a pod is recreated.
+const CONFIRM_AFTER: Duration = Duration::from_secs(10);
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_INSPECTED_NODES: usize = 8;
+const MAX_LISTED_NODES: usize = 3;
+
+/// A PDB that will block the drain of pending nodes unless someone intervenes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectedBlock {
+    pub budget: BudgetKey,
+    /// The pending nodes whose pods it holds, in the expected order.
+    pub nodes: Vec<NodeName>,
+    /// The cause, such as `requires 3 of 3 pods`.
+    pub why: String,
+    /// About when the update reaches the first of the nodes, if its pace is known.
+    pub at: Option<Stamp>,
+}
+
+impl ExpectedBlock {
+    /// Describes the block without its time, such as `worker-4, worker-6: PDB shop/web`.
+    pub fn place(&self) -> String {
+        format!("{}: PDB {}", abbreviate(&self.nodes, MAX_LISTED_NODES), self.budget)
+    }
+
+    /// Describes the block, such as `will block in about 6m at worker-4, worker-6: PDB shop/web`.
+    pub fn describe(&self, now: Stamp) -> String {
+        format!("will block{} at {}", self.describe_wait(now), self.place())
+    }
+
+    /// Describes the block with its PDB first, for a line that may be cut off.
+    pub fn headline(&self, now: Stamp) -> String {
+        let nodes = abbreviate(&self.nodes, MAX_LISTED_NODES);
+        format!("PDB {} will block at {nodes}{}", self.budget, self.describe_wait(now))
+    }
+
+    fn describe_wait(&self, now: Stamp) -> String {
+        let wait = self.at.map(|at| at.since(now)).filter(|wait| *wait >= CONFIRM_AFTER);
+        prefixed(" in about ", wait.map(format_rounded))
+    }
+}
+
+/// The blocks that are expected, and those that have not lasted long enough yet.
+#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
+pub(super) struct Outlook {
+    blocks: Vec<ExpectedBlock>,
+    suspects: Vec<(BudgetKey, Stamp)>,
+    computed: Option<Stamp>,
+    #[serde(skip)]
+    inspected: Option<Stamp>,
+    #[serde(skip)]
+    forecasts: NodeForecasts,
+}
+
+/// Compares what is stored.
+impl PartialEq for Outlook {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.blocks, &self.suspects, self.computed) == (&other.blocks, &other.suspects, other.computed)
+    }
+}
+
+impl Outlook {
+    pub(super) fn is_empty(&self) -> bool {
+        self.blocks.is_empty() && self.suspects.is_empty() && self.computed.is_none()
+    }
+}
+
+impl RollingUpdate {
+    /// Returns the PDBs that will block pending nodes, earliest first.
+    pub fn expected_blocks(&self) -> &[ExpectedBlock] {
+        if self.is_rolling() { &self.outlook.blocks } else { &[] }
+    }
+
+    /// Returns the first PDB that will block `node`.
+    pub fn expected_block_at(&self, node: &NodeName) -> Option<&ExpectedBlock> {
+        self.expected_blocks().iter().find(|block| block.nodes.contains(node))
+    }
+
+    /// Returns all nodes that the update has yet to finish if `budget` will block one of them, and none otherwise.
+    pub fn nodes_ahead_of(&self, budget: &BudgetKey) -> PendingNodes {
+        if !self.expected_blocks().iter().any(|block| block.budget == *budget) {
+            return PendingNodes::default();
+        }
+        let is_ahead = |track: &&NodeTracker| track.is_pending() || track.may_be_draining();
+        let tracks = self.counted_nodes().filter(is_ahead);
+        PendingNodes::new(
+            tracks.map(|track| (&track.name, track.now.version.as_str(), track.now.boot_id.as_str())),
+        )
+    }
+
+    /// Updates the expected blocks, and adds a timeline entry for each that appears or clears.
+    pub(super) fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
+        // An update is tentative again between its first nodes, which must not withdraw a forecast.
+        let is_premature = self.is_tentative() && self.outlook.blocks.is_empty();
+        if !self.is_rolling() || !self.is_roll() || is_premature {
+            self.outlook = Outlook::default();
+            return;
+        }
+        let interval = if self.is_batched(cluster) { BATCHED_INTERVAL } else { INTERVAL };
+        let is_due = self.outlook.computed.is_none_or(|at| now.since(at) >= interval);
+        if !is_due || !cluster.has_pods_and_budgets() {
+            return;
+        }
+        let before = std::mem::take(&mut self.outlook);
+        let is_settled = before.computed.is_none() || self.active_nodes().is_empty();
+        let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
+        let mut outlook = Outlook {
+            computed: Some(now),
+            inspected: before.inspected,
+            forecasts: before.forecasts,
+            ..Outlook::default()
+        };
+        for block in self.find_blocks(now, cluster, &mut outlook.forecasts) {
+            let suspect = before.suspects.iter().find(|(budget, _)| *budget == block.budget);
+            let since = suspect.map_or(now, |(_, since)| *since);
+            if was_expected(&block.budget) {
+                outlook.blocks.push(block);
+            } else if is_settled || now.since(since) >= CONFIRM_AFTER {
+                let text = format!("{} ({})", block.describe(now), block.why);
+                self.timeline.push(TimelineEntry::new(now, TimelineEvent::WillBlock, text));
+                outlook.blocks.push(block);
+            } else {
+                outlook.suspects.push((block.budget, since));
+            }
+        }
+        for gone in
+            before.blocks.iter().filter(|old| outlook.blocks.iter().all(|new| new.budget != old.budget))
+        {
+            // A block that the update has run into has its own entry.
+            if gone.nodes.iter().all(|node| self.track(node).is_some_and(NodeTracker::is_pending)) {
+                let text = format!("PDB {} no longer blocks any pending node", gone.budget);
+                self.timeline.push(TimelineEntry::new(now, TimelineEvent::WillNotBlock, text));
+            }
+        }
+        self.outlook = outlook;
+    }
+
+    fn find_blocks(
+        &self,
+        now: Stamp,
+        cluster: &ClusterState,
+        forecasts: &mut NodeForecasts,
+    ) -> Vec<ExpectedBlock> {
+        let queue = self.queue(now);
+        let pending: Vec<&NodeName> = queue.iter().map(|turn| &turn.track.name).collect();
+        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), now);
+        let mut blocks: Vec<ExpectedBlock> = Vec::new();
+        let mut positions = BTreeMap::new();
+        for turn in &queue {
+            for (budget, why) in held.remove(&turn.track.name).unwrap_or_default() {
+                let position = *positions.entry(budget.clone()).or_insert(blocks.len());
+                if position == blocks.len() {
+                    blocks.push(ExpectedBlock {
+                        budget,
+                        nodes: Vec::new(),
+                        why,
+                        at: turn.expected.map(|(start, _)| start),
+                    });
+                }
+                blocks[position].nodes.push(turn.track.name.clone());
+            }
+        }
+        blocks
+    }
+
+    /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in
+    /// [`ClusterState::inspection`].
+    pub fn take_due_inspection(&mut self, now: Stamp, cluster: &ClusterState) -> Option<Vec<PodRow>> {
+        let is_recent = self.outlook.inspected.is_some_and(|at| now.since(at) < INSPECTION_INTERVAL);
+        if self.outlook.computed.is_none() || is_recent {
+            return None;
+        }
+        self.outlook.inspected = Some(now);
+        let queue = self.queue(now);
+        let pods =
+            queue.iter().take(MAX_INSPECTED_NODES).flat_map(|turn| cluster.pods().on_node(&turn.track.name));
+        let protected =
+            pods.filter(|pod| pod.needs_eviction() && cluster.budgets_covering(pod).next().is_some());
+        Some(protected.map(|pod| PodRow::clone(pod)).collect())
+    }
+}

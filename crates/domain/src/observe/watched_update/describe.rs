@@ -1,0 +1,312 @@
+//! Formats one-line descriptions of a rolling update, its nodes and its outcome.
+
+use super::observe::FORGET_AFTER;
+use super::phase::NodePhase;
+use super::{
+    BlockingBudget, NodeTracker, RoleCount, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget,
+};
+use crate::base::ids::NodeName;
+use crate::base::text::{abbreviate, join, pluralize, prefixed};
+use crate::base::time::{Stamp, format_duration};
+use crate::cluster::node::Readiness;
+use std::collections::BTreeMap;
+
+/// Formats the time of day in UTC, such as `14:32`.
+pub fn format_hour_minute(at: Stamp) -> String {
+    let minutes = at.0.div_euclid(60_000).rem_euclid(1440);
+    format!("{:02}:{:02}", minutes / 60, minutes % 60)
+}
+
+impl RollingUpdate {
+    /// Returns the header text, such as `rolling 4/12, ETA 14:32`. Without a running update, returns only a
+    /// notice about recent crashes, if any.
+    pub fn headline(&self, now: Stamp) -> Option<String> {
+        if !self.is_rolling() || !self.is_roll() {
+            return self.describe_crashes();
+        }
+        if self.is_tentative() {
+            return Some(self.describe_recent_activity());
+        }
+        let (done, total) = self.progress();
+        Some(match self.pace(now) {
+            RollPace::Stuck(stall) => {
+                format!("rolling {done}/{total}, stuck {}", format_duration(now.since(stall.since)))
+            }
+            _ => format!("rolling {done}/{total}{}", self.eta_suffix(now)),
+        })
+    }
+
+    /// Formats a suffix such as `, ETA 14:32` or `, will block at worker-4`, or returns an empty string if neither is known.
+    pub fn eta_suffix(&self, now: Stamp) -> String {
+        if let Some(node) = self.expected_blocks().first().and_then(|block| block.nodes.first()) {
+            return format!(", will block at {node}");
+        }
+        prefixed(", ETA ", self.estimate(now).ok().map(|estimate| format_hour_minute(estimate.ends)))
+    }
+
+    /// Describes recent crashes if more than one node was affected.
+    fn describe_crashes(&self) -> Option<String> {
+        let now = self.seen.unwrap_or_default();
+        let is_recent = |track: &&NodeTracker| track.done_at.is_some_and(|at| now.since(at) < FORGET_AFTER);
+        let crashed = self.tracks.values().filter(|track| track.updates > 0 && track.has_crashed());
+        let number = crashed.filter(is_recent).count();
+        (number > 1).then(|| format!("{} recently rebooted unexpectedly", pluralize(number, "node")))
+    }
+
+    /// Describes the recent updates, such as `2 nodes were recently rebooted`.
+    pub fn describe_recent_activity(&self) -> String {
+        let number = self.totals().touched;
+        let were = if number == 1 { "was" } else { "were" };
+        let verb = match self.aim {
+            UpdateTarget::Rebooted => "rebooted",
+            UpdateTarget::Replaced => "replaced",
+            UpdateTarget::Turned => "drained",
+            _ => "updated",
+        };
+        format!("{} {were} recently {verb}", pluralize(number, "node"))
+    }
+
+    /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
+    pub fn describe_counts(&self) -> String {
+        let describe = |count: &RoleCount| format!("{} {}/{}", count.role.label(), count.done, count.total);
+        join(self.counts().iter().map(describe), ", ")
+    }
+
+    /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no estimate.
+    pub fn describe_eta(&self, now: Stamp) -> String {
+        if let RollStage::Ended { at, .. } = self.stage {
+            return format!("{}: {}", format_hour_minute(at), self.describe_outcome());
+        }
+        if self.is_tentative() {
+            return "unknown; no more pending nodes detected".to_owned();
+        }
+        let blocked = matches!(self.pace(now), RollPace::Stuck(_));
+        match self.estimate(now) {
+            Ok(estimate) => {
+                let condition = if blocked && estimate.unless_blocked_by.is_empty() {
+                    " if unblocked now".to_owned()
+                } else {
+                    estimate.condition()
+                };
+                let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
+                let slow = if late == ends { String::new() } else { format!(", {late} if slow") };
+                format!("about {ends}{condition}{slow} ({})", estimate.basis)
+            }
+            Err(reason) => reason,
+        }
+    }
+
+    /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m`.
+    pub fn describe_outcome(&self) -> String {
+        let RollStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
+        let (done, total) = self.progress();
+        let span = format_duration(at.since(began));
+        let names = self.in_phase(NodePhase::Failed).into_iter().map(|track| {
+            let since = track.entered.map(|at| format!(" (since {}Z)", at.time_of_day()));
+            format!("{}{}", track.name, since.unwrap_or_default())
+        });
+        let failed = match names.len() {
+            0 => String::new(),
+            number => format!("; {} failed: {}", pluralize(number, "node"), abbreviate(names, 3)),
+        };
+        let skipped = prefixed("; skipped ", self.describe_skipped());
+        let progress = format!("{done} of {} in {span}{skipped}", pluralize(total, "node"));
+        match how {
+            RollEnd::Complete => format!("complete: {progress}"),
+            RollEnd::Failed => format!("finished with failures: {progress}{failed}"),
+            RollEnd::Stopped => {
+                let remaining = self.in_phase(NodePhase::Waiting).len();
+                let were = if self.knows_pending_nodes() { "remaining" } else { "not done" };
+                format!("stopped: {progress}; {} {were}{failed}", pluralize(remaining, "node"))
+            }
+        }
+    }
+
+    /// Describes the node versions, cordons and drains while no update is running.
+    pub fn describe_idle(&self) -> String {
+        // Without an update, every node counts, whichever role rebooted first.
+        let mut members: Vec<&NodeTracker> = self.tracks.values().filter(|track| !track.is_gone).collect();
+        members.sort_by_key(|track| track.role);
+        let nodes = pluralize(members.len(), "node");
+        let mut versions: Vec<(&str, usize)> = Vec::new();
+        for track in &members {
+            match versions.iter_mut().find(|(version, _)| track.now.version == *version) {
+                Some((_, number)) => *number += 1,
+                None => versions.push((&track.now.version, 1)),
+            }
+        }
+        let activity = self.describe_individual_nodes();
+        match versions.as_slice() {
+            [] => "no nodes found yet".to_owned(),
+            [(version, _)] => {
+                let crashes = self.describe_crashes().map(|text| format!("; {text}")).unwrap_or_default();
+                format!("no rolling update: {nodes}, all at {version}{crashes}{activity}")
+            }
+            mixed => {
+                let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));
+                format!("mixed versions ({}); no update in progress{activity}", join(mixed, ", "))
+            }
+        }
+    }
+
+    /// Formats a suffix that lists the nodes in progress, such as `; cp-1, cp-2 cordoned`.
+    fn describe_individual_nodes(&self) -> String {
+        let mut by_state: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
+        for track in self.counted_nodes().filter(|track| track.phase.is_unfinished()) {
+            let state = match track.phase {
+                _ if track.is_gone => "removed".to_owned(),
+                _ if track.is_only_cordoned() => "cordoned".to_owned(),
+                NodePhase::Draining => {
+                    let by = prefixed(" by ", track.marks.tool());
+                    let block = track.load.blocking().filter(|_| track.is_block_reported);
+                    format!("being drained{by}{}", prefixed(", ", block.map(BlockingBudget::describe)))
+                }
+                phase => phase.to_string(),
+            };
+            by_state.entry(state).or_default().push(&track.name);
+        }
+        by_state.into_iter().map(|(state, names)| format!("; {} {state}", abbreviate(names, 5))).collect()
+    }
+
+    /// Describes what a node is waiting for or, once it is done, what changed. May be empty.
+    pub fn status_detail(&self, track: &NodeTracker, now: Stamp) -> String {
+        match track.phase {
+            _ if track.is_retired => "removed without a replacement".to_owned(),
+            NodePhase::Waiting | NodePhase::Done if track.is_extra => {
+                let suffix = if track.readiness == Readiness::Ready { "" } else { ", not Ready" };
+                format!("new{suffix}; has not replaced a node")
+            }
+            NodePhase::Waiting | NodePhase::Cordoned | NodePhase::Draining
+                if let Some(pod) = &track.tool_pod =>
+            {
+                pod.describe()
+            }
+            NodePhase::Waiting if let Some(block) = self.expected_block_at(&track.name) => {
+                format!("will be blocked by {} ({})", block.budget, block.why)
+            }
+            NodePhase::Waiting => describe_waiting(track),
+            NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),
+            NodePhase::Down | NodePhase::Failed => self.describe_down(track, now),
+            NodePhase::Back | NodePhase::Ready if track.lapses > 0 => describe_flapping(track),
+            NodePhase::Back => {
+                let changes = track.baseline.describe_changes(&track.now);
+                format!("not Ready yet: {changes}{}", self.typical_duration_suffix(track))
+            }
+            NodePhase::Ready => match &track.marks.at_work {
+                Some(mark) => mark.clone(),
+                None if track.holder.is_none() => "schedulable; running the final check".to_owned(),
+                None => "still cordoned".to_owned(),
+            },
+            NodePhase::Done => {
+                let mut text = track.start.describe_changes(&track.now);
+                if track.flaps > 0 {
+                    text = format!("flapped {}; {text}", format_times(track.flaps));
+                }
+                if let Some(old) = &track.replaces {
+                    text = format!("replaced {old}: {text}");
+                }
+                text
+            }
+        }
+    }
+
+    fn describe_down(&self, track: &NodeTracker, now: Stamp) -> String {
+        if let (NodePhase::Failed, Some(mark)) = (track.phase, &track.marks.failed) {
+            return mark.clone();
+        }
+        let status = if track.is_gone {
+            "removed".to_owned()
+        } else if track.baseline.differs_from(&track.now) {
+            format!("not Ready: {}", track.baseline.describe_changes(&track.now))
+        } else {
+            if track.readiness == Readiness::Unknown { "kubelet unreachable" } else { "NotReady" }.to_owned()
+        };
+        let prefix = match track.phase {
+            NodePhase::Failed => {
+                let downtime = track.spent.get(&NodePhase::Down).copied().unwrap_or_default();
+                format!("not recovered after {}: ", format_duration(downtime + track.time_in_phase(now)))
+            }
+            _ => String::new(),
+        };
+        let suffix = match self.phase_duration(NodePhase::Down) {
+            Some((median, _)) if track.is_gone => {
+                format!("; replacement typically takes {}", format_duration(median))
+            }
+            None if track.is_gone => "; waiting for a replacement".to_owned(),
+            _ => self.typical_duration_suffix(track),
+        };
+        format!("{prefix}{status}{suffix}")
+    }
+
+    /// Formats a suffix such as `, typically 45s`.
+    fn typical_duration_suffix(&self, track: &NodeTracker) -> String {
+        let phase = if track.phase == NodePhase::Failed { NodePhase::Down } else { track.phase };
+        prefixed(", typically ", self.phase_duration(phase).map(|(median, _)| format_duration(median)))
+    }
+}
+
+/// Describes how often the node lost readiness after returning.
+pub(super) fn describe_flapping(track: &NodeTracker) -> String {
+    let prefix = if track.phase == NodePhase::Ready { "Ready now, but " } else { "" };
+    format!("{prefix}became NotReady {} since it came back", format_times(track.lapses))
+}
+
+fn describe_waiting(track: &NodeTracker) -> String {
+    if track.was_ill {
+        return "was not Ready before the roll".to_owned();
+    }
+    if let Some(mark) = &track.marks.to_come {
+        return mark.clone();
+    }
+    if track.was_cordoned {
+        return "was cordoned before the roll".to_owned();
+    }
+    match (track.flaps, track.took) {
+        (0, None) => String::new(),
+        (0, Some(_)) => "came back unchanged".to_owned(),
+        (flaps, _) => format!("flapped {}", format_times(flaps)),
+    }
+}
+
+fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
+    let load = &track.load;
+    if !load.is_known {
+        return "pod status unknown".to_owned();
+    }
+    let pods = |number: u64| pluralize(usize::try_from(number).unwrap_or(usize::MAX), "pod");
+    if let Some(block) = &load.block {
+        let is_fully_blocked = load.free == 0 && load.leaving == 0;
+        let span = now.since(block.since);
+        let since = prefixed(" for ", (span.as_secs() > 0).then(|| format_duration(span)));
+        let text = if load.blocking().is_none() {
+            format!("will be blocked by {}", block.cause())
+        } else {
+            block.describe()
+        };
+        return match (is_fully_blocked, load.leaving) {
+            (true, _) => format!("{text}{since}"),
+            (false, 0) => text,
+            (false, terminating) => format!("{text}{since}; {} terminating", pods(terminating)),
+        };
+    }
+    if load.leaving > 0 {
+        let grace = match load.grace_ends {
+            Some(end) if end > now => format!(", grace period ends in {}", format_duration(end.since(now))),
+            _ => ", grace period expired".to_owned(),
+        };
+        return format!("{} terminating{grace}", pods(load.leaving));
+    }
+    match (track.phase, load.left) {
+        (NodePhase::Draining, 0) if track.is_disrupted || track.is_extra => {
+            "drained, waiting for removal".to_owned()
+        }
+        (NodePhase::Draining, 0) => "drained, waiting for restart".to_owned(),
+        (_, 0) => "no pods to evict".to_owned(),
+        (_, remaining) => format!("{} to evict", pods(remaining)),
+    }
+}
+
+/// Formats a count as `once` or `N times`.
+pub(super) fn format_times(number: u32) -> String {
+    if number == 1 { "once".to_owned() } else { format!("{number} times") }
+}

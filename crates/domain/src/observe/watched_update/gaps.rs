@@ -1,0 +1,47 @@
+//! Records the periods without cluster data, so that they do not count toward timeouts.
+
+use crate::base::time::Stamp;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long cached tables are distrusted after the API server recovers, to allow for a relist.
+const RELIST_DELAY: Duration = Duration::from_secs(10);
+const MAX_GAPS: usize = 64;
+
+/// The periods in which the cluster could not be observed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ObservationGaps {
+    /// When the API server became reachable again.
+    regained: Option<Stamp>,
+    /// The gaps, sorted and without overlaps.
+    blind: Vec<(Stamp, Stamp)>,
+}
+
+impl ObservationGaps {
+    /// Records whether the API server is reachable and returns whether the data can be trusted. After an outage, that
+    /// takes `RELIST_DELAY`.
+    pub(super) fn update_liveness(&mut self, is_reachable: bool, was_live: bool, now: Stamp) -> bool {
+        if !is_reachable || was_live {
+            self.regained = None;
+            return is_reachable;
+        }
+        now.since(*self.regained.get_or_insert(now)) >= RELIST_DELAY
+    }
+
+    /// Records a gap, merging it with the previous one if they overlap. Only the latest `MAX_GAPS` are kept.
+    pub(super) fn record_gap(&mut self, from: Stamp, to: Stamp) {
+        match self.blind.last_mut().filter(|(_, end)| *end >= from) {
+            Some((_, end)) => *end = to.max(*end),
+            None => self.blind.push((from, to)),
+        }
+        let excess = self.blind.len().saturating_sub(MAX_GAPS);
+        self.blind.drain(..excess);
+    }
+
+    /// Returns the time between `from` and `to`, excluding gaps.
+    pub(super) fn observed_time(&self, from: Stamp, to: Stamp) -> Duration {
+        let missed: Duration =
+            self.blind.iter().map(|(begin, end)| (*end).min(to).since((*begin).max(from))).sum();
+        to.since(from).saturating_sub(missed)
+    }
+}

@@ -1,0 +1,136 @@
+//! Keeps a drain forecast for each pending node. In a large cluster, only a few are renewed at a time.
+
+use super::NodeTracker;
+use crate::base::ids::{BudgetKey, NodeName};
+use crate::base::time::Stamp;
+use crate::cluster::budget::BudgetRow;
+use crate::cluster::node::Readiness;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::drain::{DrainVerdict, ForecastInput, forecast, permanent_block, uncounted_ready_pods};
+use crate::forecast::options::DrainOptions;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The work of one update, in pods. A node counts as ten.
+const WORK_LIMIT: usize = 10_000;
+/// The next nodes are always forecast. Later ones are only if they have more pods of a PDB than it lets go at once.
+const NEXT_NODES: usize = 8;
+
+/// The PDBs that block a node, each with the reason.
+type Blocks = BTreeMap<BudgetKey, String>;
+
+/// The time and the result of each node's last forecast.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct NodeForecasts(BTreeMap<NodeName, (Stamp, Blocks)>);
+
+impl NodeForecasts {
+    /// Renews the oldest forecasts, and returns the blocks of the `pending` nodes once the `active` ones are back.
+    pub(super) fn update(
+        &mut self,
+        cluster: &ClusterState,
+        pending: &[&NodeName],
+        active: &[&NodeTracker],
+        now: Stamp,
+    ) -> BTreeMap<NodeName, Blocks> {
+        let Screening { mut blocks, mut suspects } = Screening::of(cluster);
+        let size = cluster.pods().rows().len() + 10 * cluster.nodes.len();
+        let limit = (WORK_LIMIT / size.max(1)).max(1);
+        suspects.extend(pending.iter().take(NEXT_NODES.min(limit - 1)));
+        let mut due: Vec<&NodeName> =
+            pending.iter().copied().filter(|node| suspects.contains(node)).collect();
+        let kept: BTreeSet<&NodeName> = due.iter().copied().collect();
+        self.0.retain(|node, _| kept.contains(node));
+        // In a long queue, the distant nodes must not keep the near ones outdated.
+        due.truncate(limit * NEXT_NODES);
+        due.sort_by_key(|node| self.0.get(*node).map(|(at, _)| *at));
+        due.truncate(limit);
+        if !due.is_empty() {
+            self.renew(cluster, &due, active, now);
+        }
+        for (node, (_, found)) in &self.0 {
+            blocks.entry(node.clone()).or_default().extend(found.clone());
+        }
+        blocks
+    }
+
+    fn renew(&mut self, cluster: &ClusterState, nodes: &[&NodeName], active: &[&NodeTracker], now: Stamp) {
+        let later = with_nodes_back(cluster, active);
+        let input = ForecastInput::from_state(&later, now);
+        // Update tools evict every pod.
+        let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
+        for node in nodes {
+            let (_, before) = self.0.remove(*node).unwrap_or_default();
+            let mut found = Blocks::new();
+            for result in forecast(&input, std::slice::from_ref(node), &options) {
+                let DrainVerdict::Blocked { by } = result.verdict else { continue };
+                for block in by {
+                    let Some(budget) = block.budget.and_then(|key| cluster.budgets().get(&key)) else {
+                        continue;
+                    };
+                    if before.contains_key(&budget.key) || !is_unsettled(cluster, budget, active) {
+                        found.insert(budget.key.clone(), block.why);
+                    }
+                }
+            }
+            self.0.insert((*node).clone(), (now, found));
+        }
+    }
+}
+
+/// What one pass over all PDBs shows.
+#[derive(Default)]
+struct Screening<'a> {
+    blocks: BTreeMap<NodeName, Blocks>,
+    /// The nodes whose drain depends on a replacement or a recovery.
+    suspects: BTreeSet<&'a NodeName>,
+}
+
+impl<'a> Screening<'a> {
+    fn of(cluster: &'a ClusterState) -> Self {
+        let mut screening = Self::default();
+        let mut covered = std::collections::HashSet::new();
+        for budget in cluster.budgets().values() {
+            let may_overlap = cluster.budgets_in(&budget.key.namespace).nth(1).is_some();
+            let mut counts: BTreeMap<&NodeName, i32> = BTreeMap::new();
+            for pod in cluster.pods_covered_by(budget).filter(|pod| pod.needs_eviction()) {
+                let Some(node) = &pod.node else { continue };
+                let count = counts.entry(node).or_default();
+                *count += 1;
+                let is_covered_twice = may_overlap && !covered.insert(std::ptr::from_ref(pod));
+                if *count <= budget.allowed && !is_covered_twice {
+                    continue;
+                }
+                if let Some((key, why)) = permanent_block(cluster, pod) {
+                    screening.blocks.entry(node.clone()).or_default().insert(key, why);
+                } else {
+                    screening.suspects.insert(node);
+                }
+            }
+        }
+        screening
+    }
+}
+
+fn with_nodes_back(cluster: &ClusterState, active: &[&NodeTracker]) -> ClusterState {
+    let mut later = cluster.clone();
+    // A tool that cordons all nodes at once replaces them, so they do not come back.
+    for track in active.iter().filter(|track| !track.marks.blocks_scheduling) {
+        if let Some(row) = later.nodes.get_mut(&track.name) {
+            (row.cordoned, row.readiness) = (false, Readiness::Ready);
+            row.taints.retain(|taint| !taint.starts_with("node.kubernetes.io/"));
+        }
+    }
+    later
+}
+
+/// Returns whether the PDB's counts are about to change: its status lags, or a pod is missing because of an active node.
+fn is_unsettled(cluster: &ClusterState, budget: &BudgetRow, active: &[&NodeTracker]) -> bool {
+    let is_displaced = |pod: &PodRow| {
+        let is_affected =
+            |track: &&NodeTracker| pod.node.as_ref() == Some(&track.name) || pod.created >= track.entered;
+        (!pod.ready || pod.deleting.is_some())
+            && pod.container_error().is_none()
+            && active.iter().any(is_affected)
+    };
+    uncounted_ready_pods(cluster, budget).is_some() || cluster.pods_covered_by(budget).any(is_displaced)
+}

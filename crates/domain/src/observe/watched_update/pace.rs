@@ -1,0 +1,279 @@
+//! Determines whether a rolling update is progressing, quiet or stuck, and why.
+
+use super::describe::describe_flapping;
+use super::estimate::MIN_SAMPLES;
+use super::phase::NodePhase;
+use super::timeline::{TimelineEntry, TimelineEvent};
+use super::{NodeTracker, RollingUpdate};
+use crate::base::ids::{BudgetKey, NodeName};
+use crate::base::text::{pluralize, prefixed};
+use crate::base::time::{Stamp, format_duration};
+use crate::observe::block_log::PdbBlock;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a PDB that may recover can block before the update counts as stuck. A permanent block counts immediately.
+const BLOCK_STALL_AFTER: Duration = Duration::from_mins(1);
+/// How long a block lasts before it appears in the timeline. Shorter blocks are normal during a drain.
+const BLOCK_REPORT_AFTER: Duration = Duration::from_secs(10);
+const TERMINATION_STALL_AFTER: Duration = Duration::from_mins(1);
+/// How long the pod of an update tool may fail. An image pull often succeeds on the second attempt.
+const TOOL_POD_STALL_AFTER: Duration = Duration::from_secs(30);
+const QUIET_AFTER: Duration = Duration::from_secs(30);
+const STALL_FACTOR: u32 = 3;
+const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
+/// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise look like
+/// progress.
+const FLAP_THRESHOLD: u32 = 3;
+
+/// A condition that keeps a rolling update from progressing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stall {
+    pub since: Stamp,
+    pub node: Option<NodeName>,
+    pub budget: Option<BudgetKey>,
+    /// The cause, such as `worker-7 is draining, blocked by shop/web (requires 3, has 3)`.
+    pub why: String,
+    /// The reason why waiting will not help, or `None` if it might.
+    pub never: Option<String>,
+}
+
+impl Stall {
+    /// Formats the duration and cause of the stall.
+    pub fn describe(&self, now: Stamp) -> String {
+        format!("stuck for {}: {}", format_duration(now.since(self.since)), self.why)
+    }
+
+    fn key(&self) -> StallKey {
+        StallKey { node: self.node.clone(), budget: self.budget.clone() }
+    }
+}
+
+/// Identifies a stall so that it is reported only once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StallKey {
+    node: Option<NodeName>,
+    budget: Option<BudgetKey>,
+}
+
+/// Whether a rolling update is making progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RollPace {
+    Idle,
+    Moving,
+    /// Nothing has changed recently, but no timeout has expired. Contains a description.
+    Quiet(String),
+    Stuck(Stall),
+    /// The API server has been unreachable since the given time.
+    Blind(Stamp),
+}
+
+impl RollingUpdate {
+    /// Returns the pace of the update at `now`.
+    pub fn pace(&self, now: Stamp) -> RollPace {
+        if !self.is_rolling() {
+            return RollPace::Idle;
+        }
+        if !self.is_live {
+            return RollPace::Blind(self.live.unwrap_or_default());
+        }
+        if let Some(stall) = self.stalls(now).into_iter().next() {
+            return RollPace::Stuck(stall);
+        }
+        let busy = self.active_nodes();
+        let moved = self.totals().moved.unwrap_or_default();
+        let quiet = now.since(moved);
+        if quiet < QUIET_AFTER {
+            return RollPace::Moving;
+        }
+        let typically = |stats: Option<(Duration, Duration)>| {
+            stats.map(|(median, _)| format!(" (typically {})", format_duration(median))).unwrap_or_default()
+        };
+        let activity = match busy.first() {
+            None => format!("between nodes{}{}", typically(self.interval(None)), self.delay_suffix()),
+            Some(track) => {
+                let span = format_duration(track.time_in_phase(now));
+                let typical = typically(self.phase_duration(track.phase));
+                format!("{} has been {} for {span}{typical}", track.name, track.phase)
+            }
+        };
+        let observed = if busy.is_empty() && !self.unwell.is_empty() { "" } else { " observed" };
+        RollPace::Quiet(format!("no progress{observed} for {}: {activity}", format_duration(quiet)))
+    }
+
+    /// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.
+    pub fn delay_suffix(&self) -> String {
+        match self.unwell.as_slice() {
+            [] => String::new(),
+            pods => format!("; the next node may be waiting for {}", pods.join(", ")),
+        }
+    }
+
+    /// Returns all stalls: permanent blocks first, then other PDB blocks, then the rest, each oldest first.
+    pub fn stalls(&self, now: Stamp) -> Vec<Stall> {
+        if !self.is_rolling() || !self.is_live {
+            return Vec::new();
+        }
+        let tracks: Vec<&NodeTracker> = self.unfinished_nodes().chain(self.leaving_surge_nodes()).collect();
+        // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
+        let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
+        let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.is_roll();
+        let at_rest_since = if is_at_rest { self.totals().moved } else { None };
+        let mut all: Vec<Stall> =
+            tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
+        all.extend(self.idle_stall(now));
+        all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
+        all
+    }
+
+    fn node_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
+        let name = &track.name;
+        let stall = |since, why| Stall { since, node: Some(name.clone()), budget: None, why, never: None };
+        if track.phase == NodePhase::Failed {
+            // A tool marks a node as failed when its drain times out.
+            let block = track.load.blocking().filter(|_| track.marks.failed.is_some());
+            let why = format!(
+                "{name} failed: {}{}",
+                self.status_detail(track, now),
+                prefixed(", ", block.map(super::drain::BlockingBudget::describe))
+            );
+            return Some(Stall {
+                budget: block.map(|block| block.budget.clone()),
+                never: block.and_then(|block| block.never.clone()),
+                ..stall(track.since, why)
+            });
+        }
+        let may_drain = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
+        if let Some(block) = track.load.blocking().filter(|_| may_drain)
+            && (block.never.is_some() || now.since(block.since) > BLOCK_STALL_AFTER)
+        {
+            return Some(Stall {
+                budget: Some(block.budget.clone()),
+                never: block.never.clone(),
+                ..stall(block.since, format!("{name} is {}, {}", track.phase, block.describe()))
+            });
+        }
+        // While a node reboots, its pods fail for that reason alone.
+        if let Some(pod) = track.tool_pod.as_ref().filter(|_| may_drain) {
+            let since = pod.since.map_or(track.since, |since| since.max(track.since));
+            if now.since(since) > TOOL_POD_STALL_AFTER {
+                return Some(stall(since, format!("{name} is {}, and {}", track.phase, pod.describe())));
+            }
+        }
+        if let Some((pod, deadline)) = &track.load.lingering
+            && may_drain
+            && now.since(*deadline) > TERMINATION_STALL_AFTER
+        {
+            let overdue = format_duration(now.since(*deadline));
+            let reason =
+                format!("{name} is draining; {pod} is still Terminating {overdue} after its grace period");
+            return Some(stall(*deadline, reason));
+        }
+        if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
+            return Some(stall(lapsed, format!("{name} is flapping: {}", describe_flapping(track))));
+        }
+        let since = match (track.is_only_cordoned(), may_drain) {
+            (true, _) => at_rest_since?.max(track.moved),
+            (false, true) => track.moved,
+            (false, false) => track.since,
+        };
+        if self.sight.observed_time(since, now) <= self.stall_timeout(track.phase) {
+            return None;
+        }
+        let activity = self.status_detail(track, now);
+        let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
+        Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
+    }
+
+    /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few samples.
+    fn stall_timeout(&self, phase: NodePhase) -> Duration {
+        let default = match phase {
+            NodePhase::Down | NodePhase::Ready => Duration::from_mins(10),
+            _ => Duration::from_mins(5),
+        };
+        self.phase_duration(phase).map_or(default, |(_, p90)| (p90 * STALL_FACTOR).max(MIN_STALL_TIMEOUT))
+    }
+
+    /// Returns a stall if nodes are pending but none has been updated for too long.
+    fn idle_stall(&self, now: Stamp) -> Option<Stall> {
+        const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
+        const MIN_TIMEOUT: Duration = Duration::from_mins(2);
+        let totals = self.totals();
+        let pending = totals.pending();
+        if pending == 0 || self.unfinished_nodes().next().is_some() || !self.is_roll() {
+            return None;
+        }
+        let since = totals.changed?;
+        let timeout = match self.interval(None) {
+            Some((_, p90)) if self.samples.len() > MIN_SAMPLES => (p90 * (STALL_FACTOR + 1)).max(MIN_TIMEOUT),
+            _ => DEFAULT_TIMEOUT,
+        };
+        // A tool that validates the cluster between nodes is probably waiting for the unready pods.
+        let validation_limit =
+            self.interval(None).map_or(MIN_TIMEOUT, |(_, p90)| (p90 * 2).max(MIN_STALL_TIMEOUT));
+        let timeout = if self.unwell.is_empty() { timeout } else { timeout.min(validation_limit) };
+        if self.sight.observed_time(since, now) <= timeout {
+            return None;
+        }
+        let pending = pluralize(pending, "node");
+        let reason = format!("no node is being updated; {pending} pending{}", self.delay_suffix());
+        Some(Stall { since, node: None, budget: None, why: reason, never: None })
+    }
+
+    /// Adds timeline entries for new blocks and for stalls that started or cleared.
+    pub(super) fn report_stalls(&mut self, now: Stamp, cluster: &crate::cluster::state::ClusterState) {
+        if !self.is_live {
+            return;
+        }
+        for track in self.tracks.values_mut() {
+            let Some(block) = track.load.blocking() else { continue };
+            if track.may_be_draining() {
+                let (budget, node) = (block.budget.clone(), track.name.clone());
+                self.blocks.record(PdbBlock { budget, node, since: block.since, until: now });
+            }
+            let should_report = block.never.is_some() || now.since(block.since) >= BLOCK_REPORT_AFTER;
+            if !(track.phase.is_active() || track.marks.failed.is_some())
+                || track.is_block_reported
+                || !should_report
+            {
+                continue;
+            }
+            let permanent_reason = prefixed(": ", block.never.as_ref());
+            let pods = prefixed(", cannot evict ", block.pods.first());
+            let text = format!("{} is {}{pods}{permanent_reason}", track.name, block.describe());
+            let entry = track.timeline_entry(now, TimelineEvent::Blocked, text);
+            track.is_block_reported = true;
+            self.timeline.push(entry);
+        }
+        let stalls = self.stalls(now);
+        for name in stalls.iter().filter_map(|stall| stall.node.as_ref()) {
+            if let Some(track) = self.tracks.get_mut(name) {
+                let is_marked = track.marks.at_work.is_some()
+                    || track.marks.failed.is_some()
+                    || cluster.actors.iter().any(|actor| actor.node.as_ref() == Some(name));
+                track.was_stuck |= is_marked && !track.is_single && track.load.blocking().is_some();
+                track.was_stuck |= track.is_disrupted && track.phase == NodePhase::Draining;
+            }
+        }
+        let stall = stalls.into_iter().next();
+        let key = stall.as_ref().map(Stall::key);
+        if key == self.reported_stall {
+            return;
+        }
+        // PDB blocks have their own entries.
+        let was_block = self.reported_stall.as_ref().is_some_and(|key| key.budget.is_some());
+        match stall {
+            Some(stall) if stall.budget.is_some() => {}
+            Some(stall) => {
+                let entry = TimelineEntry::new(now, TimelineEvent::Stuck, format!("stuck: {}", stall.why));
+                self.timeline.push(TimelineEntry { node: stall.node, ..entry });
+            }
+            None if self.is_rolling() && !was_block => {
+                self.timeline.push(TimelineEntry::new(now, TimelineEvent::Moving, "progress resumed".into()));
+            }
+            None => {}
+        }
+        self.reported_stall = key;
+    }
+}

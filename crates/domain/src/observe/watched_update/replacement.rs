@@ -1,0 +1,337 @@
+//! Handles removed and added nodes. A replacement takes over the update of the node that it replaces.
+//!
+//! Kubernetes does not record which new node replaces which old one. A new node therefore starts as a *surge node*, a
+//! removed node is kept as *gone*, and [`Matcher`] pairs them. A node that returns under its own name undoes its pairing.
+
+use super::surge::{Arrival, SurgeVersions};
+use super::timeline::{Entries, TimelineEntry, TimelineEvent};
+use super::{NodePhase, NodeTracker, Role, RollingUpdate, UpdateTarget};
+use crate::base::ids::NodeName;
+use crate::base::text::prefixed;
+use crate::base::time::Stamp;
+use crate::cluster::node::pool::AKS_POOL_LABEL;
+use crate::cluster::node::{NodeRow, Readiness};
+use crate::cluster::state::ClusterState;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a removed node waits for a better replacement before a doubtful one is accepted.
+const DOUBTFUL_MATCH_DELAY: Duration = Duration::from_mins(2);
+/// How long a node that an autoscaler removed waits for a replacement before it counts as scaled down.
+const SCALE_DOWN_DELAY: Duration = Duration::from_mins(1);
+
+/// A role and a node pool.
+type Group<'a> = (Role, Option<&'a str>);
+
+fn group(track: &NodeTracker) -> Group<'_> {
+    (track.role, track.pool.as_deref())
+}
+
+/// How unlikely a spare is to be the replacement of a node. The fields are in order of importance, and less is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_in_another_pool: bool,
+    has_same_software: bool,
+    is_not_ready: bool,
+    arrived: Option<Stamp>,
+}
+
+impl Rank {
+    fn new(old: &NodeTracker, new: &NodeTracker) -> Self {
+        Self {
+            is_in_another_pool: new.pool != old.pool,
+            has_same_software: old.now.has_same_software(&new.now),
+            is_not_ready: new.readiness != Readiness::Ready,
+            arrived: new.arrival.map(|arrival| arrival.at),
+        }
+    }
+}
+
+/// What the update has shown so far about how it replaces nodes.
+struct Matcher<'a> {
+    update: &'a RollingUpdate,
+    cluster: &'a ClusterState,
+    now: Stamp,
+    /// The nodes that joined in this observation.
+    added: &'a BTreeSet<NodeName>,
+    /// The groups that have members, unlike a new pool that takes over from an old one.
+    established: BTreeSet<Group<'a>>,
+    /// The groups whose machines return under their own names, so that their surge nodes are temporary.
+    reimaged: BTreeSet<Group<'a>>,
+    /// Whether a surge node has replaced a node.
+    has_surged: bool,
+    down_timeout: Duration,
+}
+
+impl<'a> Matcher<'a> {
+    fn new(
+        update: &'a RollingUpdate,
+        cluster: &'a ClusterState,
+        added: &'a BTreeSet<NodeName>,
+        now: Stamp,
+    ) -> Self {
+        let mut established = BTreeSet::new();
+        let mut reimaged = BTreeSet::new();
+        let mut renamed = BTreeSet::new();
+        let mut has_surged = false;
+        for track in update.tracks.values().filter(|track| !track.is_extra) {
+            established.insert(group(track));
+            if track.replaces.is_some() {
+                renamed.insert(group(track));
+                has_surged |= track.arrival.is_some();
+            } else if track.start.uid != track.now.uid {
+                reimaged.insert(group(track));
+            }
+        }
+        reimaged.retain(|group| !renamed.contains(group));
+        let down_timeout = update.down_timeout();
+        Self { update, cluster, now, added, established, reimaged, has_surged, down_timeout }
+    }
+
+    /// Returns the names of removed nodes with those of their replacements, earliest removal first within a zone.
+    fn pairs(&self) -> Vec<(NodeName, NodeName)> {
+        let mut spares: Vec<&NodeTracker> =
+            self.update.surge_nodes().filter(|track| track.is_spare()).collect();
+        let mut unmatched: Vec<&NodeTracker> = self.update.awaiting_replacement().collect();
+        unmatched.sort_by_key(|track| track.since);
+        let mut pairs = Vec::new();
+        // The first round keeps an early removal from taking the only spare in another node's zone.
+        for needs_same_zone in [true, false] {
+            for old in std::mem::take(&mut unmatched) {
+                match self.best_spare(old, &spares, needs_same_zone) {
+                    Some(index) => pairs.push((old.name.clone(), spares.remove(index).name.clone())),
+                    None => unmatched.push(old),
+                }
+            }
+        }
+        pairs
+    }
+
+    /// Returns the index of the spare that most likely replaces `old`.
+    fn best_spare(&self, old: &NodeTracker, spares: &[&NodeTracker], needs_same_zone: bool) -> Option<usize> {
+        let is_candidate =
+            |new: &NodeTracker| (!needs_same_zone || new.zone == old.zone) && self.fits(old, new);
+        let candidates = spares.iter().enumerate().filter(|(_, new)| is_candidate(new));
+        candidates.min_by_key(|(_, new)| Rank::new(old, new)).map(|(index, _)| index)
+    }
+
+    /// Returns whether `new` may be taken for the replacement of `old` now.
+    fn fits(&self, old: &NodeTracker, new: &NodeTracker) -> bool {
+        let has_waited = |delay: Duration| old.has_been_gone_for(delay.min(self.down_timeout), self.now);
+        if new.role != old.role {
+            return false;
+        }
+        if new.pool != old.pool && self.established.contains(&group(new)) {
+            // The new node comes from a scale-up of another pool, unless it has not been labeled yet.
+            return new.pool.is_none() && has_waited(DOUBTFUL_MATCH_DELAY);
+        }
+        // A node that joins while another is missing is its replacement.
+        if self.added.contains(&new.name) {
+            return true;
+        }
+        // The old node is expected back under its own name.
+        if self.reimaged.contains(&group(old)) {
+            return false;
+        }
+        // AKS reimages a node under its name and deletes the surge node afterward.
+        let is_aks =
+            self.cluster.nodes.get(&new.name).is_some_and(|row| row.labels.contains_key(AKS_POOL_LABEL));
+        if is_aks && new.pool == old.pool && !old.is_disrupted && !self.has_surged {
+            return has_waited(self.down_timeout);
+        }
+        !self.is_doubtful(old, new) || has_waited(DOUBTFUL_MATCH_DELAY)
+    }
+
+    /// Returns whether `new`, which joined before `old` was removed, may have joined for another reason.
+    fn is_doubtful(&self, old: &NodeTracker, new: &NodeTracker) -> bool {
+        // Karpenter starts the replacement before it removes a node.
+        if old.is_disrupted {
+            return false;
+        }
+        let aim = &self.update.aim;
+        let is_scale_up = matches!(aim, UpdateTarget::Version(_))
+            && !aim.is_met(new)
+            && old.now.has_same_software(&new.now);
+        // It may replace a node in its own zone that was removed before the watch started.
+        let is_late = new.arrival.is_none_or(|arrival| Some(arrival.at) >= self.update.began());
+        let is_stray = is_late && old.zone.is_some() && new.zone.is_some() && old.zone != new.zone;
+        is_scale_up || (is_stray && !self.has_surged)
+    }
+}
+
+impl RollingUpdate {
+    /// Brings the set of tracked nodes in line with the cluster.
+    pub(super) fn sync_nodes(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
+        let is_gone = |track: &&NodeTracker| !track.is_gone && !cluster.nodes.contains_key(&track.name);
+        let removed: Vec<NodeName> =
+            self.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
+        if !removed.is_empty() {
+            let is_updating = self.is_rolling() && !self.has_only_cordons();
+            let surges = self.surge_versions();
+            for name in &removed {
+                self.handle_removed(name, is_updating, &surges, now, entries);
+            }
+        }
+        let mut added: BTreeSet<NodeName> = BTreeSet::new();
+        for row in cluster.nodes.values() {
+            if let Some(track) = self.tracks.get_mut(&row.name).filter(|track| !track.is_retired) {
+                // A node with the same name may have been created again.
+                track.is_gone = false;
+            } else if self.selects(row) && !self.reclaim(row, now, cluster, entries) {
+                self.add_surge_node(row, Some(Arrival { at: now, is_observed: true }), now);
+                added.insert(row.name.clone());
+            }
+        }
+        if self.awaiting_replacement().next().is_some() {
+            let pairs = Matcher::new(self, cluster, &added, now).pairs();
+            for (old, new) in pairs {
+                self.replace(&old, &new, added.remove(&new), now, entries);
+            }
+            self.retire_scaled_down_nodes(now, entries);
+        }
+        entries.extend(added.iter().filter_map(|name| Some(self.tracks.get(name)?.joined_entry())));
+    }
+
+    fn awaiting_replacement(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.tracks.values().filter(|track| track.is_gone && !track.is_retired)
+    }
+
+    /// Keeps a removed node as gone if the update has removed it, so that a replacement is expected. Otherwise forgets it.
+    fn handle_removed(
+        &mut self,
+        name: &NodeName,
+        is_updating: bool,
+        surges: &SurgeVersions,
+        now: Stamp,
+        entries: &mut Entries,
+    ) {
+        let Some(track) = self.tracks.get_mut(name) else { return };
+        let is_included = !track.is_skipped || track.role != Role::Worker;
+        let is_part_of_update = if track.phase.is_unfinished() {
+            is_included || track.had_cordon
+        } else if track.marks.is_surplus || track.was_ill {
+            // An autoscaler or a repair has removed it.
+            false
+        } else {
+            (is_updating && is_included) || surges.differ_from(track)
+        };
+        if is_part_of_update && !track.is_extra {
+            track.is_gone = true;
+            return;
+        }
+        entries.push(track.removed_entry(now));
+        self.tracks.remove(name);
+    }
+
+    fn add_surge_node(&mut self, row: &NodeRow, arrival: Option<Arrival>, now: Stamp) {
+        let mut track = NodeTracker::new(row, now);
+        (track.is_extra, track.arrival) = (true, arrival);
+        (track.was_ill, track.was_cordoned) = (!row.is_ready(), row.cordoned);
+        self.tracks.insert(row.name.clone(), track);
+    }
+
+    /// Continues the update of the removed node `old` under the name `new`.
+    fn replace(&mut self, old: &NodeName, new: &NodeName, is_new: bool, now: Stamp, entries: &mut Entries) {
+        let (Some(mut track), Some(surge)) = (self.tracks.remove(old), self.tracks.remove(new)) else {
+            return;
+        };
+        track.replaces.get_or_insert_with(|| old.clone());
+        track.name = surge.name;
+        track.arrival = surge.arrival.filter(|_| !is_new);
+        (track.is_gone, track.was_cordoned) = (false, false);
+        entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{new} replaced {old}")));
+        self.tracks.insert(new.clone(), track);
+    }
+
+    /// Hands an update back to a removed node that has returned under its own name. Its supposed replacement is a surge
+    /// node again. Returns whether `row` is such a node.
+    fn reclaim(&mut self, row: &NodeRow, now: Stamp, cluster: &ClusterState, entries: &mut Entries) -> bool {
+        if !self.is_rolling() {
+            return false;
+        }
+        let stands_in = |track: &&NodeTracker| {
+            track.replaces.as_ref() == Some(&row.name)
+                && track.updates + u32::from(track.phase.is_unfinished()) <= 1
+        };
+        let Some(surge) =
+            self.tracks.values().find(stands_in).and_then(|track| cluster.nodes.get(&track.name))
+        else {
+            return false;
+        };
+        let Some(mut track) = self.tracks.remove(&surge.name) else { return false };
+        self.add_surge_node(surge, track.arrival.take(), now);
+        self.samples.retain(|sample| sample.node != surge.name);
+        (track.name, track.replaces) = (row.name.clone(), None);
+        if !track.phase.is_unfinished() {
+            (track.phase, track.updates, track.took) = (NodePhase::Down, 0, None);
+            track.baseline = track.start.clone();
+        }
+        let text = format!("{} joined again; {} is a surge node", row.name, surge.name);
+        entries.push(track.timeline_entry(now, TimelineEvent::Added, text));
+        self.tracks.insert(row.name.clone(), track);
+        true
+    }
+
+    /// Stops waiting for the replacement of nodes that an autoscaler removed. In a rolling update, such a node is done
+    /// once no more pods are pending than before.
+    fn retire_scaled_down_nodes(&mut self, now: Stamp, entries: &mut Entries) {
+        let is_due = |track: &&NodeTracker| {
+            track.may_be_scaled_down() && track.has_been_gone_for(SCALE_DOWN_DELAY, now)
+        };
+        let due: Vec<NodeName> =
+            self.awaiting_replacement().filter(is_due).map(|track| track.name.clone()).collect();
+        if due.is_empty() {
+            return;
+        }
+        let is_roll = self.is_roll();
+        // Pending pods mean that the autoscaler will still add a node.
+        if is_roll
+            && let (Some(before), Some(pods)) = (&self.before, &self.pods)
+            && pods.pending > before.pending
+        {
+            return;
+        }
+        for name in &due {
+            let Some(mut track) = self.tracks.remove(name) else { continue };
+            entries.push(track.removed_entry(now));
+            if is_roll {
+                track.is_retired = true;
+                track.phase = NodePhase::Done;
+                track.done_at = Some(track.since);
+                track.took = track.entered.map(|entered| track.since.since(entered));
+                track.updates += 1;
+                self.tracks.insert(name.clone(), track);
+            }
+        }
+    }
+}
+
+impl NodeTracker {
+    /// Returns whether a surge node is there to stay, and is not being updated or removed itself.
+    fn is_spare(&self) -> bool {
+        !self.is_gone && !self.phase.is_unfinished() && !self.marks.is_surplus && !self.marks.is_disrupted
+    }
+
+    /// Returns whether a removed node has been missing for longer than `delay`, or for so long that it counts as failed.
+    fn has_been_gone_for(&self, delay: Duration, now: Stamp) -> bool {
+        self.phase == NodePhase::Failed || self.phase == NodePhase::Down && self.time_in_phase(now) > delay
+    }
+
+    pub(super) fn joined_entry(&self) -> TimelineEntry {
+        let at = self.arrival.map_or(self.since, |arrival| arrival.at);
+        self.timeline_entry(at, TimelineEvent::Added, format!("{} joined", self.name))
+    }
+
+    fn removed_entry(&self, at: Stamp) -> TimelineEntry {
+        let tool = if self.marks.is_surplus {
+            Some("cluster-autoscaler")
+        } else if self.is_disrupted {
+            Some("Karpenter")
+        } else {
+            None
+        };
+        let subject = if self.is_extra && tool.is_none() { "surge node " } else { "" };
+        let text = format!("{subject}{} was removed{}", self.name, prefixed(" by ", tool));
+        self.timeline_entry(at, TimelineEvent::Removed, text)
+    }
+}

@@ -1,0 +1,184 @@
+//! Machine-readable status and final report of a rolling update. The serialized field names are stable.
+
+use super::phase::{NodePhase, Role};
+use super::{
+    BlockingBudget, Estimate, ExpectedBlock, PodCounts, RollEnd, RollPace, RollStage, RollingUpdate,
+    UpdateTarget,
+};
+use crate::base::ids::NodeName;
+use crate::base::time::{Stamp, seconds};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The progress of the nodes that have one role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct RoleCount {
+    pub role: Role,
+    pub done: usize,
+    pub total: usize,
+}
+
+/// The status and timings of one node.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct NodeReport {
+    pub node: NodeName,
+    pub role: Role,
+    pub phase: NodePhase,
+    pub since: Stamp,
+    /// The numbers of evicted and total pods. Set only while the node is cordoned or draining and its pods are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pods: Option<(u64, u64)>,
+    pub waits_for: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub block: Option<BlockingBudget>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<NodeName>,
+    /// The duration of the node's current or last update, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub took: Option<Secs>,
+    /// The time spent in each phase, in seconds.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub phases: BTreeMap<NodePhase, Secs>,
+    /// The time spent blocked by a PDB, in seconds.
+    #[serde(with = "seconds")]
+    pub blocked: Duration,
+}
+
+/// A duration that is serialized as a number of seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(transparent)]
+pub struct Secs(#[serde(with = "seconds")] pub Duration);
+
+/// The current status of a rolling update.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct RollingStatus {
+    pub is_roll: bool,
+    pub aim: UpdateTarget,
+    pub driver: Option<String>,
+    pub counts: Vec<RoleCount>,
+    pub done: usize,
+    pub total: usize,
+    /// The nodes being updated.
+    pub now: Vec<NodeReport>,
+    /// The nodes that have not been updated yet.
+    pub next: Vec<NodeName>,
+    pub failed: Vec<NodeReport>,
+    /// The nodes that have joined and not replaced a node yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub surge: Vec<NodeName>,
+    pub pace: RollPace,
+    /// The PDBs that will block nodes which have not been updated yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub will_block: Vec<ExpectedBlock>,
+    /// Unready system-critical pods on nodes that are not being updated. They may delay the next node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unwell: Vec<String>,
+    /// The estimated end. If it is absent, `no_estimate` gives the reason.
+    pub estimate: Option<Estimate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_estimate: Option<String>,
+    pub pods_before: Option<PodCounts>,
+    pub pods: Option<PodCounts>,
+}
+
+/// The final report of a rolling update.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct RollingReport {
+    pub how: RollEnd,
+    pub text: String,
+    pub began: Stamp,
+    pub ended: Stamp,
+    #[serde(with = "seconds")]
+    pub took: Duration,
+    pub aim: UpdateTarget,
+    pub driver: Option<String>,
+    pub counts: Vec<RoleCount>,
+    /// The median and 90th percentile of the node update time in seconds, excluding time blocked by a PDB.
+    pub turn: Option<(Secs, Secs)>,
+    /// The median and 90th percentile of the interval between node updates, in seconds.
+    pub interval: Option<(Secs, Secs)>,
+    pub nodes: Vec<NodeReport>,
+    /// The workers that the update passed by.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<NodeName>,
+    pub pods_before: Option<PodCounts>,
+    pub pods: Option<PodCounts>,
+}
+
+impl RollingUpdate {
+    /// Returns the status and timings of one node.
+    pub fn node_report(&self, track: &super::NodeTracker, now: Stamp) -> NodeReport {
+        let is_draining = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
+        let mut phases: BTreeMap<NodePhase, Secs> =
+            track.spent.iter().map(|(phase, span)| (*phase, Secs(*span))).collect();
+        if track.phase.is_unfinished() {
+            let elapsed = track.time_in_phase(now);
+            phases.entry(track.phase).or_insert(Secs(Duration::ZERO)).0 += elapsed;
+        }
+        NodeReport {
+            node: track.name.clone(),
+            role: track.role,
+            phase: track.phase,
+            since: track.since,
+            pods: (is_draining && track.load.is_known).then(|| (track.load.evicted(), track.load.total)),
+            waits_for: self.status_detail(track, now),
+            block: track.load.block.clone().filter(|_| is_draining),
+            replaces: track.replaces.clone(),
+            took: track.update_duration(now).map(Secs),
+            phases,
+            blocked: track.blocked_duration(now),
+        }
+    }
+
+    /// Returns the status at `now`.
+    pub fn status(&self, now: Stamp) -> RollingStatus {
+        let (done, total) = self.progress();
+        let reports = |tracks: Vec<&super::NodeTracker>| {
+            tracks.into_iter().map(|track| self.node_report(track, now)).collect::<Vec<_>>()
+        };
+        let estimate = self.estimate(now);
+        let no_estimate = estimate.as_ref().err().cloned();
+        RollingStatus {
+            is_roll: self.is_roll(),
+            aim: self.aim.clone(),
+            driver: self.driver.clone(),
+            counts: self.counts(),
+            done,
+            total,
+            now: reports(self.active_nodes()),
+            next: self.in_phase(NodePhase::Waiting).into_iter().map(|track| track.name.clone()).collect(),
+            failed: reports(self.in_phase(NodePhase::Failed)),
+            surge: self.surge_nodes().map(|track| track.name.clone()).collect(),
+            pace: self.pace(now),
+            will_block: self.expected_blocks().to_vec(),
+            unwell: self.unwell.clone(),
+            estimate: estimate.ok(),
+            no_estimate,
+            pods_before: self.before.clone(),
+            pods: self.pods.clone(),
+        }
+    }
+
+    /// Returns the final report, or `None` if the update has not ended.
+    pub fn final_report(&self) -> Option<RollingReport> {
+        let RollStage::Ended { began, at, how } = self.stage else { return None };
+        let secs = |(median, p90): (Duration, Duration)| (Secs(median), Secs(p90));
+        Some(RollingReport {
+            how,
+            text: self.describe_outcome(),
+            began,
+            ended: at,
+            took: at.since(began),
+            aim: self.aim.clone(),
+            driver: self.driver.clone(),
+            counts: self.counts(),
+            turn: self.update_duration().map(secs),
+            interval: self.interval(None).map(secs),
+            nodes: self.members().into_iter().map(|track| self.node_report(track, at)).collect(),
+            skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
+            pods_before: self.before.clone(),
+            pods: self.pods.clone(),
+        })
+    }
+}

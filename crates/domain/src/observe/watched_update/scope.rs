@@ -1,0 +1,127 @@
+//! Determines which nodes a rolling update includes.
+//!
+//! Tools process roles in order and node pools one at a time, so a role or pool that an update passes by is not waited
+//! for. It is included as soon as the update reaches it.
+
+use super::{NodePhase, NodeTracker, Role, RollStage, RollingUpdate, UpdateTarget};
+use crate::base::text::{abbreviate, pluralize};
+use crate::base::time::Stamp;
+use crate::cluster::node::NodeRow;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The bounds of the wait for the next pool or the removal of surge nodes, which lasts two typical intervals.
+const MIN_FINAL_WAIT: Duration = Duration::from_mins(1);
+const MAX_FINAL_WAIT: Duration = Duration::from_mins(5);
+
+impl NodeTracker {
+    /// Returns whether someone is working on the node, as opposed to it being unexpectedly down.
+    fn is_being_serviced(&self) -> bool {
+        self.phase.is_unfinished()
+            && (self.had_cordon || self.is_gone || self.baseline.differs_from(&self.now))
+    }
+
+    /// Returns whether the node shows that the update includes its pool. Karpenter disrupts nodes of any pool at any
+    /// time.
+    fn involves_pool(&self) -> bool {
+        let is_serviced = self.is_being_serviced() || (self.updates > 0 && self.had_cordon);
+        self.marks.to_come.is_some()
+            || (self.phase == NodePhase::Done && !self.is_retired)
+            || (is_serviced && !self.is_disrupted)
+    }
+}
+
+impl RollingUpdate {
+    /// Returns whether the user's selector, if any, matches the node.
+    pub fn selects(&self, row: &NodeRow) -> bool {
+        self.selector.as_ref().is_none_or(|selector| selector.matches(&row.labels))
+    }
+
+    /// Marks the nodes that the update has passed by. Once it has ended, no further pool is included.
+    pub(super) fn update_scope(&mut self) {
+        let has_ended = matches!(self.stage, RollStage::Ended { .. });
+        // kured reboots any node that needs it, in any order.
+        let includes_all = self.args.is_explicit() || self.selector.is_some() || self.is_driven_by("kured");
+        let (first_role, pools, is_open_ended) = (self.first_role(), self.pools(), self.is_open_ended());
+        for track in self.tracks.values_mut() {
+            let is_included =
+                track.phase == NodePhase::Done || track.marks.to_come.is_some() || track.is_being_serviced();
+            let is_other_pool =
+                track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
+            let is_passed =
+                if has_ended { track.is_skipped } else { !is_included && (is_other_pool || is_open_ended) };
+            track.is_skipped = (is_passed || track.role < first_role) && !includes_all;
+        }
+    }
+
+    /// Returns the first role in which a node is not merely waiting.
+    fn first_role(&self) -> Role {
+        let is_involved = |track: &&NodeTracker| {
+            track.phase != NodePhase::Waiting || track.updates > 0 || track.marks.to_come.is_some()
+        };
+        let involved = self.tracks.values().filter(|track| !track.is_extra).filter(is_involved);
+        involved.map(|track| track.role).min().unwrap_or(Role::ControlPlane)
+    }
+
+    /// Returns the worker pools that the update has reached. `None` stands for the nodes without a pool label.
+    fn pools(&self) -> BTreeSet<Option<String>> {
+        let workers = || self.tracks.values().filter(|track| track.role == Role::Worker);
+        let involved = workers().filter(|track| !track.is_extra && track.involves_pool());
+        let mut pools: BTreeSet<&Option<String>> = BTreeSet::new();
+        pools.extend(involved.map(|track| &track.pool));
+        // A surge node with the target version announces the next pool.
+        if !pools.is_empty() && matches!(self.aim, UpdateTarget::Version(_)) {
+            let surges = workers().filter(|track| track.is_extra && self.aim.is_met(track));
+            pools.extend(surges.map(|track| &track.pool));
+        }
+        pools.into_iter().cloned().collect()
+    }
+
+    /// Returns whether only Karpenter is active, and nothing shows which other nodes it will replace.
+    fn is_open_ended(&self) -> bool {
+        let touched = || self.tracks.values().filter(|track| !track.is_extra && track.is_touched());
+        let has_new_software = |track: &NodeTracker| {
+            track.updates > 0 && track.changed.iter().any(|change| change.is_software())
+        };
+        touched().any(|track| track.is_disrupted)
+            && touched().all(|track| (track.is_disrupted || !track.had_cordon) && !has_new_software(track))
+    }
+
+    /// Returns the workers that the update has passed by and that do not match its target.
+    pub fn skipped_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        let skipped = self.tracks.values().filter(|track| track.is_skipped && !track.is_extra);
+        skipped.filter(|track| track.role == Role::Worker && track.phase != NodePhase::Done)
+    }
+
+    /// Describes the skipped workers, such as `2 nodes in pool batch`.
+    pub(super) fn describe_skipped(&self) -> Option<String> {
+        let count = self.skipped_nodes().count();
+        let pools: BTreeSet<&str> = self.skipped_nodes().filter_map(|track| track.pool.as_deref()).collect();
+        let place = match pools.len() {
+            0 => String::new(),
+            _ if self.skipped_nodes().any(|track| track.pool.is_none()) => String::new(),
+            1 => format!(" in pool {}", abbreviate(pools, 1)),
+            _ => format!(" in pools {}", abbreviate(pools, 3)),
+        };
+        (count > 0).then(|| format!("{}{place}", pluralize(count, "node")))
+    }
+
+    /// Describes what may still follow although every included node is done, if anything.
+    pub(super) fn describe_final_wait(&self) -> Option<String> {
+        if let Some(skipped) = self.describe_skipped() {
+            return Some(format!("waiting briefly in case the update continues with {skipped}"));
+        }
+        let is_presumed = |track: &NodeTracker| track.arrival.is_some_and(|arrival| !arrival.is_observed);
+        let has_surge = self.tracks.values().any(|track| track.is_extra || is_presumed(track));
+        has_surge.then(|| "waiting briefly for the number of nodes to settle".to_owned())
+    }
+
+    /// Returns whether to keep watching for a while although every included node is done.
+    pub(super) fn is_in_final_wait(&self, now: Stamp) -> bool {
+        let wait = self.interval(None).map_or(Duration::ZERO, |(_, p90)| p90 * 2);
+        let finished = self.touched_nodes().map(|track| track.moved.max(track.since)).max();
+        self.describe_final_wait().is_some()
+            && self.sight.observed_time(finished.unwrap_or_default(), now)
+                < wait.clamp(MIN_FINAL_WAIT, MAX_FINAL_WAIT)
+    }
+}

@@ -1,0 +1,99 @@
+//! Sums up the counted nodes in one pass. A frame of the console asks for these figures dozens of times.
+
+use super::{NodePhase, NodeTracker, Role, RoleCount, RollingUpdate};
+use crate::base::time::Stamp;
+
+/// The state outside the trackers on which their totals depend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Basis {
+    is_listed: bool,
+    was_mixed: bool,
+}
+
+/// The figures of the nodes that are part of the update.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Totals {
+    /// In the order of `Role::ALL`.
+    roles: [RoleTotals; Role::ALL.len()],
+    pub(super) touched: usize,
+    /// The touched nodes whose activity could belong to a rolling update.
+    pub(super) involved: usize,
+    /// Whether one of those was serviced, rather than only cordoned.
+    pub(super) is_evident: bool,
+    /// Whether a tool has marked a node for an update.
+    pub(super) has_marked: bool,
+    pub(super) has_stuck: bool,
+    /// When a node last made progress.
+    pub(super) moved: Option<Stamp>,
+    /// When a node last made progress or changed its phase.
+    pub(super) changed: Option<Stamp>,
+    pub(super) last_completion: Option<Stamp>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct RoleTotals {
+    total: usize,
+    done: usize,
+    pending: usize,
+}
+
+impl Totals {
+    fn add(&mut self, track: &NodeTracker, was_mixed: bool) {
+        let role = &mut self.roles[track.role as usize];
+        role.total += 1;
+        role.done += usize::from(track.phase == NodePhase::Done);
+        role.pending += usize::from(track.is_pending());
+        self.has_marked |= track.marks.to_come.is_some();
+        self.has_stuck |= track.was_stuck;
+        self.moved = self.moved.max(Some(track.moved));
+        self.changed = self.changed.max(Some(track.moved.max(track.since)));
+        if track.updates > 0 {
+            self.last_completion = self.last_completion.max(track.done_at);
+        }
+        if !track.is_touched() {
+            return;
+        }
+        self.touched += 1;
+        // Single-node pitstop runs and crashes do not count, however many there are.
+        if !track.is_single && !track.has_crashed() {
+            let is_evident = track.is_evidence(was_mixed);
+            self.is_evident |= is_evident;
+            self.involved += usize::from(is_evident || !track.may_be_scaled_down());
+        }
+    }
+
+    pub(super) fn nodes(&self) -> usize {
+        self.roles.iter().map(|role| role.total).sum()
+    }
+
+    pub(super) fn pending(&self) -> usize {
+        self.roles.iter().map(|role| role.pending).sum()
+    }
+
+    pub(super) fn pending_with(&self, role: Role) -> usize {
+        self.roles[role as usize].pending
+    }
+}
+
+impl RollingUpdate {
+    pub(super) fn totals(&self) -> Totals {
+        let basis = Basis { is_listed: self.is_listed, was_mixed: self.was_mixed };
+        self.tracks.totals(basis, || {
+            let mut totals = Totals::default();
+            self.counted_nodes().for_each(|track| totals.add(track, self.was_mixed));
+            totals
+        })
+    }
+
+    /// Returns the completed and total node counts for each role that has nodes.
+    pub fn counts(&self) -> Vec<RoleCount> {
+        let roles = Role::ALL.into_iter().zip(self.totals().roles).filter(|(_, nodes)| nodes.total > 0);
+        roles.map(|(role, RoleTotals { done, total, .. })| RoleCount { role, done, total }).collect()
+    }
+
+    /// Returns the numbers of completed and total nodes.
+    pub fn progress(&self) -> (usize, usize) {
+        let totals = self.totals();
+        (totals.roles.iter().map(|role| role.done).sum(), totals.nodes())
+    }
+}

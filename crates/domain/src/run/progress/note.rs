@@ -1,0 +1,15 @@
+//! The topics of the messages that a front end treats differently from the rest of a step's log.
+
+use crate::base::ids::PodKey;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NoteTopic {
+    /// The first request to evict or delete the pod was refused.
+    Refusal(PodKey),
+    /// The manifest of a pod without a controller was saved.
+    SavedManifest(PodKey),
+    /// The user has to run a command.
+    Instruction,
+}
