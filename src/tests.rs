@@ -3,7 +3,7 @@
 use crate::console::record::Recording;
 use crate::console::update::update;
 use crate::domain::{Kind, RunState, Stamp};
-use crate::engine::{journal, rolling_updates};
+use crate::engine::{journal, watched_updates};
 use std::path::Path;
 
 fn fixtures_dir() -> std::path::PathBuf {
@@ -49,7 +49,7 @@ fn loads_released_rolling_update() {
     std::fs::create_dir_all(&dir).unwrap();
     std::fs::copy(fixtures_dir().join("rollout-1.json"), dir.join("001797608267808.json")).unwrap();
     let rolling_update =
-        rolling_updates::load(state_dir.path(), "pitstop-sim", Stamp(1_797_608_300_000)).unwrap();
+        watched_updates::load(state_dir.path(), "pitstop-sim", Stamp(1_797_608_300_000)).unwrap();
     assert!(rolling_update.began().is_some());
 }
 

@@ -9,10 +9,10 @@ use crate::domain::run::resume::resume_blocker;
 use crate::domain::run::review::{TakeoverReview, TakeoverReviews};
 use crate::domain::run::undo::{plan_undo, summarize_changes};
 use crate::domain::{
-    Failure, FailureKind, Generation, RollEnd, RollStage, RollingUpdate, RunId, RunState, RunView,
+    Failure, FailureKind, Generation, RunId, RunState, RunView, UpdateEnd, UpdateStage, WatchedUpdate,
 };
 use crate::engine::simulations::past_upgrades;
-use crate::engine::{Backends, Record, journal, remote_runs, report, rolling_updates};
+use crate::engine::{Backends, Record, journal, remote_runs, report, watched_updates};
 use std::path::Path;
 use tokio::sync::mpsc;
 
@@ -46,7 +46,7 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
             took: view.ended.map(|ended| ended.since(view.started)),
         });
     }
-    let updates = rolling_updates::list(state_dir);
+    let updates = watched_updates::list(state_dir);
     history.runs.extend(updates.iter().filter_map(|(context, update)| past_update(context, update)));
     history.runs.sort_by_key(|run| std::cmp::Reverse(run.at));
     let own_updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
@@ -55,13 +55,13 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
 }
 
 /// Returns the history entry of an update that another tool drove. A roll of pitstop has its own.
-fn past_update(context: &str, update: &RollingUpdate) -> Option<PastRun> {
+fn past_update(context: &str, update: &WatchedUpdate) -> Option<PastRun> {
     let began = update.began().filter(|_| !update.counted_nodes().any(|track| track.was_listed))?;
     let (state, ended) = match update.stage {
-        RollStage::Ended { how: RollEnd::Complete, at, .. } => (RunState::Done, Some(at)),
-        RollStage::Ended { how: RollEnd::Failed, at, .. } => (RunState::Failed, Some(at)),
-        RollStage::Ended { how: RollEnd::Stopped, at, .. } => (RunState::Interrupted, Some(at)),
-        RollStage::Idle | RollStage::Rolling { .. } => (RunState::Running, None),
+        UpdateStage::Ended { how: UpdateEnd::Complete, at, .. } => (RunState::Done, Some(at)),
+        UpdateStage::Ended { how: UpdateEnd::Failed, at, .. } => (RunState::Failed, Some(at)),
+        UpdateStage::Ended { how: UpdateEnd::Stopped, at, .. } => (RunState::Interrupted, Some(at)),
+        UpdateStage::Idle | UpdateStage::Rolling { .. } => (RunState::Running, None),
     };
     Some(PastRun {
         run: update.id()?,

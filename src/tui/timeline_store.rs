@@ -1,7 +1,7 @@
 //! Persists the timeline of a rolling update in the state directory, so that it survives a restart.
 
 use crate::console::{Model, Msg};
-use crate::engine::rolling_updates::{self, UpdateWriter};
+use crate::engine::watched_updates::{self, UpdateWriter};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ impl TimelineStore {
 
     /// Queues a write of the model's rolling update, if one has started. Errors are logged.
     pub(super) fn save(&mut self, model: &Model) {
-        let rolling_update = &model.watch.rolling_update;
+        let rolling_update = &model.watch.update;
         if rolling_update.began().is_none() {
             return;
         }
@@ -53,7 +53,7 @@ impl TimelineStore {
         tokio::spawn(async move {
             let context_name = context.clone();
             let loaded =
-                crate::backend::entropy::blocking(move || rolling_updates::load(&dir, &context_name, now))
+                crate::backend::entropy::blocking(move || watched_updates::load(&dir, &context_name, now))
                     .await;
             if let Ok(Some(rolling_update)) = loaded {
                 let _ = tx.send(Msg::UpdateLoaded(context, Box::new(rolling_update))).await;

@@ -16,7 +16,7 @@ use pitstop::domain::cluster::node::NodeRow;
 use pitstop::domain::run::rehearsal::Rehearsal;
 use pitstop::engine::journal::{JournalCopy, JournalLine};
 use pitstop::engine::probe::Baselines;
-use pitstop::engine::rolling_updates;
+use pitstop::engine::watched_updates;
 use pitstop::sim::Scenario;
 use pitstop::sim::scenario::captured::Line;
 use pitstop_testkit::served::ServedCluster;
@@ -120,7 +120,7 @@ fn rolling_update_timelines() {
         std::fs::create_dir_all(&directory).expect("a directory");
         std::fs::write(directory.join(&sample.name), &sample.text).expect("a file");
         let began = sample.name.trim_end_matches(".json").parse().expect("a timestamp");
-        let loaded = rolling_updates::load(state.path(), "pitstop-sim", Stamp(began)).expect("a timeline");
+        let loaded = watched_updates::load(state.path(), "pitstop-sim", Stamp(began)).expect("a timeline");
         let rewritten = json(&serde_json::to_string(&loaded).expect("serializable"));
         lost(".rollout", &json(&sample.text)["rollout"], &rewritten)
     });

@@ -5,7 +5,7 @@ use pitstop::console::model::Setup;
 use pitstop::console::{Model, Msg};
 use pitstop::domain::cluster::budget;
 use pitstop::domain::{
-    Amount, BudgetConstraint, Delta, Generation, Liveness, NodeRow, Observation, RollPace,
+    Amount, BudgetConstraint, Delta, Generation, Liveness, NodeRow, Observation, UpdatePace,
 };
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn stuck_update_is_shown_whatever_order_the_lists_arrive_in() {
             now = now.plus(Duration::from_secs(1));
             screens::send(&mut model, Msg::Tick(now));
         }
-        let pace = model.watch.rolling_update.pace(now);
-        assert!(matches!(pace, RollPace::Stuck(_)) && model.watch.shows_banner, "{order:?}: {pace:?}");
+        let pace = model.watch.update.pace(now);
+        assert!(matches!(pace, UpdatePace::Stuck(_)) && model.watch.shows_banner, "{order:?}: {pace:?}");
     }
 }

@@ -10,7 +10,8 @@ use pitstop::domain::base::time::Stamp;
 use pitstop::domain::cluster::feed::TableKind;
 use pitstop::domain::cluster::state::ClusterState;
 use pitstop::domain::observe::watched_update::{
-    NodePhase, RollEnd, RollPace, RollStage as State, RollingUpdate, TimelineEvent, UpdateTarget, WatchArgs,
+    NodePhase, TimelineEvent, UpdateEnd, UpdatePace, UpdateStage as State, UpdateTarget, WatchArgs,
+    WatchedUpdate,
 };
 use pitstop::tui::ConnectBackends;
 use pitstop_testkit::console;
@@ -24,16 +25,16 @@ use tokio_util::sync::CancellationToken;
 async fn track_update(
     scenario: &str,
     timeout: Duration,
-    mut inspect: impl FnMut(&RollingUpdate, Stamp),
-    is_done: impl Fn(&RollingUpdate, Stamp) -> bool,
-) -> RollingUpdate {
+    mut inspect: impl FnMut(&WatchedUpdate, Stamp),
+    is_done: impl Fn(&WatchedUpdate, Stamp) -> bool,
+) -> WatchedUpdate {
     let env = TestEnv::new(scenario);
     let cancel = CancellationToken::new();
     let mut observations = observe(&env.backends.cluster, Generation(1), cancel.child_token());
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     let mut poll_actors = tokio::time::interval(Duration::from_secs(10));
     let (mut cluster, mut rolling_update) =
-        (ClusterState::default(), RollingUpdate::new(WatchArgs::default()));
+        (ClusterState::default(), WatchedUpdate::new(WatchArgs::default()));
     let start = now();
     while now().since(start) < timeout {
         let changed = tokio::select! {
@@ -56,11 +57,11 @@ async fn track_update(
     rolling_update
 }
 
-fn has_ended(rolling_update: &RollingUpdate, _: Stamp) -> bool {
+fn has_ended(rolling_update: &WatchedUpdate, _: Stamp) -> bool {
     matches!(rolling_update.stage, State::Ended { .. })
 }
 
-fn end_reason(rolling_update: &RollingUpdate) -> Option<RollEnd> {
+fn end_reason(rolling_update: &WatchedUpdate) -> Option<UpdateEnd> {
     match rolling_update.stage {
         State::Ended { how, .. } => Some(how),
         _ => None,
@@ -70,7 +71,7 @@ fn end_reason(rolling_update: &RollingUpdate) -> Option<RollEnd> {
 const HOUR: Duration = Duration::from_hours(1);
 
 /// Returns the time of the first timeline entry for `event` on `node`.
-fn first_event_time(rolling_update: &RollingUpdate, event: TimelineEvent, node: &str) -> Option<Stamp> {
+fn first_event_time(rolling_update: &WatchedUpdate, event: TimelineEvent, node: &str) -> Option<Stamp> {
     let is_match = |entry: &&pitstop::domain::observe::watched_update::TimelineEntry| {
         entry.event == event && entry.node.as_ref().is_none_or(|name| name.as_str() == node)
     };
@@ -95,7 +96,7 @@ fn tracks_kops_update_to_completion() {
         .await;
         assert_eq!(
             end_reason(&rolling_update),
-            Some(RollEnd::Complete),
+            Some(UpdateEnd::Complete),
             "{}",
             rolling_update.describe_outcome()
         );
@@ -133,7 +134,7 @@ fn tracks_kured_and_manual_updates_to_completion() {
         let rolling_update = console::block_on_paused(track_update(scenario, HOUR * 2, |_, _| {}, has_ended));
         assert_eq!(
             end_reason(&rolling_update),
-            Some(RollEnd::Complete),
+            Some(UpdateEnd::Complete),
             "{scenario}: {}",
             rolling_update.describe_outcome()
         );
@@ -150,12 +151,12 @@ fn tracks_kured_and_manual_updates_to_completion() {
 
 #[test]
 fn keeps_reporting_unresolved_blocking_pdb() {
-    let is_long_stall = |rolling_update: &RollingUpdate, now: Stamp| match rolling_update.pace(now) {
-        RollPace::Stuck(stall) => now.since(stall.since) > Duration::from_mins(14),
+    let is_long_stall = |rolling_update: &WatchedUpdate, now: Stamp| match rolling_update.pace(now) {
+        UpdatePace::Stuck(stall) => now.since(stall.since) > Duration::from_mins(14),
         _ => false,
     };
     let rolling_update = console::block_on_paused(track_update("roll-stuck", HOUR, |_, _| {}, is_long_stall));
-    let RollPace::Stuck(stall) = rolling_update.pace(now()) else {
+    let UpdatePace::Stuck(stall) = rolling_update.pace(now()) else {
         panic!("{:?}", rolling_update.pace(now()))
     };
     assert_eq!(stall.why, "worker-4 is draining, blocked by shop/web (requires 3, has 3)");
@@ -166,7 +167,12 @@ fn keeps_reporting_unresolved_blocking_pdb() {
 #[test]
 fn lost_node_fails_and_stops_update() {
     let rolling_update = console::block_on_paused(track_update("roll-lost", HOUR * 3, |_, _| {}, has_ended));
-    assert_eq!(end_reason(&rolling_update), Some(RollEnd::Stopped), "{}", rolling_update.describe_outcome());
+    assert_eq!(
+        end_reason(&rolling_update),
+        Some(UpdateEnd::Stopped),
+        "{}",
+        rolling_update.describe_outcome()
+    );
     let failed = rolling_update.in_phase(NodePhase::Failed);
     assert_eq!(failed.iter().map(|track| track.name.as_str()).collect::<Vec<_>>(), ["worker-5"]);
     assert!(
@@ -180,7 +186,12 @@ fn lost_node_fails_and_stops_update() {
 fn detects_flapping_node() {
     let rolling_update =
         console::block_on_paused(track_update("roll-flapping", HOUR * 2, |_, _| {}, has_ended));
-    assert_eq!(end_reason(&rolling_update), Some(RollEnd::Complete), "{}", rolling_update.describe_outcome());
+    assert_eq!(
+        end_reason(&rolling_update),
+        Some(UpdateEnd::Complete),
+        "{}",
+        rolling_update.describe_outcome()
+    );
     assert!(rolling_update.members().iter().any(|track| track.flaps > 1));
 }
 
@@ -208,7 +219,7 @@ fn timeline_survives_console_restart() {
             console.type_text("q").await;
         })
         .await;
-        let rolling_update = &model.watch.rolling_update;
+        let rolling_update = &model.watch.update;
         assert_eq!(rolling_update.samples().len(), 3, "what was measured before counts");
         let start_events =
             rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::Began).count();
@@ -221,7 +232,12 @@ fn tracks_cluster_api_surge_to_completion() {
     let scenario = "[size]\ncontrol_planes = 1\nworkers = 3\n[[actor]]\nkind = \"cluster-api\"\n\
                     nodes = [\"worker-1\", \"worker-2\", \"worker-3\"]\nversion = \"v1.35.1\"\n";
     let rolling_update = console::block_on_paused(track_update(scenario, HOUR, |_, _| {}, has_ended));
-    assert_eq!(end_reason(&rolling_update), Some(RollEnd::Complete), "{}", rolling_update.describe_outcome());
+    assert_eq!(
+        end_reason(&rolling_update),
+        Some(UpdateEnd::Complete),
+        "{}",
+        rolling_update.describe_outcome()
+    );
     assert_eq!(rolling_update.describe_counts(), "workers 3/3");
 }
 
@@ -262,8 +278,8 @@ fn block_that_is_resolved_ahead_never_stalls_the_update() {
         console.wait_for("complete: 12 of 12").await;
         console.type_text("q").await;
     });
-    let update = &model.watch.rolling_update;
-    assert_eq!(end_reason(update), Some(RollEnd::Complete));
+    let update = &model.watch.update;
+    assert_eq!(end_reason(update), Some(UpdateEnd::Complete));
     let blocked = update.members().into_iter().map(|track| track.blocked).max();
     assert!(blocked < Some(Duration::from_mins(1)), "{blocked:?}");
     assert_eq!(first_event_time(update, TimelineEvent::Stuck, "worker-4"), None);

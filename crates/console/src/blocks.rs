@@ -12,7 +12,7 @@ pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
     if !run_pdbs.is_empty() {
         return run_pdbs;
     }
-    let roll = &model.watch.rolling_update;
+    let roll = &model.watch.update;
     let stalls = roll.stalls(model.now).into_iter().filter_map(|stall| stall.budget);
     let active =
         roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
@@ -55,7 +55,7 @@ fn expected_blocks(model: &Model) -> &[ExpectedBlock] {
     if model.live_runs().any(|run| run.kind.rules().drains) {
         &[]
     } else {
-        model.watch.rolling_update.expected_blocks()
+        model.watch.update.expected_blocks()
     }
 }
 
@@ -64,7 +64,7 @@ pub fn nodes_ahead_of(model: &Model, budget: &BudgetKey) -> PendingNodes {
     if expected_blocks(model).is_empty() {
         return PendingNodes::default();
     }
-    model.watch.rolling_update.nodes_ahead_of(budget)
+    model.watch.update.nodes_ahead_of(budget)
 }
 
 /// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking PDB of its
@@ -73,13 +73,13 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
     let lists = &model.lists;
     let first_blocking = pdbs_to_resolve(model).into_iter().next();
     match model.focus {
-        Pane::RollingUpdate => {
+        Pane::WatchedUpdate => {
             let is_visible = |node: &NodeName| {
                 lists.rolling_update.query.filter.is_empty()
                     || panes::visible_tracks(model).iter().any(|track| track.name == *node)
             };
             let node = lists.rolling_update.selected.clone().filter(is_visible);
-            let update = &model.watch.rolling_update;
+            let update = &model.watch.update;
             let of_node = node.and_then(|node| match &update.track(&node)?.load.block {
                 Some(block) => Some(block.budget.clone()),
                 None => Some(update.expected_block_at(&node)?.budget.clone()),

@@ -17,7 +17,7 @@ pub fn current(model: &Model) -> Option<PodKey> {
     let of_budget = budgets.into_iter().find_map(|budget| unhealthy_pod(model, &budget));
     let of_run = || stuck_pod(model.open_run().filter(|run| !run.state.is_terminal())?);
     let of_update = || {
-        let mut active = model.watch.rolling_update.active_nodes().into_iter();
+        let mut active = model.watch.update.active_nodes().into_iter();
         active.find_map(|track| {
             track.tool_pod.as_ref().map(|tool| &tool.pod).or(track
                 .load

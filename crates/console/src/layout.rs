@@ -92,7 +92,7 @@ impl LayoutInput {
             Breakpoint::TooSmall | Breakpoint::One => true,
             Breakpoint::Two if self.lists_steps => true,
             Breakpoint::Four if area.height >= TALL_HEIGHT => self.is_zoomed,
-            Breakpoint::Two | Breakpoint::Four => self.is_zoomed || self.focus == Pane::RollingUpdate,
+            Breakpoint::Two | Breakpoint::Four => self.is_zoomed || self.focus == Pane::WatchedUpdate,
         };
         is_single.then_some(if self.focus == Pane::Run && !self.has_open_run {
             Pane::Nodes
@@ -114,7 +114,7 @@ fn list_height(model: &Model, pane: Pane, banners: u16, has_status: bool) -> usi
 pub fn page_size(model: &Model) -> usize {
     let height = list_height(model, model.focus, MAX_BANNERS, true);
     // The content around these lists leaves them at least a third of the pane.
-    let is_shared = matches!(model.focus, Pane::Run | Pane::RollingUpdate);
+    let is_shared = matches!(model.focus, Pane::Run | Pane::WatchedUpdate);
     if is_shared { height / 3 } else { height }.max(1)
 }
 
@@ -241,10 +241,10 @@ impl Grid<'_> {
         let pdbs = self.heights(Pane::Budgets, 1 + usize::from(is_pdb_focused), budgets.max(2));
         let log = self.heights(Pane::Log, 1 + usize::from(focus == Pane::Log), usize::MAX);
         let beside = |a: Heights, b: Heights| (a.0.max(b.0), a.1.max(b.1));
-        let top = if focus == Pane::RollingUpdate { focus } else { Pane::Run };
-        let has_open_run = has_open_run || top == Pane::RollingUpdate;
+        let top = if focus == Pane::WatchedUpdate { focus } else { Pane::Run };
+        let has_open_run = has_open_run || top == Pane::WatchedUpdate;
         let run = match (has_open_run, self.input.lists_steps) {
-            _ if top == Pane::RollingUpdate => (22, 28),
+            _ if top == Pane::WatchedUpdate => (22, 28),
             (false, _) => (0, 0),
             (true, false) if self.input.has_chart && self.is_large && self.is_tall => (22, 28),
             (true, false) => (7, 16),

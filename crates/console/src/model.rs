@@ -8,7 +8,7 @@ use crate::keymap::Preset;
 use crate::list::{ListState, Query};
 use crate::page::PageState;
 use crate::panes::OrderCache;
-use crate::rolling_update::RollWatch;
+use crate::rolling_update::UpdateWatch;
 use crate::stalled::StalledDrain;
 use crate::tail::LogTail;
 use crate::{Command, Dialog, MouseTarget, UnfinishedRun};
@@ -17,7 +17,7 @@ use pitstop_domain::cluster::etcd::Quorum;
 use pitstop_domain::cluster::host::RebootNeed;
 use pitstop_domain::cluster::power::PowerReading;
 use pitstop_domain::cluster::usage::UsageReading;
-use pitstop_domain::cluster::workload_rollout::Rollouts;
+use pitstop_domain::cluster::workload_rollout::WorkloadRollouts;
 use pitstop_domain::health::finding::Finding;
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::run::notice::Cause;
@@ -42,13 +42,13 @@ pub enum Pane {
     Log,
     Run,
     #[serde(rename = "rollout")]
-    RollingUpdate,
+    WatchedUpdate,
 }
 
 impl Pane {
     /// All panes, in key order.
     pub const ALL: [Self; 6] =
-        [Self::Nodes, Self::Etcd, Self::Budgets, Self::Log, Self::Run, Self::RollingUpdate];
+        [Self::Nodes, Self::Etcd, Self::Budgets, Self::Log, Self::Run, Self::WatchedUpdate];
 
     /// Returns the pane's display name.
     pub fn label(self) -> &'static str {
@@ -58,7 +58,7 @@ impl Pane {
             Self::Budgets => "PDBs",
             Self::Log => "log",
             Self::Run => "run",
-            Self::RollingUpdate => "rollout",
+            Self::WatchedUpdate => "rollout",
         }
     }
 }
@@ -99,7 +99,7 @@ pub struct ClusterData {
     #[serde(flatten)]
     pub cluster: ClusterState,
     #[serde(default)]
-    pub rollouts: Rollouts,
+    pub rollouts: WorkloadRollouts,
     /// The last known etcd quorum, and when it was observed.
     #[serde(rename = "heard")]
     pub last_quorum: Option<(Quorum, Stamp)>,
@@ -179,7 +179,7 @@ impl Lists {
             Pane::Budgets => &self.budgets.query,
             Pane::Log => &self.log.query,
             Pane::Run => &self.run.query,
-            Pane::RollingUpdate => &self.rolling_update.query,
+            Pane::WatchedUpdate => &self.rolling_update.query,
         }
     }
 
@@ -191,7 +191,7 @@ impl Lists {
             Pane::Budgets => &mut self.budgets.query,
             Pane::Log => &mut self.log.query,
             Pane::Run => &mut self.run.query,
-            Pane::RollingUpdate => &mut self.rolling_update.query,
+            Pane::WatchedUpdate => &mut self.rolling_update.query,
         }
     }
 }
@@ -324,7 +324,7 @@ pub struct Model {
     #[serde(rename = "orphan_at")]
     pub unfinished_at: usize,
     #[serde(default)]
-    pub watch: RollWatch,
+    pub watch: UpdateWatch,
     pub lock_choice: LockChoice,
     /// The run and waiting step whose dialog has been shown, so that it does not open again once closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -385,7 +385,7 @@ impl Model {
             blocking_pdbs: Vec::new(),
             diagnosing: BTreeMap::new(),
             unfinished_at: 0,
-            watch: RollWatch::default(),
+            watch: UpdateWatch::default(),
             lock_choice: LockChoice::Take,
             prompted: None,
             cancelled_at: None,

@@ -16,8 +16,8 @@ use pitstop_domain::run::remote::RunPosition;
 use pitstop_domain::run::review::TakeoverReviews;
 use pitstop_domain::{
     Actor, Analysis, BudgetKey, EtcdView, Failure, Generation, HostFacts, LeftoverChange, LeftoverState,
-    Liveness, LogLine, NodeName, Notice, Observation, OpId, Permit, PodKey, Rehearsal, Request,
-    RollingUpdate, RunCommand, RunEvent, RunId, RunView, Source, SshPrompt, Stamp, UnknownHost,
+    Liveness, LogLine, NodeName, Notice, Observation, OpId, Permit, PodKey, Rehearsal, Request, RunCommand,
+    RunEvent, RunId, RunView, Source, SshPrompt, Stamp, UnknownHost, WatchedUpdate,
 };
 use serde::{Deserialize, Serialize};
 
@@ -164,7 +164,7 @@ pub enum Msg {
     Actors(Generation, Vec<Actor>, Option<Failure>),
     /// The saved rolling update for the given context was loaded.
     #[serde(rename = "recalled")]
-    UpdateLoaded(String, Box<RollingUpdate>),
+    UpdateLoaded(String, Box<WatchedUpdate>),
     Log(LogLine),
     LogDropped(u64),
     ShellEnded(NodeName, Result<(), Failure>),

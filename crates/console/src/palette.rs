@@ -92,7 +92,7 @@ const COMMANDS: &[PaletteCommand] = &[
     entry("yaml", T::Node, Some(C::Yaml), "show the YAML of the selected object, or the given node"),
     entry("runs", T::Nothing, Some(C::Runs), "list past runs and open their reports"),
     entry("run", T::Run, Some(C::Focus(Pane::Run)), "show the open or specified run"),
-    entry("rollout", T::Nothing, Some(C::Focus(Pane::RollingUpdate)), "show the rolling update in progress"),
+    entry("rollout", T::Nothing, Some(C::Focus(Pane::WatchedUpdate)), "show the rolling update in progress"),
     entry("timeline", T::Nothing, Some(C::Timeline), "show the rolling update timeline"),
     entry(
         "interrupted",

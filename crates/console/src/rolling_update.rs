@@ -4,7 +4,7 @@
 //! places, so that nothing is repeated: the banner, the log pane and the state directory.
 
 use pitstop_domain::observe::watched_update::UpdateTarget;
-use pitstop_domain::{ClusterState, Failure, RollPace, RollStage, RollingUpdate, Stamp};
+use pitstop_domain::{ClusterState, Failure, Stamp, UpdatePace, UpdateStage, WatchedUpdate};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The serialized names are those of recordings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct RollWatch {
+pub struct UpdateWatch {
     #[serde(rename = "rollout")]
-    pub rolling_update: RollingUpdate,
+    pub update: WatchedUpdate,
     /// The update that an earlier process saved. The next evaluation adopts it if it describes the same nodes.
     #[serde(rename = "earlier")]
-    pub to_restore: Option<Box<RollingUpdate>>,
+    pub to_restore: Option<Box<WatchedUpdate>>,
     /// The error that makes the observed state incomplete, if any.
     #[serde(rename = "trouble")]
     pub error: Option<Failure>,
@@ -30,7 +30,7 @@ pub struct RollWatch {
     #[serde(rename = "is_called")]
     pub shows_banner: bool,
     /// The most recent announcement.
-    pub announced: RollAnnouncement,
+    pub announced: Announcement,
     /// How many entries of the timeline the log has received.
     #[serde(rename = "logged")]
     pub logged_entries: u64,
@@ -69,7 +69,7 @@ impl From<LastSave> for (u64, Stamp) {
 /// An update starts as `Found`, can move between that, `WillBlock` and `Stuck` any number of times, and finishes as `Ended`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RollAnnouncement {
+pub enum Announcement {
     /// There is no update, or the activity is not yet recognized as one.
     #[default]
     Nothing,
@@ -81,14 +81,14 @@ pub enum RollAnnouncement {
     Ended,
 }
 
-impl RollWatch {
+impl UpdateWatch {
     /// Returns whether a tick evaluates the cluster. An idle or large cluster is evaluated less often.
     pub fn is_evaluation_due(&self, cluster: &ClusterState, now: Stamp) -> bool {
         let is_idle =
-            self.rolling_update.stage == RollStage::Idle && !self.has_pending_changes && cluster.is_live();
+            self.update.stage == UpdateStage::Idle && !self.has_pending_changes && cluster.is_live();
         let interval = if is_idle {
             IDLE_INTERVAL
-        } else if self.rolling_update.is_batched(cluster) {
+        } else if self.update.is_batched(cluster) {
             BATCH_INTERVAL
         } else {
             Duration::ZERO
@@ -104,15 +104,15 @@ impl RollWatch {
             // The earlier process has logged and saved these entries.
             self.logged_entries = saved.timeline.next_index();
             self.last_save = LastSave { entries: saved.timeline.next_index(), at: now };
-            self.rolling_update.restore(*saved);
+            self.update.restore(*saved);
         }
-        let previous_start = self.rolling_update.began();
-        self.rolling_update.observe(now, cluster);
+        let previous_start = self.update.began();
+        self.update.observe(now, cluster);
         self.evaluated_at = now;
         // The first observation is deferred until the pods are listed, and must then be repeated promptly.
-        self.has_pending_changes = self.rolling_update.last_observed().is_none();
+        self.has_pending_changes = self.update.last_observed().is_none();
         // A new update has a new timeline.
-        if self.rolling_update.began() != previous_start {
+        if self.update.began() != previous_start {
             self.logged_entries = 0;
             self.last_save.entries = 0;
         }
@@ -120,31 +120,31 @@ impl RollWatch {
 
     /// Returns whether the timeline has grown since it was saved, and the last write is old enough.
     pub fn is_save_due(&self, now: Stamp) -> bool {
-        self.rolling_update.began().is_some()
-            && self.rolling_update.timeline.next_index() != self.last_save.entries
+        self.update.began().is_some()
+            && self.update.timeline.next_index() != self.last_save.entries
             && now.since(self.last_save.at) >= SAVE_INTERVAL
     }
 
     pub fn mark_saved(&mut self, now: Stamp) {
-        self.last_save = LastSave { entries: self.rolling_update.timeline.next_index(), at: now };
+        self.last_save = LastSave { entries: self.update.timeline.next_index(), at: now };
     }
 
     /// Returns the announcement that matches the state of the update at `now`.
-    pub fn due_announcement(&self, now: Stamp) -> RollAnnouncement {
-        let update = &self.rolling_update;
-        if !update.is_roll() {
-            return RollAnnouncement::Nothing;
+    pub fn due_announcement(&self, now: Stamp) -> Announcement {
+        let update = &self.update;
+        if !update.is_recognized() {
+            return Announcement::Nothing;
         }
         match update.stage {
-            RollStage::Idle => RollAnnouncement::Nothing,
-            RollStage::Ended { .. } => RollAnnouncement::Ended,
-            RollStage::Rolling { .. } => {
-                if matches!(update.pace(now), RollPace::Stuck(_)) {
-                    RollAnnouncement::Stuck
+            UpdateStage::Idle => Announcement::Nothing,
+            UpdateStage::Ended { .. } => Announcement::Ended,
+            UpdateStage::Rolling { .. } => {
+                if matches!(update.pace(now), UpdatePace::Stuck(_)) {
+                    Announcement::Stuck
                 } else if update.expected_blocks().is_empty() {
-                    RollAnnouncement::Found
+                    Announcement::Found
                 } else {
-                    RollAnnouncement::WillBlock
+                    Announcement::WillBlock
                 }
             }
         }
@@ -157,16 +157,16 @@ impl RollWatch {
 
     /// Describes the update in one line, for the banner and for notifications.
     pub fn headline(&self, now: Stamp) -> Option<String> {
-        let update = &self.rolling_update;
+        let update = &self.update;
         let mut subject = "rolling update".to_owned();
         if let Some(driver) = &update.driver {
             subject.push_str(&format!(" by {driver}"));
         }
         match update.stage {
-            RollStage::Idle => None,
-            RollStage::Ended { .. } => Some(format!("{subject} ended: {}", update.describe_outcome())),
-            RollStage::Rolling { .. } => {
-                if let RollPace::Stuck(stall) = update.pace(now) {
+            UpdateStage::Idle => None,
+            UpdateStage::Ended { .. } => Some(format!("{subject} ended: {}", update.describe_outcome())),
+            UpdateStage::Rolling { .. } => {
+                if let UpdatePace::Stuck(stall) = update.pace(now) {
                     return Some(format!("rolling update {}", stall.describe(now)));
                 }
                 if update.aim != UpdateTarget::Unknown {

@@ -67,8 +67,8 @@ fn of_step(model: &Model, run: &RunView, node: &NodeName) -> Option<Service> {
 }
 
 fn of_other_tool(model: &Model, node: &NodeName) -> Option<Service> {
-    let update = &model.watch.rolling_update;
-    let track = update.track(node).filter(|track| update.is_roll() && !track.was_ill)?;
+    let update = &model.watch.update;
+    let track = update.track(node).filter(|track| update.is_recognized() && !track.was_ill)?;
     // The API server shows a node that has gone down as Ready for most of a minute.
     let may_be_down = match track.phase {
         NodePhase::Cordoned | NodePhase::Draining => {

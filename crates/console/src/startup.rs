@@ -123,7 +123,7 @@ pub fn selected_node(model: &Model) -> Option<&NodeName> {
             .node
             .as_ref(),
         Pane::Run => crate::service::with_node_runs(model.open_run()?).find_map(RunView::single_node),
-        Pane::Budgets | Pane::Log | Pane::RollingUpdate => None,
+        Pane::Budgets | Pane::Log | Pane::WatchedUpdate => None,
     }
 }
 

@@ -20,7 +20,7 @@ pub fn window_title(model: &Model) -> String {
     let Some(run) = live.or_else(|| model.open_run()) else {
         return model
             .watch
-            .rolling_update
+            .update
             .headline(model.now)
             .map_or(suffix.clone(), |status| format!("{status} - {suffix}"));
     };

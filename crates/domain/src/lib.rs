@@ -51,7 +51,7 @@ pub use health::finding::Severity;
 pub use health::gate::{Gate, GateId, Verdict};
 pub use health::probe::{ProbeReading, ProbeSpec, ProbeTarget, ReportTrigger};
 pub use health::upgrade::Upgrade;
-pub use observe::watched_update::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate};
+pub use observe::watched_update::{NodeTracker, UpdateEnd, UpdatePace, UpdateStage, WatchedUpdate};
 pub use remedy::{Analysis, Remedy, Resolution, Waiting};
 pub use run::change::Change;
 pub use run::config::Policy;

@@ -42,7 +42,7 @@ pub use setup::reservations::{self, Reservations};
 pub use setup::runner_identity::RunnerIdentity;
 pub use setup::service::{self, CommandSpec, RebootMethod};
 pub use setup::settings::{self, Backends, Settings, Timing};
-pub use setup::{node_cache, platform, probe, rolling_updates};
+pub use setup::{node_cache, platform, probe, watched_updates};
 pub use step::upgrade::{UpgradePlan, check_version_skew, fetch_available_upgrades, plan_upgrade};
 pub use step::{health, needed, resolve};
 pub use store::checkpoint::Checkpoint;

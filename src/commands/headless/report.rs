@@ -5,7 +5,7 @@ use crate::domain::base::time::format_duration;
 use crate::domain::observe::block_log::BlockTotal;
 use crate::domain::{Failure, RunId};
 use crate::engine::report::{self, Detail, Summary};
-use crate::engine::{Record, journal, rolling_updates};
+use crate::engine::{Record, journal, watched_updates};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -60,7 +60,7 @@ pub fn rank_pdbs(state_dir: &Path, format: Format) -> Result<Exit, Failure> {
     let history = journal::History::open(state_dir);
     let records = history.all().filter_map(journal::Entry::skim);
     let logs: Vec<_> = records.map(|record| (record.header.context, record.checkpoint.blocks)).collect();
-    let updates = rolling_updates::list(state_dir);
+    let updates = watched_updates::list(state_dir);
     let of_runs = logs.iter().map(|(context, _)| context);
     let contexts: BTreeSet<&String> = of_runs.chain(updates.iter().map(|(context, _)| context)).collect();
     let mut rows = Vec::new();

@@ -70,7 +70,7 @@ impl ResolveArgs {
 
 /// Diagnoses `budget` for the nodes that the rolling update in progress has not reached.
 async fn analyze_ahead(backends: &Backends, budget: &BudgetKey) -> Result<Analysis, Failure> {
-    let update = Box::pin(crate::engine::rolling_updates::observe_once(backends)).await?;
+    let update = Box::pin(crate::engine::watched_updates::observe_once(backends)).await?;
     let pending = update.nodes_ahead_of(budget);
     if pending.is_empty() {
         let message = format!("PDB {budget} is not expected to block a rolling update");

@@ -252,8 +252,8 @@ where
         let is_observation = matches!(msg, Msg::Observed(..));
         let frame_interval = if is_observation { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
         // Timestamp node changes when they are observed rather than at the last tick.
-        let tick = (is_node_update && self.model.watch.rolling_update.last_observed().is_some())
-            .then(|| Msg::Tick(now()));
+        let tick =
+            (is_node_update && self.model.watch.update.last_observed().is_some()).then(|| Msg::Tick(now()));
         let mut next = tick;
         let mut shell_node = None;
         let mut msg = Some(msg);

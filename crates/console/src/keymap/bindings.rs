@@ -47,13 +47,13 @@ const fn bind(
     Binding { keys, command, scope, label, help }
 }
 
-const ROWS: KeyScope = KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::RollingUpdate]);
+const ROWS: KeyScope = KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::WatchedUpdate]);
 const LISTS: KeyScope =
-    KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log, Pane::RollingUpdate]);
+    KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log, Pane::WatchedUpdate]);
 const NODES: KeyScope = KeyScope::In(&[Pane::Nodes]);
-const ROLLING_UPDATE: KeyScope = KeyScope::In(&[Pane::RollingUpdate]);
+const ROLLING_UPDATE: KeyScope = KeyScope::In(&[Pane::WatchedUpdate]);
 const LOG_AND_RUN: KeyScope = KeyScope::In(&[Pane::Log, Pane::Run]);
-const RUNS: KeyScope = KeyScope::In(&[Pane::Run, Pane::RollingUpdate]);
+const RUNS: KeyScope = KeyScope::In(&[Pane::Run, Pane::WatchedUpdate]);
 
 const K9S: &[Binding] = &[
     bind(&[Key::char('c')], C::Run(Kind::Cordon), NODES, "", "cordon (k9s alias)"),
@@ -194,7 +194,7 @@ const COMMON: &[Binding] = &[
     bind(&[Key::char('3')], C::Focus(Pane::Budgets), Everywhere, "", "PodDisruptionBudgets"),
     bind(&[Key::char('4')], C::Focus(Pane::Log), Everywhere, "", "log"),
     bind(&[Key::char('5')], C::Focus(Pane::Run), Everywhere, "", "steps of the current or last run"),
-    bind(&[Key::char('6')], C::Focus(Pane::RollingUpdate), Everywhere, "", "rolling update, by any tool"),
+    bind(&[Key::char('6')], C::Focus(Pane::WatchedUpdate), Everywhere, "", "rolling update, by any tool"),
     bind(&[Key::char('l')], C::Lock, Everywhere, "", "show the maintenance lock; adopt or clear a stale one"),
     bind(&[Key::char('!')], C::Problem, Everywhere, "", "list the cluster's problems, causes first"),
     bind(&[Key::char('z')], C::Zoom, Everywhere, "", "toggle pane zoom"),

@@ -140,8 +140,8 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         {
             Some("no unhealthy node or blocking pod".to_owned())
         }
-        C::Report if model.focus == Pane::RollingUpdate => {
-            (!model.watch.rolling_update.is_roll()).then(|| "no rolling update".to_owned())
+        C::Report if model.focus == Pane::WatchedUpdate => {
+            (!model.watch.update.is_recognized()).then(|| "no rolling update".to_owned())
         }
         C::Report if model.open_run().is_none() => Some("no run is open".to_owned()),
         C::Focus(Pane::Run)

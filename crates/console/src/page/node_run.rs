@@ -8,7 +8,7 @@ use pitstop_domain::{NodeName, NodeTracker};
 
 /// Returns the lines of the page, or `None` if the rolling update does not track the node.
 pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
-    let rolling_update = &model.watch.rolling_update;
+    let rolling_update = &model.watch.update;
     let track = rolling_update.track(name)?;
     let now = model.now;
     let tone = match track.phase {

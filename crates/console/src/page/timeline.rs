@@ -5,8 +5,8 @@ use pitstop_domain::observe::watched_update::TimelineEvent;
 
 /// Returns the timeline's events, newest first.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {
-    let timeline = &model.watch.rolling_update.timeline;
-    let lines = model.watch.rolling_update.visible_timeline().rev().map(|line| {
+    let timeline = &model.watch.update.timeline;
+    let lines = model.watch.update.visible_timeline().rev().map(|line| {
         let tone = match line.event {
             TimelineEvent::Failed => FactTone::Bad,
             TimelineEvent::Blocked

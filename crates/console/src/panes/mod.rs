@@ -45,7 +45,7 @@ pub fn summarize(model: &Model, pane: Pane) -> Option<PaneSummary<'_>> {
         Pane::Nodes => Some(nodes::summarize(model)),
         Pane::Etcd => Some(etcd::summarize(model)),
         Pane::Budgets => Some(budgets::summarize(model)),
-        Pane::Log | Pane::Run | Pane::RollingUpdate => None,
+        Pane::Log | Pane::Run | Pane::WatchedUpdate => None,
     }
 }
 
@@ -55,7 +55,7 @@ pub fn sort_columns(model: &Model) -> Vec<&'static str> {
         Pane::Nodes => sortable_names(node_columns(model)),
         Pane::Etcd => sortable_names(MEMBERS),
         Pane::Budgets => sortable_names(BUDGETS),
-        Pane::RollingUpdate => sortable_names(TRACKS),
+        Pane::WatchedUpdate => sortable_names(TRACKS),
         Pane::Log | Pane::Run => Vec::new(),
     }
 }
@@ -108,8 +108,8 @@ pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
 /// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
 /// maintenance.
 pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
-    let roll = &model.watch.rolling_update;
-    let rows: Vec<&NodeTracker> = if roll.is_roll() {
+    let roll = &model.watch.update;
+    let rows: Vec<&NodeTracker> = if roll.is_recognized() {
         roll.sorted_nodes().chain(roll.surge_nodes()).collect()
     } else {
         roll.touched_nodes().collect()
@@ -142,7 +142,7 @@ pub fn selected_index(model: &Model, pane: Pane) -> Option<usize> {
             let keys = line_keys(model);
             keys.len().checked_sub(1).map(|last| keys.partition_point(|key| *key < number).min(last))
         }
-        Pane::RollingUpdate => lists.rolling_update.position(&track_keys(model)),
+        Pane::WatchedUpdate => lists.rolling_update.position(&track_keys(model)),
         Pane::Run => {
             let run = model.open_run()?;
             lists.run.selected.or_else(|| run.current()).or(run.steps.len().checked_sub(1))
@@ -196,8 +196,6 @@ pub fn contains_term(model: &Model, pane: Pane, term: &str) -> bool {
             model.log.iter().any(|(_, line)| log::searchable_text(line).to_lowercase().contains(term))
         }
         Pane::Run => false,
-        Pane::RollingUpdate => {
-            any_row_contains(model, TRACKS, model.watch.rolling_update.counted_nodes(), term)
-        }
+        Pane::WatchedUpdate => any_row_contains(model, TRACKS, model.watch.update.counted_nodes(), term),
     }
 }

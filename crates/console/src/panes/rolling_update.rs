@@ -34,11 +34,11 @@ pub const COLUMNS: &[TrackColumn] = &[
         let tone = match track.phase {
             NodePhase::Failed => Tone::Bad,
             phase if phase.is_unfinished() && track.load.block.is_some() => Tone::Bad,
-            _ if model.watch.rolling_update.expected_block_at(&track.name).is_some() => Tone::Warn,
+            _ if model.watch.update.expected_block_at(&track.name).is_some() => Tone::Warn,
             NodePhase::Waiting | NodePhase::Done => Tone::Muted,
             _ => Tone::Text,
         };
-        text_cell(tone, model.watch.rolling_update.status_detail(track, model.now))
+        text_cell(tone, model.watch.update.status_detail(track, model.now))
     })
     .filter_by(&["roles", "role"], |_, track| vec![track.role.label().to_owned()])
     .sort_by(|_, track| (track.role as i64, String::new())),

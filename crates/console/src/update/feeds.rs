@@ -3,7 +3,7 @@
 use super::{background_runs, detached, rolling_updates};
 use crate::model::{ClusterData, Lists};
 use crate::phase::{planned_outage, source_state};
-use crate::rolling_update::RollWatch;
+use crate::rolling_update::UpdateWatch;
 use crate::{Effect, Model, Pane, UnfinishedRun};
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::{
@@ -22,7 +22,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     if context != model.setup.policy.context {
         let unfinished = std::mem::take(&mut model.known.unfinished);
         model.known = ClusterData { unfinished, ..ClusterData::default() };
-        model.watch = RollWatch::default();
+        model.watch = UpdateWatch::default();
         reset_for_new_context(model);
     }
     model.known.generation = generation;
@@ -37,11 +37,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     model.setup.policy.context.clone_from(&context);
     background_runs::reattach(model);
     sort_unfinished(model);
-    if model.watch.rolling_update.last_observed().is_none() {
-        vec![Effect::LoadUpdate(context)]
-    } else {
-        Vec::new()
-    }
+    if model.watch.update.last_observed().is_none() { vec![Effect::LoadUpdate(context)] } else { Vec::new() }
 }
 
 /// Clears the state that belongs to the previous cluster. Its active runs continue in the background, and finished ones
@@ -56,7 +52,7 @@ fn reset_for_new_context(model: &mut Model) {
     model.dialogs.clear();
     model.lists = Lists { rolling_update: model.lists.rolling_update.clone(), ..Lists::default() };
     model.lists.rolling_update.selected = None;
-    if matches!(model.focus, Pane::Run | Pane::RollingUpdate) {
+    if matches!(model.focus, Pane::Run | Pane::WatchedUpdate) {
         model.focus = Pane::Nodes;
     }
 }

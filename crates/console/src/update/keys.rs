@@ -236,7 +236,7 @@ pub(super) fn focus(model: &mut Model, pane: Pane) {
     if pane == Pane::Run && model.open_run().is_none() {
         model.open = default_run(model);
     }
-    if pane == Pane::RollingUpdate {
+    if pane == Pane::WatchedUpdate {
         model.watch.shows_banner = false;
     }
     if pane != Pane::Run || model.open.is_some() {
@@ -262,7 +262,7 @@ fn open_unfinished(model: &mut Model) {
 fn cycle_focus(model: &mut Model, offset: isize) {
     let is_available = |pane: &Pane| match pane {
         Pane::Run => model.open_run().is_some(),
-        Pane::RollingUpdate => model.watch.rolling_update.began().is_some(),
+        Pane::WatchedUpdate => model.watch.update.began().is_some(),
         _ => true,
     };
     let panes: Vec<Pane> = Pane::ALL.into_iter().filter(is_available).collect();
@@ -285,7 +285,7 @@ fn go_back(model: &mut Model) {
         model.lists.nodes.marked.clear();
     } else if model.lists_steps() {
         model.lists.run.selected = None;
-    } else if pane == Pane::RollingUpdate && model.lists_tracks() {
+    } else if pane == Pane::WatchedUpdate && model.lists_tracks() {
         model.lists.rolling_update = crate::list::ListState::default();
     } else if model.shows_unfinished_banner || model.watch.shows_banner || is_run_over {
         (model.shows_unfinished_banner, model.watch.shows_banner) = (false, false);
@@ -330,13 +330,13 @@ fn open_page(model: &mut Model) {
             index.or(keys.len().checked_sub(1)).and_then(|index| keys.get(index).copied()).map(Subject::Line)
         }
         Pane::Run => index.and_then(|index| Some(Subject::Step(model.open?, index))),
-        Pane::RollingUpdate => {
+        Pane::WatchedUpdate => {
             index.and_then(|index| panes::track_keys(model).into_iter().nth(index)).map(Subject::NodeRun)
         }
     };
     let is_filtered = lists::filter_mut(model, model.focus).is_some_and(|filter| !filter.is_empty());
     let source = match model.focus {
-        Pane::Nodes | Pane::Budgets | Pane::RollingUpdate => Some(Source::Api),
+        Pane::Nodes | Pane::Budgets | Pane::WatchedUpdate => Some(Source::Api),
         Pane::Etcd => Some(Source::Etcd),
         Pane::Log | Pane::Run => None,
     };

@@ -105,7 +105,7 @@ pub(super) fn select(model: &mut Model, pane: Pane, index: usize) {
             let keys = panes::budget_keys(model);
             model.lists.budgets.select(&keys, index);
         }
-        Pane::RollingUpdate => {
+        Pane::WatchedUpdate => {
             let keys = panes::track_keys(model);
             model.lists.rolling_update.select(&keys, index);
         }
@@ -167,7 +167,7 @@ pub(super) fn ensure_selection(model: &mut Model, pane: Pane) {
             let keys = panes::budget_keys(model);
             model.lists.budgets.ensure_selection(&keys);
         }
-        Pane::RollingUpdate | Pane::Log | Pane::Run => {}
+        Pane::WatchedUpdate | Pane::Log | Pane::Run => {}
     }
 }
 
@@ -199,7 +199,7 @@ pub(super) fn copy_selection(model: &mut Model) -> Vec<Effect> {
         Pane::Budgets => {
             selected_key(&panes::budget_keys(model), &model.lists.budgets).map(|key| key.to_string())
         }
-        Pane::RollingUpdate => {
+        Pane::WatchedUpdate => {
             selected_key(&panes::track_keys(model), &model.lists.rolling_update).map(|name| name.0.into())
         }
         Pane::Log => {
@@ -223,7 +223,7 @@ pub(super) fn copy_selection(model: &mut Model) -> Vec<Effect> {
 /// Copies the open run's report to the clipboard.
 pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     let run = match model.focus {
-        Pane::RollingUpdate => model.watch.rolling_update.id(),
+        Pane::WatchedUpdate => model.watch.update.id(),
         _ => model.open_run().map(|run| run.id.clone()),
     };
     let Some(run) = run else { return Vec::new() };

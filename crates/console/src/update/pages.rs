@@ -45,7 +45,7 @@ pub(super) fn selected_object(model: &Model) -> Option<ObjectRef> {
             return Some(ObjectRef::Budget(panes::visible_budgets(model).get(index)?.key.clone()));
         }
         Pane::Nodes => &panes::visible_nodes(model).get(index)?.name,
-        Pane::RollingUpdate => &panes::visible_tracks(model).get(index)?.name,
+        Pane::WatchedUpdate => &panes::visible_tracks(model).get(index)?.name,
         Pane::Etcd => panes::visible_members(model).get(index)?.node.as_ref()?,
         Pane::Log => panes::visible_log(model).get(index)?.1.node.as_ref()?,
         Pane::Run => {

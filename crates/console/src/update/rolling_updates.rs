@@ -1,19 +1,19 @@
 //! Re-evaluates the rolling update when the cluster changes, and announces, logs and persists it.
 
 use super::feeds::push_log;
-use crate::rolling_update::RollAnnouncement;
+use crate::rolling_update::Announcement;
 use crate::{Effect, Model, Pane};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::observe::watched_update::TimelineEvent;
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
-    Actor, Failure, Level, Notice, Observation, RollEnd, RollStage, RollingUpdate, TableKind,
+    Actor, Failure, Level, Notice, Observation, TableKind, UpdateEnd, UpdateStage, WatchedUpdate,
 };
 
 /// Evaluates the deferred changes if applying the observation would erase one of them.
 pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Vec<Effect> {
-    let is_needed = model.watch.rolling_update.would_miss_change(&model.known.cluster, observation);
+    let is_needed = model.watch.update.would_miss_change(&model.known.cluster, observation);
     if is_needed { refresh(model) } else { Vec::new() }
 }
 
@@ -21,11 +21,11 @@ pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Ve
 /// and so do pod and PDB changes unless a node is being updated.
 pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) -> bool {
     match observation {
-        _ if model.watch.rolling_update.can_defer(&model.known.cluster, observation) => false,
+        _ if model.watch.update.can_defer(&model.known.cluster, observation) => false,
         Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
         Observation::Pods(_) | Observation::Budgets(_) => {
-            let rolling_update = &model.watch.rolling_update;
-            rolling_update.stage != RollStage::Idle && !rolling_update.active_nodes().is_empty()
+            let rolling_update = &model.watch.update;
+            rolling_update.stage != UpdateStage::Idle && !rolling_update.active_nodes().is_empty()
         }
         _ => false,
     }
@@ -36,7 +36,7 @@ pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) 
 pub(super) fn needs_refresh_on_tick(model: &Model, observation: &Observation) -> bool {
     match observation {
         Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
-        Observation::Pods(_) | Observation::Budgets(_) => model.watch.rolling_update.stage != RollStage::Idle,
+        Observation::Pods(_) | Observation::Budgets(_) => model.watch.update.stage != UpdateStage::Idle,
         _ => false,
     }
 }
@@ -67,11 +67,11 @@ pub(super) fn handle_actors(model: &mut Model, actors: Vec<Actor>, failure: Opti
 }
 
 /// Handles a rolling update saved by an earlier process. It is only adopted if it matches the current nodes.
-pub(super) fn handle_loaded(model: &mut Model, context: &str, saved: Box<RollingUpdate>) -> Vec<Effect> {
+pub(super) fn handle_loaded(model: &mut Model, context: &str, saved: Box<WatchedUpdate>) -> Vec<Effect> {
     if context != model.setup.policy.context {
         return Vec::new();
     }
-    let is_newer = model.watch.rolling_update.began().is_none_or(|began| saved.began() < Some(began));
+    let is_newer = model.watch.update.began().is_none_or(|began| saved.began() < Some(began));
     if is_newer {
         model.watch.to_restore = Some(saved);
     }
@@ -80,12 +80,11 @@ pub(super) fn handle_loaded(model: &mut Model, context: &str, saved: Box<Rolling
 
 /// Logs the new timeline entries that the log does not already cover.
 fn log_timeline(model: &mut Model) {
-    if !model.watch.rolling_update.is_roll() {
+    if !model.watch.update.is_recognized() {
         return;
     }
-    let end = model.watch.rolling_update.timeline.next_index();
-    let lines: Vec<_> =
-        model.watch.rolling_update.timeline.since(model.watch.logged_entries).cloned().collect();
+    let end = model.watch.update.timeline.next_index();
+    let lines: Vec<_> = model.watch.update.timeline.since(model.watch.logged_entries).cloned().collect();
     model.watch.logged_entries = end;
     for line in lines {
         let level = match line.event {
@@ -118,21 +117,21 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     if due == before {
         return Vec::new();
     }
-    let has_resumed = matches!(before, RollAnnouncement::Stuck | RollAnnouncement::WillBlock)
-        && due == RollAnnouncement::Found;
+    let has_resumed =
+        matches!(before, Announcement::Stuck | Announcement::WillBlock) && due == Announcement::Found;
     // Do not announce a rolling update that ended before this process started.
-    let ended_before_start = before == RollAnnouncement::Nothing && due == RollAnnouncement::Ended;
+    let ended_before_start = before == Announcement::Nothing && due == Announcement::Ended;
     // If this console ran the roll, the run reports its own end.
-    let is_own = due == RollAnnouncement::Ended && model.runs.iter().any(|run| run.roll.is_some());
-    let is_noteworthy = due != RollAnnouncement::Nothing && !has_resumed && !ended_before_start && !is_own;
+    let is_own = due == Announcement::Ended && model.runs.iter().any(|run| run.roll.is_some());
+    let is_noteworthy = due != Announcement::Nothing && !has_resumed && !ended_before_start && !is_own;
     model.watch.shows_banner =
-        due == RollAnnouncement::Stuck || is_noteworthy && model.focus != Pane::RollingUpdate;
-    let cause = match (due, model.watch.rolling_update.stage) {
-        (RollAnnouncement::Stuck, _) => Cause::NeedsYou,
-        (RollAnnouncement::Ended, RollStage::Ended { how: RollEnd::Complete, .. }) if !ended_before_start => {
+        due == Announcement::Stuck || is_noteworthy && model.focus != Pane::WatchedUpdate;
+    let cause = match (due, model.watch.update.stage) {
+        (Announcement::Stuck, _) => Cause::NeedsYou,
+        (Announcement::Ended, UpdateStage::Ended { how: UpdateEnd::Complete, .. }) if !ended_before_start => {
             Cause::Ended
         }
-        (RollAnnouncement::Ended, _) if !ended_before_start => Cause::Failed,
+        (Announcement::Ended, _) if !ended_before_start => Cause::Failed,
         _ => return Vec::new(),
     };
     // An active run of this console sends its own notifications.
@@ -155,7 +154,7 @@ pub(super) fn save_if_due(model: &mut Model) -> Vec<Effect> {
 
 /// Keeps the inspection of the next nodes' pods current while an update lasts.
 pub(super) fn inspect_if_due(model: &mut Model) -> Option<Effect> {
-    let update = &mut model.watch.rolling_update;
+    let update = &mut model.watch.update;
     if !update.is_rolling() {
         model.known.cluster.inspection = pitstop_domain::Shared::default();
     }

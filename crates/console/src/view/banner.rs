@@ -15,7 +15,7 @@ use crate::stalled::StalledDrain;
 use crate::{Command, Model, Pane, history, keymap};
 use pitstop_domain::base::time::{format_age, format_timer};
 use pitstop_domain::run::progress::phase::describe_activity;
-use pitstop_domain::{Outcome, RollEnd, RollPace, RollStage, RunState, RunView, StepState, StepView};
+use pitstop_domain::{Outcome, RunState, RunView, StepState, StepView, UpdateEnd, UpdatePace, UpdateStage};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -147,12 +147,12 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
     if featured_run(model).is_some_and(|run| !run.keeps_surge() || is_urgent(model, run)) {
         return None;
     }
-    let (roll, is_open) = (&model.watch.rolling_update, model.focus == Pane::RollingUpdate);
+    let (roll, is_open) = (&model.watch.update, model.focus == Pane::WatchedUpdate);
     let message = model.watch.banner(model.now).filter(|_| !is_open);
-    let hints = [(Command::Focus(Pane::RollingUpdate), "open"), (Command::Back, "hide")];
+    let hints = [(Command::Focus(Pane::WatchedUpdate), "open"), (Command::Back, "hide")];
     if (is_open || message.is_some())
         && !roll.has_only_cordons()
-        && let RollPace::Stuck(stall) = roll.pace(model.now)
+        && let UpdatePace::Stuck(stall) = roll.pace(model.now)
     {
         let detail = if is_open {
             format!(" for {}", format_age(model.now.since(stall.since)))
@@ -171,11 +171,11 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
     let tone = match roll.stage {
-        RollStage::Ended { how: RollEnd::Complete, at, .. } if model.now.since(at) > SUCCESS_DURATION => {
+        UpdateStage::Ended { how: UpdateEnd::Complete, at, .. } if model.now.since(at) > SUCCESS_DURATION => {
             return None;
         }
-        RollStage::Ended { how: RollEnd::Complete, .. } => Tone::Good,
-        RollStage::Ended { .. } => Tone::Warn,
+        UpdateStage::Ended { how: UpdateEnd::Complete, .. } => Tone::Good,
+        UpdateStage::Ended { .. } => Tone::Warn,
         _ => Tone::Busy,
     };
     Some(Banner::new(tone, message?, key_hints(model, &hints)))

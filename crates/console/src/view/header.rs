@@ -9,7 +9,7 @@ use crate::{Model, Pane};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_timer;
 use pitstop_domain::run::notice::headline;
-use pitstop_domain::{OpId, RollPace, RunState, RunView, Source};
+use pitstop_domain::{OpId, RunState, RunView, Source, UpdatePace};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -189,12 +189,12 @@ fn ssh_prompt_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
 
 /// Renders the progress of a rolling update, such as `rolling 4/12, ends about 14:32`.
 fn rolling_update_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
-    let roll = &model.watch.rolling_update;
+    let roll = &model.watch.update;
     let is_own = model.open_run().is_some_and(|run| run.roll.is_some());
     let is_shown =
-        is_own || model.focus == Pane::RollingUpdate || banner::rolling_update_banner(style, model).is_some();
+        is_own || model.focus == Pane::WatchedUpdate || banner::rolling_update_banner(style, model).is_some();
     let text = roll.headline(model.now).filter(|_| !is_shown)?;
-    if matches!(roll.pace(model.now), RollPace::Stuck(_)) && !roll.is_tentative() {
+    if matches!(roll.pace(model.now), UpdatePace::Stuck(_)) && !roll.is_tentative() {
         let (done, total) = roll.progress();
         return Some(style.line(Tone::Warn, format!("roll stuck {done}/{total}")));
     }

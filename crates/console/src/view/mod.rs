@@ -119,7 +119,7 @@ fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &R
             Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area),
             Pane::Log => log::draw(style, model, buf, *area),
             Pane::Run => run::draw(style, model, buf, *area),
-            Pane::RollingUpdate => rolling_update::draw(style, model, buf, *area),
+            Pane::WatchedUpdate => rolling_update::draw(style, model, buf, *area),
         }
     }
     footer::draw(style, model, buf, regions.footer);
@@ -132,7 +132,7 @@ fn draw_tabs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         let is_focused = model.focus == pane;
         let is_available = match pane {
             Pane::Run => model.open.is_some(),
-            Pane::RollingUpdate => is_focused || model.watch.rolling_update.is_roll(),
+            Pane::WatchedUpdate => is_focused || model.watch.update.is_recognized(),
             _ => true,
         };
         if !is_available {

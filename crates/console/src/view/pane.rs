@@ -28,7 +28,7 @@ fn name(pane: Pane) -> &'static str {
         Pane::Budgets => "PDBs",
         Pane::Log => "Log",
         Pane::Run => "Run",
-        Pane::RollingUpdate => "Rolling update",
+        Pane::WatchedUpdate => "Rolling update",
     }
 }
 

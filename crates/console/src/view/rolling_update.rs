@@ -13,7 +13,7 @@ use crate::{Model, Pane};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::cluster::feed::SourceState;
 use pitstop_domain::observe::watched_update::{NodePhase, TimelineEntry, TimelineEvent};
-use pitstop_domain::{NodeTracker, RollEnd, RollPace, RollStage, Source, Stamp, TableKind};
+use pitstop_domain::{NodeTracker, Source, Stamp, TableKind, UpdateEnd, UpdatePace, UpdateStage};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -27,21 +27,22 @@ const MIN_CHART_PANE_HEIGHT: u16 = 12;
 /// Draws the rolling update pane.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
     let body = pane::draw_title(style, model, buf, area, title(style, model));
-    let rolling_update = &model.watch.rolling_update;
+    let rolling_update = &model.watch.update;
     if !model.known.cluster.was_listed(TableKind::Nodes) {
         let (tone, reason) = source::unavailable_message(model, Source::Api)
             .unwrap_or_else(|| (Tone::Unknown, "nodes not loaded yet".to_owned()));
         pane::draw_empty(style, buf, body, tone, &reason);
         return;
     }
-    if rolling_update.stage == RollStage::Idle {
+    if rolling_update.stage == UpdateStage::Idle {
         let (first, below) = split_top(body, 2);
         pane::draw_empty(style, buf, first, Tone::Text, &rolling_update.describe_idle());
         let text = "Rolling updates appear here, whichever user or tool starts them.";
         pane::draw_empty(style, buf, below, Tone::Muted, text);
         return;
     }
-    let has_chart = rolling_update.is_roll() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
+    let has_chart =
+        rolling_update.is_recognized() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
     let facts = summary(style, model, has_chart, body.height >= 14, inset(body, 1).width.into());
     let (top, below) = split_top(body, saturating_u16(facts.len()) + u16::from(body.height >= 24));
     style.draw_lines(buf, inset(top, 1), facts);
@@ -50,7 +51,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         pane::draw_hint(style, buf, area, "j table   t events");
     } else {
         draw_table(style, model, buf, below);
-        if rolling_update.is_roll() && model.lists.rolling_update.selected.is_some() {
+        if rolling_update.is_recognized() && model.lists.rolling_update.selected.is_some() {
             pane::draw_hint(style, buf, area, "Enter details   Esc chart");
         }
     }
@@ -61,7 +62,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
 
 /// Draws the chart, and the latest events in any rows that it does not need.
 fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
-    let update = &model.watch.rolling_update;
+    let update = &model.watch.update;
     let nodes = update.chart(model.now);
     let (top, timeline) = split_top(area, saturating_u16(nodes.len() + chart::OVERHEAD));
     chart::draw(style, buf, inset(top, 1), &nodes, update.is_rolling().then_some(model.now));
@@ -77,32 +78,32 @@ fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, below: Rect) 
     if tracks.is_empty() {
         pane::draw_empty(style, buf, nodes, Tone::Muted, listing::NO_MATCH);
     } else {
-        listing::TablePane::new(model, Pane::RollingUpdate, TRACKS, &tracks)
+        listing::TablePane::new(model, Pane::WatchedUpdate, TRACKS, &tracks)
             .draw_rows(style, model, buf, nodes, true);
     }
     draw_timeline(style, model, buf, timeline);
 }
 
 fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
-    let rolling_update = &model.watch.rolling_update;
+    let rolling_update = &model.watch.update;
     let mut after = Vec::new();
     if let Some(stale_label) = source::stale_label(model, Source::Api) {
         after.push(style.span(Tone::Unknown, format!("{} {stale_label}", style.glyphs.unknown)));
     }
     let (done, total) = rolling_update.progress();
     match rolling_update.stage {
-        RollStage::Idle => {}
-        RollStage::Rolling { .. } if !rolling_update.is_roll() => {
+        UpdateStage::Idle => {}
+        UpdateStage::Rolling { .. } if !rolling_update.is_recognized() => {
             after.push(style.span(Tone::Text, "individual nodes only"));
         }
-        RollStage::Rolling { .. } => after.push(style.span(Tone::Busy, format!("{done} of {total}"))),
-        RollStage::Ended { how: RollEnd::Complete, .. } => after.push(style.span(Tone::Good, "complete")),
-        RollStage::Ended { how: RollEnd::Failed, .. } => {
+        UpdateStage::Rolling { .. } => after.push(style.span(Tone::Busy, format!("{done} of {total}"))),
+        UpdateStage::Ended { how: UpdateEnd::Complete, .. } => after.push(style.span(Tone::Good, "complete")),
+        UpdateStage::Ended { how: UpdateEnd::Failed, .. } => {
             after.push(style.span(Tone::Bad, "ended with failures"));
         }
-        RollStage::Ended { how: RollEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
+        UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
     }
-    if rolling_update.is_roll() {
+    if rolling_update.is_recognized() {
         after.push(style.span(Tone::Text, rolling_update.aim.describe()));
         after.extend(
             rolling_update.driver.iter().map(|driver| style.span(Tone::Text, format!("by {driver}"))),
@@ -127,13 +128,13 @@ fn summary<'a>(
     with_pods: bool,
     max_width: usize,
 ) -> Vec<Line<'a>> {
-    let rolling_update = &model.watch.rolling_update;
+    let rolling_update = &model.watch.update;
     let now = model.now;
     let label = |name: &str| style.span(Tone::Muted, format!("{name:<LABEL_WIDTH$}"));
     // A tool that only services single nodes has no overall progress to show.
-    if !rolling_update.is_roll() {
+    if !rolling_update.is_recognized() {
         let mut lines = vec![Line::from(vec![label("now"), style.span(Tone::Text, current_activity(model))])];
-        if let RollPace::Stuck(stall) = rolling_update.pace(now)
+        if let UpdatePace::Stuck(stall) = rolling_update.pace(now)
             && !rolling_update.has_only_cordons()
         {
             lines.push(Line::from(vec![label("stuck"), style.span(Tone::Bad, stall_summary(model, &stall))]));
@@ -159,15 +160,15 @@ fn summary<'a>(
         push_line("now", Tone::Text, current_activity(model));
     }
     match rolling_update.pace(now) {
-        RollPace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
-        RollPace::Quiet(words) => push_line("stuck", Tone::Unknown, format!("unknown: {words}")),
-        RollPace::Moving if rolling_update.expected_blocks().is_empty() => {
+        UpdatePace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
+        UpdatePace::Quiet(words) => push_line("stuck", Tone::Unknown, format!("unknown: {words}")),
+        UpdatePace::Moving if rolling_update.expected_blocks().is_empty() => {
             push_line("stuck", Tone::Muted, "no".to_owned());
         }
-        RollPace::Blind(since) => {
+        UpdatePace::Blind(since) => {
             push_line("stuck", Tone::Unknown, format!("unknown: {}", unobserved_reason(model, since)));
         }
-        RollPace::Moving | RollPace::Idle => {}
+        UpdatePace::Moving | UpdatePace::Idle => {}
     }
     if let [block, others @ ..] = rolling_update.expected_blocks() {
         let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
@@ -205,14 +206,14 @@ fn unobserved_reason(model: &Model, since: Stamp) -> String {
 }
 
 fn stall_summary(model: &Model, stall: &pitstop_domain::observe::watched_update::Stall) -> String {
-    let more = model.watch.rolling_update.stalls(model.now).len().saturating_sub(1);
+    let more = model.watch.update.stalls(model.now).len().saturating_sub(1);
     let more = if more > 0 { format!(" (+{more} more)") } else { String::new() };
     format!("{}{more}", stall.why)
 }
 
 /// Lists the nodes in progress, such as `worker-7 draining 3/5 2m10s`.
 fn current_activity(model: &Model) -> String {
-    let rolling_update = &model.watch.rolling_update;
+    let rolling_update = &model.watch.update;
     let busy = rolling_update.active_nodes();
     if busy.is_empty() {
         return "no node is being updated".to_owned();
@@ -231,13 +232,8 @@ fn current_activity(model: &Model) -> String {
 
 /// Lists the waiting nodes by role and name, because their actual order is unknown.
 fn upcoming_nodes(model: &Model) -> String {
-    let waiting: Vec<&NodeTracker> = model
-        .watch
-        .rolling_update
-        .in_phase(NodePhase::Waiting)
-        .into_iter()
-        .filter(|track| !track.was_ill)
-        .collect();
+    let waiting: Vec<&NodeTracker> =
+        model.watch.update.in_phase(NodePhase::Waiting).into_iter().filter(|track| !track.was_ill).collect();
     if waiting.is_empty() {
         return "none".to_owned();
     }
@@ -256,8 +252,8 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     if body.height == 0 {
         return;
     }
-    let timeline = &model.watch.rolling_update.timeline;
-    let began = model.watch.rolling_update.began().map(labels::time_of_day).unwrap_or_default();
+    let timeline = &model.watch.update.timeline;
+    let began = model.watch.update.began().map(labels::time_of_day).unwrap_or_default();
     let dropped = match timeline.dropped() {
         0 => String::new(),
         number => format!(", {number} older lines dropped"),
@@ -267,7 +263,7 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
         [style.span(Tone::Strong, " Events "), style.span(Tone::Muted, format!("since {began}{dropped} "))];
     style.draw_line(buf, head, Line::from_iter(title));
     let latest: Vec<&TimelineEntry> =
-        model.watch.rolling_update.visible_timeline().rev().take(usize::from(body.height)).collect();
+        model.watch.update.visible_timeline().rev().take(usize::from(body.height)).collect();
     for (row, line) in rows(body).zip(latest.into_iter().rev()) {
         style.draw_line(buf, row, timeline_line(style, line));
     }

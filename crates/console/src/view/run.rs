@@ -77,7 +77,7 @@ fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, r
     if run.roll.is_none() || available < chart::MIN_HEIGHT {
         return area;
     }
-    let nodes = run.chart(model.now, &model.watch.rolling_update);
+    let nodes = run.chart(model.now, &model.watch.update);
     let (rest, bottom) = split_bottom(area, available.min(saturating_u16(nodes.len() + chart::OVERHEAD)));
     chart::draw(style, buf, bottom, &nodes, run.ended.is_none().then_some(model.now));
     rest

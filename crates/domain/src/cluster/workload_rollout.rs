@@ -21,7 +21,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Tracks the rollouts in `kube-system`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rollouts {
+pub struct WorkloadRollouts {
     workloads: BTreeMap<String, WorkloadTemplates>,
     is_news: bool,
 }
@@ -37,7 +37,7 @@ struct WorkloadTemplates {
     steady: Option<Stamp>,
 }
 
-impl Rollouts {
+impl WorkloadRollouts {
     /// Notes whether `observation` affects pods in `kube-system`.
     pub fn observe(&mut self, observation: &Observation) {
         let Observation::Pods(deltas) = observation else { return };
@@ -143,7 +143,7 @@ mod tests {
     }
 
     /// Returns the messages reported for `pods` at `secs` seconds after the start.
-    fn poll_at(rollouts: &mut Rollouts, secs: i64, pods: &[PodRow]) -> Vec<String> {
+    fn poll_at(rollouts: &mut WorkloadRollouts, secs: i64, pods: &[PodRow]) -> Vec<String> {
         let pods = Observation::Pods(vec![Delta::Reset(pods.iter().cloned().map(Into::into).collect())]);
         rollouts.observe(&pods);
         let mut cluster = ClusterState::default();
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn reports_rollout_from_start_to_finish() {
-        let mut rollouts = Rollouts::default();
+        let mut rollouts = WorkloadRollouts::default();
         let old = [dns(1, "old", true), dns(2, "old", true)];
         assert_eq!(poll_at(&mut rollouts, 0, &old), [""; 0]);
         let begun = [dns(1, "old", true), dns(2, "old", true), dns(3, "new", false)];
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn reports_rollback_to_earlier_template() {
-        let mut rollouts = Rollouts::default();
+        let mut rollouts = WorkloadRollouts::default();
         poll_at(&mut rollouts, 0, &[dns(1, "old", true)]);
         poll_at(&mut rollouts, 1, &[dns(1, "old", true), dns(3, "new", false)]);
         assert_eq!(poll_at(&mut rollouts, 2, &[dns(1, "old", true)]), [""; 0]);

@@ -1,6 +1,6 @@
 //! The timeline chart of an update: a row per node and a bar per phase. The console draws it, and reports include it.
 
-use super::watched_update::{NodePhase, NodeTracker, RollingUpdate};
+use super::watched_update::{NodePhase, NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_age, format_duration};
@@ -112,7 +112,7 @@ impl ChartRow {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns the chart's rows: the nodes that the update has reached, in that order, and then the pending ones.
     pub fn chart(&self, now: Stamp) -> Vec<ChartRow> {
         let new_row = |track: &NodeTracker, state| {

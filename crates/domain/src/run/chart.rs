@@ -6,13 +6,13 @@ use super::roll::NodeRunView;
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
 use crate::observe::chart::{BarKind, ChartRow, RowState};
-use crate::observe::watched_update::RollingUpdate;
+use crate::observe::watched_update::WatchedUpdate;
 use std::time::Duration;
 
 impl RunView {
     /// Returns the chart's rows for a roll. The view keeps only the start and end of a finished node, so its phases come from
     /// the `observed` update.
-    pub fn chart(&self, now: Stamp, observed: &RollingUpdate) -> Vec<ChartRow> {
+    pub fn chart(&self, now: Stamp, observed: &WatchedUpdate) -> Vec<ChartRow> {
         let Some(roll) = &self.roll else { return Vec::new() };
         let now = self.ended.unwrap_or(now);
         let is_queued = |node: &NodeRunView| {
@@ -54,7 +54,7 @@ impl RunView {
         rows
     }
 
-    fn node_row(&self, node: &NodeRunView, now: Stamp, observed: &RollingUpdate) -> ChartRow {
+    fn node_row(&self, node: &NodeRunView, now: Stamp, observed: &WatchedUpdate) -> ChartRow {
         let state = match self.steps.get(node.step).map(|view| &view.state) {
             Some(StepState::Ended(Outcome::Done(_) | Outcome::Warned(_), _)) => RowState::Done,
             Some(StepState::Ended(Outcome::Failed(_), _)) => RowState::Failed,

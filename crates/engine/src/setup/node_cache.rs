@@ -3,8 +3,8 @@
 //! Each cluster has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
 //! contains no secrets. Certificates are read again from the configured files or from a host.
 
-use super::rolling_updates::write_atomically;
 use super::settings::Backends;
+use super::watched_updates::write_atomically;
 use pitstop_backend::clock::now;
 use pitstop_backend::dial::{joined, split_port};
 use pitstop_domain::base::time::format_duration;

@@ -3,14 +3,14 @@
 //! With `-o json`, each line is an object with `event` and `at` (milliseconds since the Unix epoch). The events are:
 //!
 //! - A timeline event, named as in `Event`, with `text` and, if it concerns one, `node`.
-//! - `status`: the fields of `RollingStatus`, whenever they change.
+//! - `status`: the fields of `WatchStatus`, whenever they change.
 //! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or `end`.
 //! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being drained.
 //! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
 //! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
 //! - `components`, with `text`: some components are incomplete at the end.
-//! - `account`: the last line, with the fields of `RollingReport`. Node durations are in seconds.
+//! - `account`: the last line, with the fields of `WatchReport`. Node durations are in seconds.
 
 mod probes;
 mod selection;
@@ -24,18 +24,18 @@ use crate::backend::Cluster;
 use crate::backend::clock::now;
 use crate::backend::kube::observe;
 use crate::domain::base::time::format_duration;
-use crate::domain::cluster::workload_rollout::Rollouts;
+use crate::domain::cluster::workload_rollout::WorkloadRollouts;
 use crate::domain::health::checklist::{self, ComponentSpec};
 use crate::domain::health::probe::suggest_longer_interval;
 use crate::domain::observe::watched_update::{
-    ExpectedBlock, NodePhase, RollingReport, RollingStatus, TimelineEntry, TimelineEvent, WatchArgs,
+    ExpectedBlock, NodePhase, TimelineEntry, TimelineEvent, WatchArgs, WatchReport, WatchStatus,
     format_hour_minute,
 };
 use crate::domain::{
-    Actor, ClusterState, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, RollPace,
-    RollStage, RollingUpdate, Stamp, TableKind,
+    Actor, ClusterState, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, Stamp,
+    TableKind, UpdatePace, UpdateStage, WatchedUpdate,
 };
-use crate::engine::{Backends, rolling_updates};
+use crate::engine::{Backends, watched_updates};
 use probes::Probes;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -132,14 +132,14 @@ fn spawn_actor_poller(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Rec
 /// The observed cluster state and a record of what has been printed.
 struct Watcher {
     cluster: ClusterState,
-    rolling_update: RollingUpdate,
+    rolling_update: WatchedUpdate,
     selection: Option<NodeSelection>,
-    rollouts: Rollouts,
+    rollouts: WorkloadRollouts,
     format: Format,
     /// Saves the timeline. This is `None` if the watch has non-default arguments.
-    writer: Option<rolling_updates::UpdateWriter>,
+    writer: Option<watched_updates::UpdateWriter>,
     /// The state saved by an earlier process, until it is adopted or discarded.
-    saved_update: Option<RollingUpdate>,
+    saved_update: Option<WatchedUpdate>,
     /// The start time of the roll being printed and the index of its next timeline entry.
     cursor: (Option<Stamp>, u64),
     last_status: String,
@@ -177,17 +177,17 @@ impl Watcher {
     ) -> Self {
         let (state_dir, context) = (backends.settings.state_dir.clone(), backends.settings.context.clone());
         let has_default_args = !args.is_explicit() && selection.is_none();
-        let mut rolling_update = RollingUpdate::new(args);
+        let mut rolling_update = WatchedUpdate::new(args);
         rolling_update.selector = selection.as_ref().map(|selection| selection.selector.clone());
-        let saved = if has_default_args { rolling_updates::load(&state_dir, &context, now()) } else { None };
+        let saved = if has_default_args { watched_updates::load(&state_dir, &context, now()) } else { None };
         Self {
             cluster: ClusterState::default(),
             rolling_update,
             selection,
-            rollouts: Rollouts::default(),
+            rollouts: WorkloadRollouts::default(),
             format,
-            writer: has_default_args.then(|| rolling_updates::UpdateWriter::new(state_dir, context)),
-            saved_update: saved.filter(RollingUpdate::is_rolling),
+            writer: has_default_args.then(|| watched_updates::UpdateWriter::new(state_dir, context)),
+            saved_update: saved.filter(WatchedUpdate::is_rolling),
             cursor: (None, 0),
             last_status: String::new(),
             last_idle_message: String::new(),
@@ -255,7 +255,7 @@ impl Watcher {
         if let Some(exit) = self.report_idle(at)? {
             return Ok(Some(exit));
         }
-        if self.rolling_update.is_roll() {
+        if self.rolling_update.is_recognized() {
             let lines: Vec<TimelineEntry> =
                 self.rolling_update.timeline.since(self.cursor.1).cloned().collect();
             self.cursor.1 = self.rolling_update.timeline.next_index();
@@ -270,7 +270,7 @@ impl Watcher {
         }
         self.save(false);
         match self.rolling_update.stage {
-            RollStage::Ended { at: ended, .. } if self.rolling_update.is_roll() => {
+            UpdateStage::Ended { at: ended, .. } if self.rolling_update.is_recognized() => {
                 let incomplete = self.incomplete_components();
                 if !incomplete.is_empty() && at.since(ended) < POD_START_GRACE {
                     return Ok(None);
@@ -296,7 +296,7 @@ impl Watcher {
     /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the requested
     /// target.
     fn report_idle(&mut self, at: Stamp) -> Result<Option<Exit>, Failure> {
-        if self.rolling_update.is_roll() {
+        if self.rolling_update.is_recognized() {
             return Ok(None);
         }
         let (done, total) = self.rolling_update.progress();
@@ -338,7 +338,7 @@ impl Watcher {
             return Ok(());
         }
         let status = self.rolling_update.status(at);
-        if matches!(status.pace, RollPace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
+        if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
             return Ok(());
         }
         let key = status_key(&status, self.format);
@@ -357,15 +357,15 @@ impl Watcher {
         let (done, total) = self.rolling_update.progress();
         let pace = match self.rolling_update.pace(at) {
             // Omit the estimated end, which would only move with the clock.
-            RollPace::Stuck(stall) => {
+            UpdatePace::Stuck(stall) => {
                 return format!(
                     "{done}/{total} ({}); {}",
                     self.rolling_update.describe_counts(),
                     stall.describe(at)
                 );
             }
-            RollPace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
-            RollPace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
+            UpdatePace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
+            UpdatePace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
             _ => String::new(),
         };
         let end = match self.rolling_update.estimate(at) {
@@ -425,7 +425,7 @@ impl Watcher {
         components.iter().map(ExpectedComponent::describe).collect()
     }
 
-    fn emit_report(&self, at: Stamp, report: &RollingReport, incomplete: &[String]) -> Result<(), Failure> {
+    fn emit_report(&self, at: Stamp, report: &WatchReport, incomplete: &[String]) -> Result<(), Failure> {
         if !incomplete.is_empty() {
             self.emit_at(at, "components", &format!("missing pods: {}", incomplete.join(", ")))?;
         }
@@ -477,11 +477,11 @@ impl Watcher {
 }
 
 /// Returns a key that changes only when the status changes meaningfully, not as time passes.
-fn status_key(status: &RollingStatus, format: Format) -> String {
+fn status_key(status: &WatchStatus, format: Format) -> String {
     let stuck = match &status.pace {
-        RollPace::Stuck(stall) => stall.why.clone(),
-        RollPace::Blind(_) => "blind".to_owned(),
-        RollPace::Quiet(_) => status.unwell.join(" "),
+        UpdatePace::Stuck(stall) => stall.why.clone(),
+        UpdatePace::Blind(_) => "blind".to_owned(),
+        UpdatePace::Quiet(_) => status.unwell.join(" "),
         _ => String::new(),
     };
     let ends = status.estimate.as_ref().map(|estimate| estimate.ends.0 / 60_000);

@@ -2,7 +2,7 @@
 
 use super::node_forecasts::NodeForecasts;
 use super::timeline::{TimelineEntry, TimelineEvent};
-use super::{NodeTracker, RollingUpdate};
+use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::{Stamp, format_rounded};
@@ -82,7 +82,7 @@ impl Outlook {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns the PDBs that will block pending nodes, earliest first.
     pub fn expected_blocks(&self) -> &[ExpectedBlock] {
         if self.is_rolling() { &self.outlook.blocks } else { &[] }
@@ -109,7 +109,7 @@ impl RollingUpdate {
     pub(super) fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
         // An update is tentative again between its first nodes, which must not withdraw a forecast.
         let is_premature = self.is_tentative() && self.outlook.blocks.is_empty();
-        if !self.is_rolling() || !self.is_roll() || is_premature {
+        if !self.is_rolling() || !self.is_recognized() || is_premature {
             self.outlook = Outlook::default();
             return;
         }

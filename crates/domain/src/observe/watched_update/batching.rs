@@ -2,14 +2,14 @@
 //!
 //! An observation visits every node. Batching keeps the cost of a single event independent of the cluster's size.
 
-use super::{NodeIdentity, RollingUpdate};
+use super::{NodeIdentity, WatchedUpdate};
 use crate::cluster::feed::{Delta, Observation};
 use crate::cluster::state::ClusterState;
 
 /// Up to this many nodes, every change is observed immediately.
 const MAX_UNBATCHED_NODES: usize = 200;
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns whether the cluster is large enough for its changes to be observed in batches.
     pub fn is_batched(&self, cluster: &ClusterState) -> bool {
         cluster.nodes.len() > MAX_UNBATCHED_NODES && self.seen.is_some()

@@ -3,7 +3,7 @@
 use super::observe::FORGET_AFTER;
 use super::phase::NodePhase;
 use super::{
-    BlockingBudget, NodeTracker, RoleCount, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget,
+    BlockingBudget, NodeTracker, RoleCount, UpdateEnd, UpdatePace, UpdateStage, UpdateTarget, WatchedUpdate,
 };
 use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, join, pluralize, prefixed};
@@ -17,11 +17,11 @@ pub fn format_hour_minute(at: Stamp) -> String {
     format!("{:02}:{:02}", minutes / 60, minutes % 60)
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns the header text, such as `rolling 4/12, ETA 14:32`. Without a running update, returns only a
     /// notice about recent crashes, if any.
     pub fn headline(&self, now: Stamp) -> Option<String> {
-        if !self.is_rolling() || !self.is_roll() {
+        if !self.is_rolling() || !self.is_recognized() {
             return self.describe_crashes();
         }
         if self.is_tentative() {
@@ -29,7 +29,7 @@ impl RollingUpdate {
         }
         let (done, total) = self.progress();
         Some(match self.pace(now) {
-            RollPace::Stuck(stall) => {
+            UpdatePace::Stuck(stall) => {
                 format!("rolling {done}/{total}, stuck {}", format_duration(now.since(stall.since)))
             }
             _ => format!("rolling {done}/{total}{}", self.eta_suffix(now)),
@@ -74,13 +74,13 @@ impl RollingUpdate {
 
     /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no estimate.
     pub fn describe_eta(&self, now: Stamp) -> String {
-        if let RollStage::Ended { at, .. } = self.stage {
+        if let UpdateStage::Ended { at, .. } = self.stage {
             return format!("{}: {}", format_hour_minute(at), self.describe_outcome());
         }
         if self.is_tentative() {
             return "unknown; no more pending nodes detected".to_owned();
         }
-        let blocked = matches!(self.pace(now), RollPace::Stuck(_));
+        let blocked = matches!(self.pace(now), UpdatePace::Stuck(_));
         match self.estimate(now) {
             Ok(estimate) => {
                 let condition = if blocked && estimate.unless_blocked_by.is_empty() {
@@ -98,7 +98,7 @@ impl RollingUpdate {
 
     /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m`.
     pub fn describe_outcome(&self) -> String {
-        let RollStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
+        let UpdateStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
         let (done, total) = self.progress();
         let span = format_duration(at.since(began));
         let names = self.in_phase(NodePhase::Failed).into_iter().map(|track| {
@@ -112,9 +112,9 @@ impl RollingUpdate {
         let skipped = prefixed("; skipped ", self.describe_skipped());
         let progress = format!("{done} of {} in {span}{skipped}", pluralize(total, "node"));
         match how {
-            RollEnd::Complete => format!("complete: {progress}"),
-            RollEnd::Failed => format!("finished with failures: {progress}{failed}"),
-            RollEnd::Stopped => {
+            UpdateEnd::Complete => format!("complete: {progress}"),
+            UpdateEnd::Failed => format!("finished with failures: {progress}{failed}"),
+            UpdateEnd::Stopped => {
                 let remaining = self.in_phase(NodePhase::Waiting).len();
                 let were = if self.knows_pending_nodes() { "remaining" } else { "not done" };
                 format!("stopped: {progress}; {} {were}{failed}", pluralize(remaining, "node"))

@@ -1,6 +1,6 @@
 //! Identifies the tool or user that drives a rolling update from the markers and objects that it creates.
 
-use super::RollingUpdate;
+use super::WatchedUpdate;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
@@ -13,7 +13,7 @@ pub(super) fn is_rolling_tool(actor: &Actor) -> bool {
     matches!(actor.tool.as_str(), "kured" | "system-upgrade-controller" | "Cluster API")
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools. Falls back
     /// to whoever cordoned the nodes.
     pub(super) fn update_driver(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {

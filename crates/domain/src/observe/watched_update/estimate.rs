@@ -6,7 +6,7 @@
 //! other roles, and the estimate notes this.
 
 use super::phase::{NodePhase, Role};
-use super::{NodeTracker, RollingUpdate};
+use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
@@ -71,7 +71,7 @@ fn median_and_p90(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
     Some((median, values[p90.min(last)]))
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns the median and 90th percentile of the update time for `role`. If the role has no samples, uses all
     /// samples and sets the flag.
     pub(super) fn update_duration_for(&self, role: Role) -> Option<(Duration, Duration, bool)> {

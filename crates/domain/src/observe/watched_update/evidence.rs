@@ -3,7 +3,7 @@
 //! Cordons and scale-downs are routine, so they prove nothing. Evidence is a drain, a changed or deleted node, another
 //! tool's marker, or a surge node with another version.
 
-use super::{NodePhase, NodeTracker, RollStage, RollingUpdate, TimelineEntry, TimelineEvent};
+use super::{NodePhase, NodeTracker, TimelineEntry, TimelineEvent, UpdateStage, WatchedUpdate};
 
 impl NodeTracker {
     /// Records whether the node's current state shows that it is being serviced.
@@ -44,11 +44,11 @@ impl NodeTracker {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns whether the activity amounts to a rolling update rather than cordons, scaling or the maintenance of a
     /// single node.
-    pub fn is_roll(&self) -> bool {
-        if self.stage == RollStage::Idle {
+    pub fn is_recognized(&self) -> bool {
+        if self.stage == UpdateStage::Idle {
             return false;
         }
         if self.args.is_explicit() || self.has_actor || self.has_surge_evidence {
@@ -62,14 +62,15 @@ impl RollingUpdate {
 
     /// Returns whether nothing but cordons has been observed.
     pub fn has_only_cordons(&self) -> bool {
-        !self.is_roll() && self.touched_nodes().all(|track| track.is_only_cordoned() && !track.shows_update())
+        !self.is_recognized()
+            && self.touched_nodes().all(|track| track.is_only_cordoned() && !track.shows_update())
     }
 
     /// Returns the timeline's entries, oldest first. Those that describe a rolling update as a whole are omitted until
     /// the activity is one.
     pub fn visible_timeline(&self) -> impl DoubleEndedIterator<Item = &TimelineEntry> {
         use TimelineEvent as E;
-        let is_roll = self.is_roll();
+        let is_roll = self.is_recognized();
         let is_visible =
             move |entry: &&TimelineEntry| is_roll || !matches!(entry.event, E::Began | E::Target | E::Driver);
         self.timeline.iter().filter(is_visible)

@@ -1,11 +1,11 @@
 //! Infers the progress of a rolling update from the cluster's objects.
 //!
 //! This works for any driver: kops, cloud node groups, manual kubeadm upgrades, Cluster API, system-upgrade-controller,
-//! the machine-config operator, kured or pitstop. `RollingUpdate::observe` compares each cluster state with the
+//! the machine-config operator, kured or pitstop. `WatchedUpdate::observe` compares each cluster state with the
 //! previous one. It performs no I/O and reads no clock, so a second console on the same cluster shows the same result.
 //!
 //! Tracking starts when a node is cordoned or tainted for a drain, returns with a new boot ID, kubelet version, kernel,
-//! OS image or UID, or is marked for an update. The activity counts as a rolling update (`RollingUpdate::is_roll`) once
+//! OS image or UID, or is marked for an update. The activity counts as a rolling update (`WatchedUpdate::is_recognized`) once
 //! one node was serviced and a second is involved or versions are mixed, an update tool's markers or objects are
 //! present, or the user specified a target. Nodes that were already cordoned or not Ready are handled separately.
 //!
@@ -45,11 +45,11 @@ pub use drain::{BlockingBudget, DrainProgress};
 pub use estimate::{Estimate, UpdateSample};
 pub use identity::{IdentityChange, NodeIdentity};
 pub use markers::UpdateMarkers;
-pub use pace::{RollPace, Stall};
+pub use pace::{Stall, UpdatePace};
 pub use phase::{NodePhase, Role};
 pub use pod_counts::PodCounts;
 pub use queue::Turn;
-pub use report::{NodeReport, RoleCount, RollingReport, RollingStatus};
+pub use report::{NodeReport, RoleCount, WatchReport, WatchStatus};
 pub use target::{UpdateTarget, WatchArgs};
 pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use tool_pod::FailingToolPod;
@@ -71,7 +71,7 @@ pub const UPDATE_ID_PREFIX: &str = "update";
 /// How a rolling update ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RollEnd {
+pub enum UpdateEnd {
     Complete,
     Failed,
     /// There was no activity for a long time, although nodes are or may be pending.
@@ -81,7 +81,7 @@ pub enum RollEnd {
 /// The lifecycle stage of a rolling update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RollStage {
+pub enum UpdateStage {
     /// No update is being tracked.
     #[default]
     Idle,
@@ -91,7 +91,7 @@ pub enum RollStage {
     Ended {
         began: Stamp,
         at: Stamp,
-        how: RollEnd,
+        how: UpdateEnd,
     },
 }
 
@@ -110,13 +110,13 @@ pub(crate) struct ObserveContext<'a> {
 
 /// The observed state of a rolling update and of each node in it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct RollingUpdate {
+pub struct WatchedUpdate {
     #[serde(rename = "wish")]
     pub args: WatchArgs,
     /// The nodes to watch, if not all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<Selector>,
-    pub stage: RollStage,
+    pub stage: UpdateStage,
     pub aim: UpdateTarget,
     /// The tool or user that drives the update, if known.
     pub driver: Option<String>,
@@ -164,7 +164,7 @@ pub struct RollingUpdate {
     outlook: ahead::Outlook,
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     pub fn new(args: WatchArgs) -> Self {
         Self { args, ..Self::default() }
     }
@@ -229,14 +229,14 @@ impl RollingUpdate {
 
     /// Returns whether the update has started and not yet ended.
     pub fn is_rolling(&self) -> bool {
-        matches!(self.stage, RollStage::Rolling { .. })
+        matches!(self.stage, UpdateStage::Rolling { .. })
     }
 
     /// Returns the start time, or `None` if no update is being tracked.
     pub fn began(&self) -> Option<Stamp> {
         match self.stage {
-            RollStage::Idle => None,
-            RollStage::Rolling { began } | RollStage::Ended { began, .. } => Some(began),
+            UpdateStage::Idle => None,
+            UpdateStage::Rolling { began } | UpdateStage::Ended { began, .. } => Some(began),
         }
     }
 

@@ -4,7 +4,7 @@ use super::estimate::UpdateSample;
 use super::phase::NodePhase;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::tracker::NodeTracker;
-use super::{ObserveContext, PodCounts, RollEnd, RollStage, RollingUpdate, UpdateTarget};
+use super::{ObserveContext, PodCounts, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
@@ -35,7 +35,7 @@ const KURED_IDLE_TIMEOUT: Duration = Duration::from_mins(90);
 /// How long activity that never became a rolling update is remembered.
 pub(super) const FORGET_AFTER: Duration = Duration::from_mins(30);
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Updates the state from the current cluster state. Call this only after the nodes have been listed.
     ///
     /// The update ends when no node is in progress or pending. With pending nodes, it ends after a period of
@@ -81,7 +81,7 @@ impl RollingUpdate {
         if is_new_update {
             self.report_start(is_first, &entries);
         }
-        if self.stage == RollStage::Idle {
+        if self.stage == UpdateStage::Idle {
             self.refresh_baseline();
         } else {
             entries.drain(..).for_each(|entry| self.timeline.push(entry));
@@ -171,25 +171,25 @@ impl RollingUpdate {
             let is_updating = track.phase.is_unfinished() || (track.just_ended && !track.has_crashed());
             is_updating && !track.is_extra && !before.contains(&track.name)
         };
-        let has_ended = matches!(self.stage, RollStage::Ended { .. });
+        let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
         let is_marked = !has_ended && self.tracks.values().any(|track| track.marks.to_come.is_some());
         let has_pending_nodes = || {
             let target = UpdateTarget::infer(&self.args, self.tracks.values(), false);
             self.tracks.values().any(|track| !target.is_met(track))
         };
-        let is_explicit = self.stage == RollStage::Idle && self.args.is_explicit();
+        let is_explicit = self.stage == UpdateStage::Idle && self.args.is_explicit();
         self.tracks.values().any(began) || is_marked || (is_explicit && has_pending_nodes())
     }
 
     /// Starts tracking an update. Returns `false` if a stopped update resumes instead.
     fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>) -> bool {
-        if let RollStage::Ended { began, how: RollEnd::Stopped, .. } = self.stage {
-            self.stage = RollStage::Rolling { began };
+        if let UpdateStage::Ended { began, how: UpdateEnd::Stopped, .. } = self.stage {
+            self.stage = UpdateStage::Rolling { began };
             return false;
         }
         self.was_mixed = self.has_mixed_versions();
         let began = self.args.since.filter(|_| is_first).unwrap_or(began);
-        self.stage = RollStage::Rolling { began };
+        self.stage = UpdateStage::Rolling { began };
         self.before.clone_from(&self.pods);
         self.timeline = super::Timeline::default();
         self.blocks = crate::observe::block_log::BlockLog::default();
@@ -254,7 +254,7 @@ impl RollingUpdate {
             }
         }
         self.together.extend(started.iter().map(|(role, _)| (*role, busy)));
-        let is_roll = self.tracks.values().any(|track| track.just_ended) && self.is_roll();
+        let is_roll = self.tracks.values().any(|track| track.just_ended) && self.is_recognized();
         for track in self.tracks.values_mut().filter(|track| track.just_ended) {
             // Outside a rolling update, nothing suggests that an empty node was serviced while it was cordoned.
             let is_empty = (is_roll || track.was_listed) && track.load.is_known && track.load.left == 0;
@@ -289,7 +289,7 @@ impl RollingUpdate {
             let text = format!("roll target: {}", target.describe());
             entries.push(TimelineEntry::new(now, TimelineEvent::Target, text));
         }
-        if is_rolling || self.stage == RollStage::Idle {
+        if is_rolling || self.stage == UpdateStage::Idle {
             self.aim = target;
         }
         for track in self.tracks.values_mut() {
@@ -338,29 +338,29 @@ impl RollingUpdate {
         let is_busy = !self.active_nodes().is_empty();
         let failed = count_of(NodePhase::Failed);
         let waiting = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
-        if let RollStage::Ended { began, at, how: outcome } = self.stage {
+        if let UpdateStage::Ended { began, at, how: outcome } = self.stage {
             // A failed node has recovered.
-            if outcome == RollEnd::Failed && failed == 0 && !is_busy {
-                self.stage = RollStage::Ended { began, at, how: RollEnd::Complete };
+            if outcome == UpdateEnd::Failed && failed == 0 && !is_busy {
+                self.stage = UpdateStage::Ended { began, at, how: UpdateEnd::Complete };
             }
             return;
         }
-        let RollStage::Rolling { began } = self.stage else { return };
-        if is_busy || self.is_led || !self.is_live || !self.is_roll() {
+        let UpdateStage::Rolling { began } = self.stage else { return };
+        if is_busy || self.is_led || !self.is_live || !self.is_recognized() {
             return;
         }
         let idle = self.idle_time(began, now);
         let has_updates = members().any(|track| track.updates > 0 || track.was_updated) || failed > 0;
         let outcome = match (waiting, failed) {
-            _ if self.is_rolled_back() => RollEnd::Stopped,
+            _ if self.is_rolled_back() => UpdateEnd::Stopped,
             (0, 0) if self.is_in_final_wait(now) => return,
-            (0, 0) if has_updates => RollEnd::Complete,
-            (0, _) if has_updates => RollEnd::Failed,
-            _ if has_updates && idle > self.idle_timeout(failed > 0) => RollEnd::Stopped,
+            (0, 0) if has_updates => UpdateEnd::Complete,
+            (0, _) if has_updates => UpdateEnd::Failed,
+            _ if has_updates && idle > self.idle_timeout(failed > 0) => UpdateEnd::Stopped,
             _ => return,
         };
         let at = members().filter_map(|track| track.done_at).max().filter(|at| *at >= began).unwrap_or(now);
-        self.stage = RollStage::Ended { began, at, how: outcome };
+        self.stage = UpdateStage::Ended { began, at, how: outcome };
         let text = self.describe_outcome();
         self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, text));
     }
@@ -368,13 +368,13 @@ impl RollingUpdate {
     /// Discards activity that never became a rolling update. The remaining cordons then predate the next update, which
     /// does not wait for them to be lifted.
     fn forget_if_idle(&mut self, now: Stamp, cluster: &ClusterState) {
-        let RollStage::Rolling { began } = self.stage else { return };
-        if !self.is_live || self.is_roll() {
+        let UpdateStage::Rolling { began } = self.stage else { return };
+        if !self.is_live || self.is_recognized() {
             return;
         }
         if !self.tracks.values().any(NodeTracker::is_touched) {
             // Every cordon was lifted again, or its node was scaled down.
-            (self.stage, self.driver) = (RollStage::Idle, None);
+            (self.stage, self.driver) = (UpdateStage::Idle, None);
         } else if self.idle_time(began, now) > FORGET_AFTER
             && self.active_nodes().iter().all(|track| track.is_only_cordoned())
         {
@@ -424,7 +424,7 @@ impl RollingUpdate {
             self.tallied = Some(now);
             self.pods = Some(PodCounts::from_pods(cluster.pods().rows()));
             self.unwell = self.unready_critical_pods(cluster);
-            if self.before.is_none() && self.stage != RollStage::Idle {
+            if self.before.is_none() && self.stage != UpdateStage::Idle {
                 self.before.clone_from(&self.pods);
             }
         }

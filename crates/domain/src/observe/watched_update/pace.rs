@@ -4,7 +4,7 @@ use super::describe::describe_flapping;
 use super::estimate::MIN_SAMPLES;
 use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
-use super::{NodeTracker, RollingUpdate};
+use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::{pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
@@ -59,7 +59,7 @@ pub(super) struct StallKey {
 /// Whether a rolling update is making progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RollPace {
+pub enum UpdatePace {
     Idle,
     Moving,
     /// Nothing has changed recently, but no timeout has expired. Contains a description.
@@ -69,23 +69,23 @@ pub enum RollPace {
     Blind(Stamp),
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns the pace of the update at `now`.
-    pub fn pace(&self, now: Stamp) -> RollPace {
+    pub fn pace(&self, now: Stamp) -> UpdatePace {
         if !self.is_rolling() {
-            return RollPace::Idle;
+            return UpdatePace::Idle;
         }
         if !self.is_live {
-            return RollPace::Blind(self.live.unwrap_or_default());
+            return UpdatePace::Blind(self.live.unwrap_or_default());
         }
         if let Some(stall) = self.stalls(now).into_iter().next() {
-            return RollPace::Stuck(stall);
+            return UpdatePace::Stuck(stall);
         }
         let busy = self.active_nodes();
         let moved = self.totals().moved.unwrap_or_default();
         let quiet = now.since(moved);
         if quiet < QUIET_AFTER {
-            return RollPace::Moving;
+            return UpdatePace::Moving;
         }
         let typically = |stats: Option<(Duration, Duration)>| {
             stats.map(|(median, _)| format!(" (typically {})", format_duration(median))).unwrap_or_default()
@@ -99,7 +99,7 @@ impl RollingUpdate {
             }
         };
         let observed = if busy.is_empty() && !self.unwell.is_empty() { "" } else { " observed" };
-        RollPace::Quiet(format!("no progress{observed} for {}: {activity}", format_duration(quiet)))
+        UpdatePace::Quiet(format!("no progress{observed} for {}: {activity}", format_duration(quiet)))
     }
 
     /// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.
@@ -118,7 +118,7 @@ impl RollingUpdate {
         let tracks: Vec<&NodeTracker> = self.unfinished_nodes().chain(self.leaving_surge_nodes()).collect();
         // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
         let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
-        let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.is_roll();
+        let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.is_recognized();
         let at_rest_since = if is_at_rest { self.totals().moved } else { None };
         let mut all: Vec<Stall> =
             tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
@@ -201,7 +201,7 @@ impl RollingUpdate {
         const MIN_TIMEOUT: Duration = Duration::from_mins(2);
         let totals = self.totals();
         let pending = totals.pending();
-        if pending == 0 || self.unfinished_nodes().next().is_some() || !self.is_roll() {
+        if pending == 0 || self.unfinished_nodes().next().is_some() || !self.is_recognized() {
             return None;
         }
         let since = totals.changed?;

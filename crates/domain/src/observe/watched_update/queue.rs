@@ -2,7 +2,7 @@
 //!
 //! Tools go through the roles in order, but the order within a role is their own. Names are the best guess.
 
-use super::{NodePhase, NodeTracker, Role, RollingUpdate};
+use super::{NodePhase, NodeTracker, Role, WatchedUpdate};
 use crate::base::time::Stamp;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl NodeTracker {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns when the update of an active node is expected to end if nothing blocks it any longer.
     pub fn expected_end(&self, track: &NodeTracker, now: Stamp) -> Option<Stamp> {
         let (median, ..) = self.update_duration_for(track.role)?;

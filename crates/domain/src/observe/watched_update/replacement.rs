@@ -5,7 +5,7 @@
 
 use super::surge::{Arrival, SurgeVersions};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
-use super::{NodePhase, NodeTracker, Role, RollingUpdate, UpdateTarget};
+use super::{NodePhase, NodeTracker, Role, UpdateTarget, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
@@ -49,7 +49,7 @@ impl Rank {
 
 /// What the update has shown so far about how it replaces nodes.
 struct Matcher<'a> {
-    update: &'a RollingUpdate,
+    update: &'a WatchedUpdate,
     cluster: &'a ClusterState,
     now: Stamp,
     /// The nodes that joined in this observation.
@@ -65,7 +65,7 @@ struct Matcher<'a> {
 
 impl<'a> Matcher<'a> {
     fn new(
-        update: &'a RollingUpdate,
+        update: &'a WatchedUpdate,
         cluster: &'a ClusterState,
         added: &'a BTreeSet<NodeName>,
         now: Stamp,
@@ -159,7 +159,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Brings the set of tracked nodes in line with the cluster.
     pub(super) fn sync_nodes(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let is_gone = |track: &&NodeTracker| !track.is_gone && !cluster.nodes.contains_key(&track.name);
@@ -283,7 +283,7 @@ impl RollingUpdate {
         if due.is_empty() {
             return;
         }
-        let is_roll = self.is_roll();
+        let is_roll = self.is_recognized();
         // Pending pods mean that the autoscaler will still add a node.
         if is_roll
             && let (Some(before), Some(pods)) = (&self.before, &self.pods)

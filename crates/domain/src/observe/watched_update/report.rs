@@ -2,8 +2,8 @@
 
 use super::phase::{NodePhase, Role};
 use super::{
-    BlockingBudget, Estimate, ExpectedBlock, PodCounts, RollEnd, RollPace, RollStage, RollingUpdate,
-    UpdateTarget,
+    BlockingBudget, Estimate, ExpectedBlock, PodCounts, UpdateEnd, UpdatePace, UpdateStage, UpdateTarget,
+    WatchedUpdate,
 };
 use crate::base::ids::NodeName;
 use crate::base::time::{Stamp, seconds};
@@ -52,7 +52,7 @@ pub struct Secs(#[serde(with = "seconds")] pub Duration);
 
 /// The current status of a rolling update.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct RollingStatus {
+pub struct WatchStatus {
     pub is_roll: bool,
     pub aim: UpdateTarget,
     pub driver: Option<String>,
@@ -67,7 +67,7 @@ pub struct RollingStatus {
     /// The nodes that have joined and not replaced a node yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub surge: Vec<NodeName>,
-    pub pace: RollPace,
+    pub pace: UpdatePace,
     /// The PDBs that will block nodes which have not been updated yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub will_block: Vec<ExpectedBlock>,
@@ -84,8 +84,8 @@ pub struct RollingStatus {
 
 /// The final report of a rolling update.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct RollingReport {
-    pub how: RollEnd,
+pub struct WatchReport {
+    pub how: UpdateEnd,
     pub text: String,
     pub began: Stamp,
     pub ended: Stamp,
@@ -106,7 +106,7 @@ pub struct RollingReport {
     pub pods: Option<PodCounts>,
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns the status and timings of one node.
     pub fn node_report(&self, track: &super::NodeTracker, now: Stamp) -> NodeReport {
         let is_draining = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
@@ -132,15 +132,15 @@ impl RollingUpdate {
     }
 
     /// Returns the status at `now`.
-    pub fn status(&self, now: Stamp) -> RollingStatus {
+    pub fn status(&self, now: Stamp) -> WatchStatus {
         let (done, total) = self.progress();
         let reports = |tracks: Vec<&super::NodeTracker>| {
             tracks.into_iter().map(|track| self.node_report(track, now)).collect::<Vec<_>>()
         };
         let estimate = self.estimate(now);
         let no_estimate = estimate.as_ref().err().cloned();
-        RollingStatus {
-            is_roll: self.is_roll(),
+        WatchStatus {
+            is_roll: self.is_recognized(),
             aim: self.aim.clone(),
             driver: self.driver.clone(),
             counts: self.counts(),
@@ -161,10 +161,10 @@ impl RollingUpdate {
     }
 
     /// Returns the final report, or `None` if the update has not ended.
-    pub fn final_report(&self) -> Option<RollingReport> {
-        let RollStage::Ended { began, at, how } = self.stage else { return None };
+    pub fn final_report(&self) -> Option<WatchReport> {
+        let UpdateStage::Ended { began, at, how } = self.stage else { return None };
         let secs = |(median, p90): (Duration, Duration)| (Secs(median), Secs(p90));
-        Some(RollingReport {
+        Some(WatchReport {
             how,
             text: self.describe_outcome(),
             began,

@@ -3,7 +3,7 @@
 //! Tools process roles in order and node pools one at a time, so a role or pool that an update passes by is not waited
 //! for. It is included as soon as the update reaches it.
 
-use super::{NodePhase, NodeTracker, Role, RollStage, RollingUpdate, UpdateTarget};
+use super::{NodePhase, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
@@ -31,7 +31,7 @@ impl NodeTracker {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Returns whether the user's selector, if any, matches the node.
     pub fn selects(&self, row: &NodeRow) -> bool {
         self.selector.as_ref().is_none_or(|selector| selector.matches(&row.labels))
@@ -39,7 +39,7 @@ impl RollingUpdate {
 
     /// Marks the nodes that the update has passed by. Once it has ended, no further pool is included.
     pub(super) fn update_scope(&mut self) {
-        let has_ended = matches!(self.stage, RollStage::Ended { .. });
+        let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
         // kured reboots any node that needs it, in any order.
         let includes_all = self.args.is_explicit() || self.selector.is_some() || self.is_driven_by("kured");
         let (first_role, pools, is_open_ended) = (self.first_role(), self.pools(), self.is_open_ended());

@@ -4,7 +4,7 @@
 //! It stays apart until it replaces a node, is removed again or turns out to be an ordinary node.
 
 use super::observe::FORGET_AFTER;
-use super::{IdentityChange, NodeTracker, Role, RollStage, RollingUpdate, UpdateTarget};
+use super::{IdentityChange, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::ids::{NodeName, Text};
 use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
@@ -40,7 +40,7 @@ impl SurgeVersions {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     pub(super) fn surge_versions(&self) -> SurgeVersions {
         let known = self.surge_nodes().filter(|track| !track.now.version.is_empty());
         SurgeVersions(
@@ -88,17 +88,17 @@ impl RollingUpdate {
             return;
         }
         let members = || self.tracks.values().filter(|track| !track.is_extra);
-        let is_quiet =
-            !(members().any(|track| track.phase.is_unfinished()) || (self.is_rolling() && self.is_roll()));
+        let is_quiet = !(members().any(|track| track.phase.is_unfinished())
+            || (self.is_rolling() && self.is_recognized()));
         let has_updates = members().any(|track| track.updates > 0);
         let outdated = self.outdated_versions();
         for track in self.tracks.values_mut().filter(|track| track.is_extra) {
             let joined = track.arrival.map_or(track.since, |arrival| arrival.at);
             // A surge node is drained before its removal, which happens after the other nodes are done or in a rollback.
             let (may_be_temporary, idle_since) = match self.stage {
-                RollStage::Idle => (false, joined),
-                RollStage::Rolling { .. } => (has_updates || self.has_surge_evidence, joined),
-                RollStage::Ended { at, .. } => (joined <= at, joined.max(at)),
+                UpdateStage::Idle => (false, joined),
+                UpdateStage::Rolling { .. } => (has_updates || self.has_surge_evidence, joined),
+                UpdateStage::Ended { at, .. } => (joined <= at, joined.max(at)),
             };
             let is_ordinary = if track.phase.is_unfinished() {
                 track.is_single || (track.had_cordon && !may_be_temporary)

@@ -2,7 +2,7 @@
 
 use super::identity::{IdentityChange, NodeIdentity};
 use super::tracker::NodeTracker;
-use super::{NodePhase, RollEnd, RollStage, RollingUpdate};
+use super::{NodePhase, UpdateEnd, UpdateStage, WatchedUpdate};
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -144,17 +144,17 @@ impl UpdateTarget {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     /// Whether the update has ended with no failed node, and with no node left that a target, a list or a mark names.
     pub fn has_succeeded(&self) -> bool {
         match self.stage {
-            RollStage::Ended { how: RollEnd::Complete, .. } => true,
-            RollStage::Ended { how: RollEnd::Stopped, .. } => {
+            UpdateStage::Ended { how: UpdateEnd::Complete, .. } => true,
+            UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => {
                 self.in_phase(NodePhase::Failed).is_empty() && !self.knows_pending_nodes()
             }
-            RollStage::Ended { how: RollEnd::Failed, .. } | RollStage::Idle | RollStage::Rolling { .. } => {
-                false
-            }
+            UpdateStage::Ended { how: UpdateEnd::Failed, .. }
+            | UpdateStage::Idle
+            | UpdateStage::Rolling { .. } => false,
         }
     }
 

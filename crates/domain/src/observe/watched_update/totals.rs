@@ -1,6 +1,6 @@
 //! Sums up the counted nodes in one pass. A frame of the console asks for these figures dozens of times.
 
-use super::{NodePhase, NodeTracker, Role, RoleCount, RollingUpdate};
+use super::{NodePhase, NodeTracker, Role, RoleCount, WatchedUpdate};
 use crate::base::time::Stamp;
 
 /// The state outside the trackers on which their totals depend.
@@ -75,7 +75,7 @@ impl Totals {
     }
 }
 
-impl RollingUpdate {
+impl WatchedUpdate {
     pub(super) fn totals(&self) -> Totals {
         let basis = Basis { is_listed: self.is_listed, was_mixed: self.was_mixed };
         self.tracks.totals(basis, || {

@@ -2,11 +2,11 @@
 
 use super::remedies::Occasion;
 use super::{RunReport, UpdateReport};
-use crate::setup::rolling_updates;
+use crate::setup::watched_updates;
 use crate::store::journal::{self, Record};
 use pitstop_domain::observe::block_log::{BlockLog, BlockTotal};
 use pitstop_domain::observe::watched_update::UPDATE_ID_PREFIX;
-use pitstop_domain::{Failure, RollingUpdate, cmd};
+use pitstop_domain::{Failure, WatchedUpdate, cmd};
 use std::path::Path;
 
 /// Builds the report of a run, with the remedies that were applied on this machine.
@@ -25,8 +25,8 @@ pub fn is_update_id(id: &str) -> bool {
 /// Builds the report of the newest watched update whose ID starts with `id`.
 pub fn update_report(state_dir: &Path, id: &str) -> Result<UpdateReport, Failure> {
     let is_match =
-        |(_, update): &(String, RollingUpdate)| update.id().is_some_and(|own| own.as_str().starts_with(id));
-    let found = rolling_updates::list(state_dir).into_iter().find(is_match);
+        |(_, update): &(String, WatchedUpdate)| update.id().is_some_and(|own| own.as_str().starts_with(id));
+    let found = watched_updates::list(state_dir).into_iter().find(is_match);
     let report = found.and_then(|(context, update)| {
         let remedies =
             journal::History::open(state_dir).remedies(update.began()?, pitstop_domain::Stamp(i64::MAX));
@@ -43,7 +43,7 @@ pub fn update_report(state_dir: &Path, id: &str) -> Result<UpdateReport, Failure
 /// Ranks the PDBs that have blocked runs and watched `updates`.
 pub fn rank_blocks<'a>(
     of_runs: impl Iterator<Item = &'a BlockLog>,
-    updates: impl Iterator<Item = &'a RollingUpdate>,
+    updates: impl Iterator<Item = &'a WatchedUpdate>,
 ) -> Vec<BlockTotal> {
     let mut all = BlockLog::default();
     for log in of_runs.chain(updates.map(|update| &update.blocks)) {

@@ -11,7 +11,7 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::chart::ChartRow;
 use pitstop_domain::observe::watched_update::{NodePhase, NodeReport, TimelineEntry, TimelineEvent};
-use pitstop_domain::{NodeName, RollEnd, RollStage, RollingUpdate, RunId, Stamp};
+use pitstop_domain::{NodeName, RunId, Stamp, UpdateEnd, UpdateStage, WatchedUpdate};
 use serde::Serialize;
 
 /// The report of a watched update, as of its last observation.
@@ -22,7 +22,7 @@ pub struct UpdateReport {
     pub driver: Option<String>,
     pub target: String,
     /// How the update ended, or `None` if it was still in progress.
-    pub how: Option<RollEnd>,
+    pub how: Option<UpdateEnd>,
     pub result: String,
     pub started: Stamp,
     pub last_observed: Stamp,
@@ -37,11 +37,11 @@ pub struct UpdateReport {
 
 impl UpdateReport {
     /// Builds the report, with the remedies among `records`. Returns `None` if the update has not begun.
-    pub fn new(update: &RollingUpdate, context: &str, records: &[Record]) -> Option<Self> {
+    pub fn new(update: &WatchedUpdate, context: &str, records: &[Record]) -> Option<Self> {
         let (started, seen) = (update.began()?, update.last_observed()?);
         let (done, total) = update.progress();
         let (how, ended, result) = match update.stage {
-            RollStage::Ended { how, at, .. } => (Some(how), at, update.describe_outcome()),
+            UpdateStage::Ended { how, at, .. } => (Some(how), at, update.describe_outcome()),
             _ => (
                 None,
                 seen,
@@ -115,7 +115,7 @@ impl UpdateReport {
     }
 }
 
-fn summarize(update: &RollingUpdate, remedies: &[RemedyReport]) -> Summary {
+fn summarize(update: &WatchedUpdate, remedies: &[RemedyReport]) -> Summary {
     let pods = update.before.as_ref().zip(update.pods.as_ref());
     let mut impact =
         Vec::from_iter(pods.map(|(before, after)| format!("pods: {}", before.describe_changes(after))));

@@ -6,13 +6,13 @@ use crate::observe::watched_update::TimelineEvent as E;
 #[test]
 fn tracks_sequential_kured_reboots() {
     let mut sim = Simulation::new(0, 3);
-    assert_eq!(sim.rolling_update.stage, RollStage::Idle);
+    assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
     sim.reboot("worker-1", "kured");
-    assert!(!sim.rolling_update.is_roll(), "one node's maintenance is no roll yet");
+    assert!(!sim.rolling_update.is_recognized(), "one node's maintenance is no roll yet");
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
     sim.advance(20);
     sim.cordon("worker-2", "kured");
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.progress(), (1, 3));
     sim.uncordon("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Waiting, "it was not drained, and nothing changed");
@@ -20,7 +20,7 @@ fn tracks_sequential_kured_reboots() {
     sim.reboot("worker-2", "kured");
     sim.advance(20);
     sim.reboot("worker-3", "kured");
-    assert_eq!(sim.outcome(), Some(RollEnd::Complete));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kured"));
     let report = sim.rolling_update.final_report().unwrap();
     assert_eq!(report.turn.map(|(median, _)| median.0.as_secs()), Some(50));
@@ -55,9 +55,9 @@ fn tracks_manual_kubeadm_upgrade_without_reboot() {
     sim.uncordon("cp-1");
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Version(NEW_VERSION.into()));
     assert_eq!(sim.rolling_update.describe_counts(), "control plane 1/1, workers 0/2");
-    assert!(!sim.rolling_update.is_roll(), "one node so far");
+    assert!(!sim.rolling_update.is_recognized(), "one node so far");
     sim.cordon("worker-2", "kubectl-cordon");
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kubectl-cordon"));
 }
 
@@ -67,7 +67,7 @@ fn tracks_kops_replacement_with_new_name() {
     for name in ["cp-1", "worker-1", "worker-2"] {
         sim.update_node(name, |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
     }
-    assert!(sim.rolling_update.is_roll(), "the markers alone identify a roll");
+    assert!(sim.rolling_update.is_recognized(), "the markers alone identify a roll");
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kops"));
     sim.cordon("worker-1", "kops");
     sim.drain("worker-1", 10);
@@ -138,7 +138,7 @@ fn ignores_preexisting_cordons_and_failures() {
         WatchArgs::default(),
     );
     sim.advance(60);
-    assert_eq!(sim.rolling_update.stage, RollStage::Idle);
+    assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
     sim.reboot("worker-1", "ann");
     sim.reboot("worker-4", "ann");
     assert_eq!(sim.phase("worker-2"), NodePhase::Waiting);
@@ -146,7 +146,7 @@ fn ignores_preexisting_cordons_and_failures() {
     assert_eq!(sim.status_detail("worker-3"), "was not Ready before the roll");
     sim.change_boot_id("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Done, "the old cordon stays, the reboot was its update");
-    assert_eq!(sim.outcome(), Some(RollEnd::Complete), "the broken one is not waited for");
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete), "the broken one is not waited for");
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn mixed_versions_alone_are_not_a_roll() {
     let newer = NodeRow { version: NEW_VERSION.into(), ..node("cp-1") };
     let mut sim =
         Simulation::with_nodes(vec![newer, node("worker-1"), node("worker-2")], WatchArgs::default());
-    assert_eq!(sim.rolling_update.stage, RollStage::Idle);
+    assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
     let message = sim.rolling_update.describe_idle();
     assert_eq!(message, "mixed versions (1 at v1.35.1, 2 at v1.34.2); no update in progress");
     sim.cordon("worker-1", "kubectl-cordon");
@@ -202,7 +202,7 @@ fn mixed_versions_alone_are_not_a_roll() {
     sim.drain("worker-1", 3);
     sim.update_node("worker-1", |row| row.version = NEW_VERSION.into());
     sim.uncordon("worker-1");
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
 }
 
 #[test]
@@ -210,11 +210,11 @@ fn explicit_target_version_starts_tracking() {
     let newer = NodeRow { version: NEW_VERSION.into(), ..node("worker-1") };
     let args = WatchArgs { to_version: Some("1.35.1".into()), since: None };
     let sim = Simulation::with_nodes(vec![newer, node("worker-2")], args.clone());
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.progress(), (1, 2));
     let at_target = NodeRow { version: NEW_VERSION.into(), ..node("worker-1") };
     let sim = Simulation::with_nodes(vec![at_target], args);
-    assert_eq!(sim.rolling_update.stage, RollStage::Idle, "there is nothing to roll");
+    assert_eq!(sim.rolling_update.stage, UpdateStage::Idle, "there is nothing to roll");
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn pitstop_roll_counts_only_tainted_nodes() {
         sim.update_node(name, |row| row.taints.clear());
     }
     assert_eq!(sim.rolling_update.progress(), (2, 2));
-    assert_eq!(sim.outcome(), Some(RollEnd::Complete));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn reports_unready_critical_pod_as_delay() {
     (pod.ready, pod.node, pod.waiting) = (false, Some("worker-2".into()), Some("CrashLoopBackOff".into()));
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
     sim.advance(45);
-    let RollPace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
+    let UpdatePace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
     assert!(
@@ -303,7 +303,7 @@ fn reports_unready_critical_pod_as_delay() {
     assert!(message.starts_with("no progress for"), "{message}");
     sim.advance(20);
     let pace = sim.rolling_update.pace(sim.now);
-    assert!(matches!(&pace, RollPace::Stuck(stall) if stall.why.contains("dns-controller-1")), "{pace:?}");
+    assert!(matches!(&pace, UpdatePace::Stuck(stall) if stall.why.contains("dns-controller-1")), "{pace:?}");
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn uncordoned_reboots_are_reported_as_crashes() {
         sim.rolling_update.describe_idle(),
         format!("no rolling update: 6 nodes, all at v1.34.2; {message}")
     );
-    assert!(!sim.rolling_update.is_roll() && sim.rolling_update.timeline.iter().len() == 0);
+    assert!(!sim.rolling_update.is_recognized() && sim.rolling_update.timeline.iter().len() == 0);
     // The crashed nodes do not count toward a later update.
     sim.reboot("worker-3", "ann");
     assert_eq!(sim.rolling_update.progress(), (1, 3));
@@ -343,7 +343,7 @@ fn does_not_wait_for_skipped_role() {
         sim.advance(30);
     }
     assert_eq!(sim.rolling_update.describe_counts(), "workers 3/3");
-    assert_eq!(sim.outcome(), Some(RollEnd::Complete));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
 }
 
 #[test]

@@ -30,10 +30,10 @@ fn cordoned_last_night() -> Simulation {
 #[test]
 fn job_of_a_tool_explains_an_old_cordon() {
     let mut sim = cordoned_last_night();
-    assert!(!sim.rolling_update.is_roll());
+    assert!(!sim.rolling_update.is_recognized());
     sim.cluster.actors = vec![upgrade_job()];
     sim.advance(1);
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
     let track = sim.rolling_update.track(&"worker-1".into()).unwrap();
     assert_eq!((track.phase, track.entered), (NodePhase::Cordoned, Some(LAST_NIGHT)));
 }
@@ -59,7 +59,7 @@ fn failing_pod_of_a_tool_is_the_cause_of_the_stall() {
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.clone().into())]));
     sim.cluster.actors = vec![upgrade_job()];
     sim.advance(1);
-    let RollPace::Stuck(stall) = sim.rolling_update.pace(sim.now) else { panic!("not stuck") };
+    let UpdatePace::Stuck(stall) = sim.rolling_update.pace(sim.now) else { panic!("not stuck") };
     assert_eq!(stall.since, LAST_NIGHT);
     assert!(stall.why.contains("ImagePullBackOff") && stall.why.contains(&pod.key.to_string()), "{stall:?}");
 }

@@ -59,8 +59,8 @@ impl Simulation {
 
     fn assert_complete(&self, nodes: usize) {
         let update = &self.rolling_update;
-        assert_eq!((self.outcome(), update.progress()), (Some(RollEnd::Complete), (nodes, nodes)));
-        assert!(update.is_roll() && update.has_succeeded());
+        assert_eq!((self.outcome(), update.progress()), (Some(UpdateEnd::Complete), (nodes, nodes)));
+        assert!(update.is_recognized() && update.has_succeeded());
     }
 }
 
@@ -137,7 +137,7 @@ fn reimaged_node_that_does_not_return_fails_despite_the_surge_node() {
     sim.join(pooled(AKS_POOL_LABEL, "web-1"), NEW_VERSION);
     sim.delete_drained("web-2");
     sim.advance(1_000);
-    assert_eq!(sim.outcome(), Some(RollEnd::Failed));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
 }
 
 #[test]
@@ -187,13 +187,13 @@ fn scaling_is_no_rolling_update() {
             sim.cordon(name, "autoscaler");
             sim.drain(name, 5);
             sim.remove(name);
-            assert!(!sim.rolling_update.is_roll(), "{mark}");
+            assert!(!sim.rolling_update.is_recognized(), "{mark}");
         }
         sim.advance(120);
         sim.join(node("new-1"), OLD_VERSION);
         sim.join(node("new-2"), OLD_VERSION);
         sim.advance(1_000);
-        assert!(!sim.rolling_update.is_roll(), "{mark}");
+        assert!(!sim.rolling_update.is_recognized(), "{mark}");
         assert!(sim.rolling_update.track(&"worker-1".into()).is_none(), "{mark}");
     }
 }
@@ -239,7 +239,7 @@ fn karpenter_drain_reports_its_blocking_pdb() {
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(critical.into())]));
     sim.set_budget(3, 3, 0);
     sim.mark("worker-1", KARPENTER);
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("Karpenter"));
     let stalls = sim.rolling_update.stalls(sim.now);
     assert_eq!(stalls[0].why, "worker-1 is draining, blocked by shop/web (requires 3, has 3)");
@@ -259,7 +259,7 @@ fn karpenter_upgrade_waits_for_the_outdated_nodes_of_its_pool() {
         assert_eq!(sim.outcome(), None);
         sim.mark(old, KARPENTER);
         sim.join(pooled(LABEL, new), NEW_VERSION);
-        assert!(sim.rolling_update.is_roll());
+        assert!(sim.rolling_update.is_recognized());
         sim.drain(old, 5);
         sim.remove(old);
         sim.advance(250);
@@ -298,12 +298,12 @@ fn next_pool_continues_the_update() {
 #[test]
 fn selector_ignores_other_nodes() {
     let mut sim = cluster_of("team", &["web-1", "web-2", "batch-1", "batch-2"]);
-    sim.rolling_update = RollingUpdate::default();
+    sim.rolling_update = WatchedUpdate::default();
     sim.rolling_update.selector = Some(crate::base::selector::parse("team=web").unwrap());
     sim.upgrade("batch-1");
     sim.join(pooled("team", "batch-9"), NEW_VERSION);
     sim.cordon("batch-2", "provider");
-    assert_eq!(sim.rolling_update.stage, RollStage::Idle);
+    assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
     sim.upgrade("web-1");
     sim.upgrade("web-2");
     sim.assert_complete(2);
@@ -331,7 +331,7 @@ fn cordons_are_reported_as_cordons_until_a_node_is_drained() {
     assert_eq!(update.stalls(sim.now), []);
     assert!(update.visible_timeline().all(|entry| entry.node.is_some()));
     sim.drain("worker-1", 5);
-    assert!(sim.rolling_update.is_roll());
+    assert!(sim.rolling_update.is_recognized());
 }
 
 #[test]
@@ -343,7 +343,7 @@ fn reverted_cordons_of_empty_nodes_are_no_updates() {
         sim.advance(5);
         sim.uncordon(name);
     }
-    assert_eq!((sim.rolling_update.stage, sim.rolling_update.progress().0), (RollStage::Idle, 0));
+    assert_eq!((sim.rolling_update.stage, sim.rolling_update.progress().0), (UpdateStage::Idle, 0));
 }
 
 #[test]
@@ -351,9 +351,9 @@ fn old_cordon_does_not_hold_up_a_later_update() {
     let mut sim = Simulation::new(1, 2);
     sim.cordon("cp-1", "kubectl");
     sim.advance(1_900);
-    assert_eq!(sim.rolling_update.stage, RollStage::Idle);
+    assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
     sim.reboot("worker-1", "ann");
-    assert!(!sim.rolling_update.is_roll());
+    assert!(!sim.rolling_update.is_recognized());
     sim.reboot("worker-2", "ann");
     sim.assert_complete(2);
 }
@@ -401,7 +401,7 @@ fn rollback_ends_the_update_with_no_node_missing() {
         sim.delete_drained(name);
     }
     sim.advance(5);
-    assert_eq!((sim.outcome(), sim.rolling_update.progress()), (Some(RollEnd::Stopped), (0, 2)));
+    assert_eq!((sim.outcome(), sim.rolling_update.progress()), (Some(UpdateEnd::Stopped), (0, 2)));
     assert!(!sim.rolling_update.has_succeeded() && sim.rolling_update.in_phase(NodePhase::Down).is_empty());
 }
 
@@ -417,7 +417,7 @@ fn blocked_node_with_any_tools_marker_is_an_update() {
         sim.mark("worker-1", mark);
         sim.cordon("worker-1", "operator");
         sim.advance(15);
-        assert!(sim.rolling_update.is_roll(), "{mark}");
+        assert!(sim.rolling_update.is_recognized(), "{mark}");
         assert!(sim.rolling_update.stalls(sim.now)[0].budget.is_some(), "{mark}");
     }
 }

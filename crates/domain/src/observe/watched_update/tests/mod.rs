@@ -24,7 +24,7 @@ pub(super) const NEW_VERSION: &str = "v1.35.1";
 /// A cluster that tests modify step by step, and the rolling update inferred from it.
 pub(super) struct Simulation {
     pub(super) cluster: ClusterState,
-    pub(super) rolling_update: RollingUpdate,
+    pub(super) rolling_update: WatchedUpdate,
     pub(super) now: Stamp,
     boots: u32,
 }
@@ -70,7 +70,7 @@ impl Simulation {
     pub(super) fn with_nodes(nodes: Vec<NodeRow>, args: WatchArgs) -> Self {
         let mut sim = Self {
             cluster: ClusterState::default(),
-            rolling_update: RollingUpdate::new(args),
+            rolling_update: WatchedUpdate::new(args),
             now: START,
             boots: 0,
         };
@@ -89,7 +89,7 @@ impl Simulation {
     }
 
     pub(super) fn observe(&mut self) {
-        let phases = |update: &RollingUpdate| -> BTreeMap<String, NodePhase> {
+        let phases = |update: &WatchedUpdate| -> BTreeMap<String, NodePhase> {
             update.counted_nodes().map(|track| (track.now.uid.to_string(), track.phase)).collect()
         };
         let before = phases(&self.rolling_update);
@@ -214,9 +214,9 @@ impl Simulation {
         self.rolling_update.timeline.iter().filter(is_for_node).map(|entry| entry.event).collect()
     }
 
-    pub(super) fn outcome(&self) -> Option<RollEnd> {
+    pub(super) fn outcome(&self) -> Option<UpdateEnd> {
         match self.rolling_update.stage {
-            RollStage::Ended { how, .. } => Some(how),
+            UpdateStage::Ended { how, .. } => Some(how),
             _ => None,
         }
     }

@@ -49,7 +49,7 @@ fn outage_does_not_count_toward_idle_timeout() {
     sim.advance(60);
     assert_eq!(sim.outcome(), None);
     sim.advance(900);
-    assert_eq!(sim.outcome(), Some(RollEnd::Stopped));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
 }
 
 #[test]
@@ -61,12 +61,12 @@ fn unreadable_nodes_count_as_outage() {
     assert!(sim.cluster.observe(Observation::TableFailure(TableKind::Nodes, Some(unreachable_failure()))));
     reconnect(&mut sim);
     sim.advance(3_600);
-    assert!(matches!(sim.rolling_update.pace(sim.now), RollPace::Blind(_)));
+    assert!(matches!(sim.rolling_update.pace(sim.now), UpdatePace::Blind(_)));
     assert_eq!(sim.phase("worker-2"), NodePhase::Down);
     let rows = sim.cluster.nodes.values().cloned().collect();
     sim.cluster.observe(Observation::Nodes(Delta::Reset(rows)));
     sim.advance(11);
-    assert!(!matches!(sim.rolling_update.pace(sim.now), RollPace::Blind(_)));
+    assert!(!matches!(sim.rolling_update.pace(sim.now), UpdatePace::Blind(_)));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn stopped_update_reports_marked_nodes_as_remaining() {
         sim.update_node(name, |row| row.foreign_locks.clear());
     }
     sim.advance(1_000);
-    assert_eq!(sim.outcome(), Some(RollEnd::Stopped), "{:?}", sim.rolling_update.stage);
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped), "{:?}", sim.rolling_update.stage);
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
     assert!(sim.rolling_update.knows_pending_nodes());
     assert!(

@@ -5,7 +5,7 @@ use crate::observe::watched_update::TimelineEvent as E;
 
 fn current_stall(sim: &Simulation) -> Option<Stall> {
     match sim.rolling_update.pace(sim.now) {
-        RollPace::Stuck(stall) => Some(stall),
+        UpdatePace::Stuck(stall) => Some(stall),
         _ => None,
     }
 }
@@ -95,7 +95,7 @@ fn distinguishes_quiet_from_stuck_using_samples() {
     sim.drain("worker-3", 5);
     sim.set_unreachable("worker-3");
     sim.advance(45);
-    let RollPace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
+    let UpdatePace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
     assert_eq!(message, "no progress observed for 45s: worker-3 has been down for 45s (typically 30s)");
@@ -120,7 +120,7 @@ fn ends_as_failed_when_no_node_is_pending() {
     sim.cordon("worker-3", "ann");
     sim.set_unreachable("worker-3");
     sim.advance(200);
-    assert_eq!(sim.outcome(), Some(RollEnd::Failed));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
     assert!(
         sim.rolling_update.describe_outcome().contains("1 node failed: worker-3"),
         "{}",
@@ -129,7 +129,7 @@ fn ends_as_failed_when_no_node_is_pending() {
     sim.change_boot_id("worker-3");
     sim.set_ready("worker-3");
     sim.uncordon("worker-3");
-    assert_eq!(sim.outcome(), Some(RollEnd::Complete));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn abandoned_update_stops_after_idle_timeout() {
     sim.advance(200);
     assert!(current_stall(&sim).is_some_and(|stall| stall.node.is_none()), "no node is being updated");
     sim.advance(100);
-    assert_eq!(sim.outcome(), Some(RollEnd::Stopped));
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
     assert!(
         sim.rolling_update.describe_outcome().contains("1 node not done"),
         "{}",
@@ -172,10 +172,13 @@ fn reports_no_stall_during_api_outage() {
     let failure = crate::base::failure::Failure::new(crate::base::failure::FailureKind::Unreachable, "gone");
     sim.cluster.observe(Observation::Liveness(Liveness::Failing { last: None, report: failure }));
     sim.advance(300);
-    assert!(matches!(sim.rolling_update.pace(sim.now), RollPace::Blind(_)));
+    assert!(matches!(sim.rolling_update.pace(sim.now), UpdatePace::Blind(_)));
     sim.cluster.observe(Observation::Liveness(Liveness::Live(sim.now)));
     sim.advance(1);
-    assert!(matches!(sim.rolling_update.pace(sim.now), RollPace::Blind(_)), "the tables are those of before");
+    assert!(
+        matches!(sim.rolling_update.pace(sim.now), UpdatePace::Blind(_)),
+        "the tables are those of before"
+    );
     sim.advance(10);
     assert!(sim.rolling_update.timeline.iter().any(|entry| entry.event == E::Unwatched));
     assert!(current_stall(&sim).is_some());
@@ -252,11 +255,11 @@ fn restores_state_after_watcher_restart() {
     sim.cordon("worker-3", "ann");
     let json = serde_json::to_string(&sim.rolling_update).unwrap();
     // The watcher is down for five minutes, during which a node comes back.
-    sim.rolling_update = RollingUpdate::default();
+    sim.rolling_update = WatchedUpdate::default();
     sim.cluster
         .observe(Observation::Nodes(Delta::Upsert(NodeRow { boot_id: "other".into(), ..node("worker-3") })));
     sim.now = sim.now.plus(Duration::from_mins(5));
-    let saved: RollingUpdate = serde_json::from_str(&json).unwrap();
+    let saved: WatchedUpdate = serde_json::from_str(&json).unwrap();
     assert!(saved.is_same_cluster(&sim.cluster.nodes));
     let next_index = saved.timeline.next_index();
     sim.rolling_update.restore(saved);
@@ -278,7 +281,7 @@ fn stopped_update_succeeds_unless_remaining_nodes_are_named() {
         prepare(&mut sim);
         assert!(!sim.rolling_update.has_succeeded(), "still running");
         sim.advance(1500);
-        assert_eq!(sim.outcome(), Some(RollEnd::Stopped));
+        assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
         sim.rolling_update.has_succeeded()
     };
     assert!(succeeds(&|_| {}), "nothing names the other nodes");

@@ -62,7 +62,7 @@ proptest! {
             }
             // The state survives a serialization round trip.
             let kept = serde_json::to_string(&story.rolling_update).unwrap();
-            prop_assert_eq!(&serde_json::from_str::<RollingUpdate>(&kept).unwrap(), &story.rolling_update);
+            prop_assert_eq!(&serde_json::from_str::<WatchedUpdate>(&kept).unwrap(), &story.rolling_update);
         }
     }
 }

@@ -5,7 +5,7 @@
 use super::settings::Backends;
 use pitstop_backend::clock::now;
 use pitstop_backend::state_file::write_atomic;
-use pitstop_domain::{ClusterState, Failure, RollingUpdate, Stamp, TableKind};
+use pitstop_domain::{ClusterState, Failure, Stamp, TableKind, WatchedUpdate};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -65,7 +65,7 @@ impl UpdateWriter {
     /// Saves `rolling_update` and prunes old files. Does nothing if the update has not started.
     ///
     /// Returns `false` if another process holds the lock.
-    pub fn save(&mut self, rolling_update: &RollingUpdate) -> Result<bool, Failure> {
+    pub fn save(&mut self, rolling_update: &WatchedUpdate) -> Result<bool, Failure> {
         let Some(started) = rolling_update.began() else { return Ok(true) };
         if self.lock.is_none() {
             let dir = context_dir(&self.state_dir, &self.context);
@@ -107,7 +107,7 @@ fn write_failure(dir: &Path, error: &io::Error) -> Failure {
     failure!(Local, "could not write to {}: {error}", dir.display())
 }
 
-fn write_update(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Result<(), Failure> {
+fn write_update(state_dir: &Path, context: &str, rolling_update: &WatchedUpdate) -> Result<(), Failure> {
     let Some(started) = rolling_update.began() else { return Ok(()) };
     let dir = context_dir(state_dir, context);
     let stored = StoredUpdate { format: FORMAT_VERSION, context: context.to_owned(), rolling_update };
@@ -143,34 +143,34 @@ fn prune(dir: &Path) {
 
 /// Loads the newest rolling update of `context` if it was observed within the last day. Returns `None` if its file
 /// cannot be read.
-pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate> {
+pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<WatchedUpdate> {
     let path = list_files(&context_dir(state_dir, context)).into_iter().next()?;
     let stored = read(&path)?;
     let is_recent = stored.rolling_update.last_observed().is_some_and(|seen| now.since(seen) < MAX_AGE);
     (stored.context == context && is_recent).then_some(stored.rolling_update)
 }
 
-fn read(path: &Path) -> Option<StoredUpdate<RollingUpdate>> {
-    let stored: StoredUpdate<RollingUpdate> = serde_json::from_slice(&fs::read(path).ok()?)
+fn read(path: &Path) -> Option<StoredUpdate<WatchedUpdate>> {
+    let stored: StoredUpdate<WatchedUpdate> = serde_json::from_slice(&fs::read(path).ok()?)
         .inspect_err(|error| tracing::warn!("could not read {}: {error}", path.display()))
         .ok()?;
     (stored.format == FORMAT_VERSION).then_some(stored)
 }
 
 /// Lists the saved rolling updates of all contexts, each with its context, newest first.
-pub fn list(state_dir: &Path) -> Vec<(String, RollingUpdate)> {
+pub fn list(state_dir: &Path) -> Vec<(String, WatchedUpdate)> {
     let contexts = fs::read_dir(state_dir.join("rollouts")).into_iter().flatten().flatten();
     let stored = contexts.flat_map(|entry| list_files(&entry.path())).filter_map(|path| read(&path));
     let mut updates: Vec<_> = stored
         .map(|stored| (stored.context, stored.rolling_update))
-        .filter(|(_, update)| update.is_roll())
+        .filter(|(_, update)| update.is_recognized())
         .collect();
     updates.sort_by_key(|(_, update)| std::cmp::Reverse(update.began()));
     updates
 }
 
 /// Observes the cluster once, continuing the update that `watch` or the console has saved, if any.
-pub async fn observe_once(backends: &Backends) -> Result<RollingUpdate, Failure> {
+pub async fn observe_once(backends: &Backends) -> Result<WatchedUpdate, Failure> {
     let (cluster, settings) = (&backends.cluster, &backends.settings);
     let (nodes, pods, budgets) =
         futures::try_join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets())?;
@@ -191,11 +191,11 @@ pub async fn observe_once(backends: &Backends) -> Result<RollingUpdate, Failure>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pitstop_domain::observe::watched_update::{RollStage, WatchArgs};
+    use pitstop_domain::observe::watched_update::{UpdateStage, WatchArgs};
 
-    fn update_started_at(started: i64) -> RollingUpdate {
-        let mut rolling_update = RollingUpdate::new(WatchArgs::default());
-        rolling_update.stage = RollStage::Rolling { began: Stamp(started) };
+    fn update_started_at(started: i64) -> WatchedUpdate {
+        let mut rolling_update = WatchedUpdate::new(WatchArgs::default());
+        rolling_update.stage = UpdateStage::Rolling { began: Stamp(started) };
         rolling_update
     }
 
