@@ -339,7 +339,7 @@ fn generates_man_page_for_every_command() {
 
 #[test]
 fn parses_rehearse_args_built_by_console() {
-    use crate::console::dialog::rehearsal::rehearse_args;
+    use crate::console::dialogs::confirm::rehearsal::rehearse_args;
     use crate::domain::run::guard::Request;
     use crate::domain::run::kinds::Kind;
     for kind in [Kind::Drain, Kind::Reboot, Kind::Roll] {

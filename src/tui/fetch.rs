@@ -3,8 +3,8 @@
 use crate::backend::Cluster;
 use crate::backend::clock::now;
 use crate::commands::headless::check;
-use crate::console::fetch::{Content, FetchRequest};
-use crate::console::phase::source_state;
+use crate::console::pages::fetch::{Content, FetchRequest};
+use crate::console::status::phase::source_state;
 use crate::console::{Model, Msg};
 use crate::domain::cluster::feed::SourceState;
 use crate::domain::cluster::usage::{POLL_INTERVAL, UsageReading};

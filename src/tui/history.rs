@@ -1,7 +1,7 @@
 //! Loads the run history and unfinished runs from the journals.
 
-use crate::console::history::{PastRun, RunHistory};
-use crate::console::view::run_title;
+use crate::console::model::history::{PastRun, RunHistory};
+use crate::console::widgets::labels::run_title;
 use crate::console::{Msg, UnfinishedRun};
 use crate::domain::base::text::prefixed;
 use crate::domain::run::progress::TypicalDurations;

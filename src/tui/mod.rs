@@ -108,14 +108,14 @@ fn exit_summary(model: &Model) -> Vec<String> {
         if run.contact.is_some() && run.ended.is_none() {
             lines.push(format!(
                 "Detached from {}; the run was not stopped",
-                crate::console::view::run_title(run)
+                crate::console::widgets::labels::run_title(run)
             ));
             lines.push(format!("  attach:  {}", crate::cmd!("pitstop runs attach {}", run.id)));
             continue;
         }
         let step = run.current().and_then(|step| run.steps.get(step));
         let at_step = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
-        lines.push(format!("{} was interrupted{at_step}", crate::console::view::run_title(run)));
+        lines.push(format!("{} was interrupted{at_step}", crate::console::widgets::labels::run_title(run)));
         let leftovers = match run.ended {
             Some(_) => run.leftovers(),
             // The run was still active when the grace period expired.

@@ -2,7 +2,7 @@
 
 use super::connection::ClusterConnection;
 use crate::backend::kube::LogRequest;
-use crate::console::tail::LogUpdate;
+use crate::console::dialogs::container_log::LogUpdate;
 use crate::console::{Effect, Model, Msg};
 use crate::domain::{Failure, FailureKind};
 use tokio::sync::mpsc;

@@ -1,11 +1,9 @@
 //! Runs the engine's preflight for the confirmation dialog.
 
-use crate::console::preflight::PreflightResult;
-use crate::domain::GateId;
-use crate::domain::{ClusterState, Policy, Request, Verdict};
+use crate::console::dialogs::confirm::preflight::PreflightResult;
+use crate::domain::{ClusterState, GateId, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
-use crate::engine::prepare;
-use crate::engine::{Backends, Caller};
+use crate::engine::{Backends, Caller, prepare};
 
 /// Prepares `request` and reduces the result to what the dialog shows.
 pub(super) async fn run(

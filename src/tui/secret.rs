@@ -2,7 +2,7 @@
 //!
 //! The text never enters the model, a message or a recording. They only get the number of dots to draw.
 
-use crate::console::dialog::host::MAX_MASK_LEN;
+use crate::console::dialogs::passphrase::MAX_MASK_LEN;
 use crate::console::{Code, Dialog, Key, Model, Msg};
 use zeroize::{Zeroize, Zeroizing};
 

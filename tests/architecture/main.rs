@@ -322,7 +322,7 @@ fn check_layering(file: &Path, code: &str) -> Vec<String> {
     }
     for pattern in layer.forbidden {
         // Key events reach the core as crossterm types, but only through the keymap.
-        if *pattern == "crossterm::" && file.starts_with("crates/console/src/keymap") {
+        if *pattern == "crossterm::" && file.starts_with("crates/console/src/input/keymap") {
             continue;
         }
         if let Some(line) = find_forbidden(code, pattern) {
@@ -397,8 +397,8 @@ fn detects_forbidden_import_in_any_form() {
         ("crates/console/src/update/mod.rs", "use crate::view::theme::Theme;"),
         ("crates/console/src/update/mod.rs", "fn f() { crate::view::draw(); }"),
         ("crates/console/src/update/keys.rs", "use super::super::view::Theme;"),
-        ("crates/console/src/model.rs", "mod tests { use super::super::view::Theme; }"),
-        ("crates/console/src/model.rs", "use crate::{msg::Msg, view::{text, theme}};"),
+        ("crates/console/src/model/mod.rs", "mod tests { use super::super::view::Theme; }"),
+        ("crates/console/src/model/mod.rs", "use crate::{msg::Msg, view::{text, theme}};"),
         ("src/commands/headless/mod.rs", "use crate::console::model::Model;"),
         ("src/commands/headless/mod.rs", "pub use crate::tui::Shell;"),
     ];
@@ -419,7 +419,7 @@ fn accepts_allowed_imports() {
             "crates/console/src/view/dialog/mod.rs",
             "use super::super::text;\nmod tests { use super::super::theme; }",
         ),
-        ("crates/console/src/model.rs", "// crate::view\nconst A: &str = \"crate::view\";"),
+        ("crates/console/src/model/mod.rs", "// crate::view\nconst A: &str = \"crate::view\";"),
         ("src/commands/headless/mod.rs", "use crate::engine::Run;"),
         ("src/main.rs", "use crate::sim::World;"),
     ];
@@ -433,7 +433,7 @@ fn detects_forbidden_identifiers_only_in_code() {
     for (file, line) in [
         ("src/commands/headless/mod.rs", "fn f(c: ratatui::style::Color) {}"),
         ("crates/console/src/update/mod.rs", "let t = std::time::SystemTime::now();"),
-        ("crates/console/src/model.rs", "use crossterm::event::KeyEvent;"),
+        ("crates/console/src/model/mod.rs", "use crossterm::event::KeyEvent;"),
         ("crates/console/src/view/mod.rs", "let t = Instant::now();"),
     ] {
         let violations = violations_in(file, &format!("//! Module.\n{line}\n"));
@@ -443,9 +443,12 @@ fn detects_forbidden_identifiers_only_in_code() {
         );
     }
     let harmless = "//! Module.\n// SystemTime\nconst A: &str = r#\"Instant::now \" x\"#; const B: char = '\"';\nfn g<'a>(_: &'a str) {} // crossterm::\n";
-    assert_eq!(violations_in("crates/console/src/model.rs", harmless), "");
+    assert_eq!(violations_in("crates/console/src/model/mod.rs", harmless), "");
     assert_eq!(
-        violations_in("crates/console/src/keymap/mod.rs", "//! Keys.\nuse crossterm::event::KeyEvent;\n"),
+        violations_in(
+            "crates/console/src/input/keymap/mod.rs",
+            "//! Keys.\nuse crossterm::event::KeyEvent;\n"
+        ),
         ""
     );
 }

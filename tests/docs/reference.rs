@@ -6,9 +6,9 @@ use clap::{Arg, Command};
 use pitstop::cli::{COMMAND_GROUPS, Cli};
 use pitstop::commands::explain::{Entry, KINDS, entries};
 use pitstop::commands::headless::text::capitalize;
-use pitstop::console::dialog::resolve::shortcut_key;
-use pitstop::console::keymap::{Binding, KeyScope, Preset, bindings};
-use pitstop::console::palette::command_help;
+use pitstop::console::dialogs::confirm::resolve::shortcut_key;
+use pitstop::console::dialogs::palette::parse::command_help;
+use pitstop::console::input::keymap::{Binding, KeyScope, Preset, bindings};
 use pitstop::domain::Remedy;
 use std::path::Path;
 

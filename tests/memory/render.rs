@@ -4,10 +4,10 @@ use crate::screens::{
     self, ENTER, cluster, frame_styles, frame_text, others, press, probes, render_frame, rolling_update,
     runs, type_text, with_appearance,
 };
-use pitstop::console::keymap::{Code, Key};
+use pitstop::console::input::keymap::{Code, Key};
+use pitstop::console::input::mouse::MouseTarget;
 use pitstop::console::model::{Model, Pane, Theme};
-use pitstop::console::mouse::MouseTarget;
-use pitstop::console::msg::Msg;
+use pitstop::console::update::msg::Msg;
 use pitstop::console::view::ClickTargets;
 use pitstop::domain::cluster::feed::{Delta, Observation};
 use proptest::prelude::*;

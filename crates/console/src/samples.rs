@@ -1,8 +1,8 @@
 //! Sample rows and models for the console's tests.
 
-use crate::model::Setup;
+use crate::model::{Model, Setup};
+use crate::update::msg::Msg;
 use crate::update::update;
-use crate::{Model, Msg};
 use pitstop_domain::cluster::budget;
 use pitstop_domain::cluster::pod::sample_of;
 use pitstop_domain::{
@@ -140,8 +140,8 @@ pub fn model() -> Model {
 }
 
 /// Returns a reboot of `node` that was interrupted during the drain.
-pub fn unfinished_run(node: &str) -> crate::msg::UnfinishedRun {
-    crate::msg::UnfinishedRun {
+pub fn unfinished_run(node: &str) -> crate::update::msg::UnfinishedRun {
+    crate::update::msg::UnfinishedRun {
         run: format!("reboot-{node}").into(),
         brief: format!("{node} is cordoned"),
         description: "stopped at drain, in lab, by ann@desk".into(),

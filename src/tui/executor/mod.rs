@@ -10,7 +10,7 @@ use super::timeline_store::TimelineStore;
 use super::{ConnectBackends, ConsoleOptions};
 use crate::backend::Hosts;
 use crate::backend::clock::now;
-use crate::console::preflight::PreflightResult;
+use crate::console::dialogs::confirm::preflight::PreflightResult;
 use crate::console::{Effect, Model, Msg};
 use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
@@ -344,7 +344,7 @@ impl Executor {
 
     /// Diagnoses a blocking PDB in the background and sends the result as a message.
     fn diagnose(&self, budget: BudgetKey, model: &Model) {
-        let pending = crate::console::blocks::nodes_ahead_of(model, &budget);
+        let pending = crate::console::status::blocks::nodes_ahead_of(model, &budget);
         let Some(connection) = &self.connection else { return };
         let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {

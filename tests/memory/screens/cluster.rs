@@ -2,7 +2,7 @@
 
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
-use pitstop::console::msg::Msg;
+use pitstop::console::update::msg::Msg;
 use pitstop::domain::base::failure::{Failure, FailureKind};
 use pitstop::domain::base::ids::{Generation, NodeName, PodKey};
 use pitstop::domain::base::log::{Level, LogLine, Origin};

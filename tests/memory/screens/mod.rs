@@ -7,9 +7,9 @@ pub mod rolling_update;
 pub mod runs;
 pub mod svg;
 
-use pitstop::console::keymap::{Code, Key};
+use pitstop::console::input::keymap::{Code, Key};
 use pitstop::console::model::{Appearance, Model, Theme};
-use pitstop::console::msg::{Effect, Msg};
+use pitstop::console::update::msg::{Effect, Msg};
 use pitstop::console::update::update;
 use pitstop::console::view::draw;
 use pitstop::domain::base::time::Stamp;

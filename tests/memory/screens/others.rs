@@ -3,7 +3,7 @@
 use super::cluster::{FIRST_GENERATION, connected};
 use super::{ago, send};
 use pitstop::console::model::Model;
-use pitstop::console::msg::{Msg, UnfinishedRun};
+use pitstop::console::update::msg::{Msg, UnfinishedRun};
 use pitstop::domain::base::ids::RunId;
 use pitstop::domain::cluster::lock::LeaseRow;
 use pitstop::domain::run::access;

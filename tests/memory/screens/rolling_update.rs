@@ -3,7 +3,7 @@
 use super::cluster::{FIRST_GENERATION, node, pod};
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
-use pitstop::console::msg::Msg;
+use pitstop::console::update::msg::Msg;
 use pitstop::domain::base::ids::{BudgetKey, NodeName};
 use pitstop::domain::base::selector::Selector;
 use pitstop::domain::base::time::Stamp;

@@ -3,7 +3,7 @@
 use super::cluster::{FIRST_GENERATION, etcd_led_by, loaded};
 use super::{NOW, ago, send};
 use pitstop::console::model::Model;
-use pitstop::console::msg::Msg;
+use pitstop::console::update::msg::Msg;
 use pitstop::domain::base::failure::{Failure, FailureKind};
 use pitstop::domain::base::ids::{NodeName, OpId, RunId};
 use pitstop::domain::base::time::Stamp;

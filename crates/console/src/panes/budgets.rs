@@ -1,8 +1,8 @@
 //! The PodDisruptionBudget pane.
 
 use super::{Column, ColumnWidth, PaneSummary};
-use crate::cell::{text_cell, text_or_placeholder};
-use crate::{Cell, Model, StatusBadge, Tone};
+use crate::model::Model;
+use crate::widgets::cell::{Cell, StatusBadge, Tone, text_cell, text_or_placeholder};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::remedy::{BudgetFacts, detect, short_summary};
 use pitstop_domain::{BudgetRow, NodeName, Source, TableKind, Waiting};

@@ -1,6 +1,7 @@
 //! Declarative table columns. One definition holds a column's title, width, cell, filter values and sort key.
 
-use crate::{Cell, Model};
+use crate::model::Model;
+use crate::widgets::cell::Cell;
 use pitstop_domain::Labels;
 
 /// The width constraints of a column, and its priority when space runs out.

@@ -1,9 +1,9 @@
 //! The etcd members pane.
 
 use super::{Column, ColumnWidth, PaneSummary};
-use crate::cell::text_cell;
-use crate::phase::{planned_outage, quorum_summary, quorum_tone};
-use crate::{Cell, Model, StatusBadge, Tone};
+use crate::model::Model;
+use crate::status::phase::{planned_outage, quorum_summary, quorum_tone};
+use crate::widgets::cell::{Cell, StatusBadge, Tone, text_cell};
 use pitstop_domain::base::text::{format_bytes, pluralize};
 use pitstop_domain::base::time::{format_age, format_duration};
 use pitstop_domain::cluster::etcd::history::HealthMark;

@@ -1,19 +1,21 @@
-//! The contents of the list panes, with one module per pane.
-//!
-//! Each module defines a table of columns. A column's title, width, cell, sort key and filter names all live in that
-//! table.
+//! The six panes, each with its columns and its drawing, and the layout, filters and keys that they share.
 
 mod budgets;
+mod chart;
 mod column;
 mod etcd;
-mod log;
+pub mod filter;
+pub(crate) mod frame;
+pub mod layout;
+pub(crate) mod listing;
+pub(crate) mod log;
+pub(crate) mod navigation;
 mod nodes;
 mod order;
-pub mod pods;
-mod rolling_update;
-pub mod runs;
+pub(crate) mod run;
 #[cfg(test)]
 mod tests;
+pub(crate) mod watched_update;
 
 pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
 pub use column::{Column, ColumnWidth, SortKey, sortable_names};
@@ -21,9 +23,10 @@ pub use etcd::{COLUMNS as MEMBERS, row_count as etcd_row_count};
 pub use log::visible_log;
 pub use nodes::{node_columns, pod_count};
 pub use order::{OrderCache, filter_and_sort, parse_filter};
-pub use rolling_update::COLUMNS as TRACKS;
+pub use watched_update::COLUMNS as TRACKS;
 
-use crate::{Model, Pane, Tone};
+use crate::model::{Model, Pane};
+use crate::widgets::cell::Tone;
 use pitstop_domain::base::table::KeySetId;
 use pitstop_domain::base::text::natural_cmp;
 use pitstop_domain::{BudgetKey, BudgetRow, MemberRow, NodeName, NodeRow, NodeTracker, Source, TableKind};

@@ -1,10 +1,10 @@
 //! The nodes pane.
 
 use super::{Column, ColumnWidth, PaneSummary, SortKey};
-use crate::cell::{age_cell, text_cell, text_or_placeholder};
-use crate::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
-use crate::usage::{self, Share};
-use crate::{Cell, Model, StatusBadge, Tone};
+use crate::model::Model;
+use crate::model::usage::{self, Share};
+use crate::status::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
+use crate::widgets::cell::{Cell, StatusBadge, Tone, age_cell, text_cell, text_or_placeholder};
 use pitstop_domain::base::time::{format_age, format_duration, format_timer};
 use pitstop_domain::cluster::host::RebootRequirement;
 use pitstop_domain::cluster::node::pool::POOL_LABELS;
@@ -245,7 +245,7 @@ fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
     if observed.pending_reboot_checks.contains(&row.name) {
         return text_cell(Tone::Unknown, "checking");
     }
-    let Some(check) = crate::needs::current(model, row) else {
+    let Some(check) = crate::status::needs::current(model, row) else {
         let was_requested = !observed.reboot_needs.is_empty() || !observed.pending_reboot_checks.is_empty();
         return if was_requested { text_cell(Tone::Unknown, glyphs.unknown) } else { Cell::new() };
     };

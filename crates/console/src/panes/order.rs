@@ -1,9 +1,9 @@
 //! Filters and sorts the rows of a table, and caches the result so that frames and navigation keys do not repeat it.
 
 use super::Column;
-use crate::Model;
-use crate::filter::Filter;
-use crate::list::Query;
+use super::filter::Filter;
+use crate::model::Model;
+use crate::model::list::Query;
 use pitstop_domain::base::table::KeySetId;
 use std::cell::OnceCell;
 use std::cmp::Ordering;

@@ -4,7 +4,7 @@
 //! `db-password` label, are removed entirely.
 
 use super::{Recorded, Recording};
-use crate::Model;
+use crate::model::Model;
 use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
 use pitstop_domain::{Failure, FailureKind, Stamp};
 use serde::{Deserialize, Serialize};

@@ -5,11 +5,16 @@
 //! correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
 
 use super::RecordedEvent;
-use crate::dialog::entry::InputPurpose;
-use crate::fetch::Content;
-use crate::palette::{parse, suggestions};
-use crate::tail::LogUpdate;
-use crate::{Code, ConfirmDialog, Dialog, Key, Model, Msg, Pane, panes};
+use crate::dialogs::Dialog;
+use crate::dialogs::confirm::ConfirmDialog;
+use crate::dialogs::container_log::LogUpdate;
+use crate::dialogs::palette::parse::{parse, suggestions};
+use crate::dialogs::text_input::InputPurpose;
+use crate::input::keymap::{Code, Key};
+use crate::model::{Model, Pane};
+use crate::pages::fetch::Content;
+use crate::panes;
+use crate::update::msg::Msg;
 use pitstop_domain::{ConfirmLevel, Stamp};
 
 /// The placeholder for a masked character.

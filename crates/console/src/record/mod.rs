@@ -11,7 +11,8 @@ pub mod file;
 mod mask;
 pub mod pairs;
 
-use crate::{Model, Msg};
+use crate::model::Model;
+use crate::update::msg::Msg;
 use pitstop_domain::{Delta, Observation, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};

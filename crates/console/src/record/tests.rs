@@ -1,9 +1,12 @@
 //! Tests that recordings replay exactly and contain no secrets.
 
 use super::{Recorder, Recording};
+use crate::dialogs::Dialog;
+use crate::input::keymap::{Code, Key};
+use crate::model::Model;
 use crate::samples::{self, NOW};
+use crate::update::msg::Msg;
 use crate::update::update;
-use crate::{Code, Dialog, Key, Model, Msg};
 use pitstop_domain::{Delta, FailureKind, Generation, Observation, Stamp};
 
 /// A console model with a recorder attached.

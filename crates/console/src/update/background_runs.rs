@@ -1,8 +1,9 @@
 //! Keeps runs going in their own cluster while the console is switched to another context.
 
+use super::msg::Effect;
 use super::notices;
-use crate::background::BackgroundRun;
-use crate::{Effect, Model};
+use crate::model::Model;
+use crate::model::background::BackgroundRun;
 use pitstop_domain::RunEvent;
 
 /// Moves the current context's active runs to the background.
@@ -41,7 +42,7 @@ pub(super) fn switch_back(model: &Model) -> Vec<Effect> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::msg::Msg;
+    use crate::update::msg::Msg;
     use crate::update::tests::{emit, type_keys, with_run};
     use crate::update::update;
     use pitstop_domain::base::ids::Generation;

@@ -1,8 +1,12 @@
 //! Attaches to runs that a Job drives, and turns the commands for them into messages to that Job.
 
-use super::{actions, flash};
-use crate::dialog::entry::{InputDialog, InputPurpose};
-use crate::{Dialog, Effect, Fact, FactTone, Model, Pane, Prompt};
+use super::flash;
+use super::msg::Effect;
+use crate::dialogs::prompt::Prompt;
+use crate::dialogs::text_input::{InputDialog, InputPurpose};
+use crate::dialogs::{Dialog, message};
+use crate::model::{Model, Pane};
+use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::run::guard::{grant_control, required_control_level};
 use pitstop_domain::run::progress::text::describe_command;
 use pitstop_domain::run::remote::{RunPosition, job_of_holder};
@@ -104,7 +108,7 @@ fn context_dialog(
 }
 
 /// Sends the command behind the topmost dialog if the name of the context has been typed into it.
-pub(super) fn submit_context(model: &mut Model) -> Vec<Effect> {
+pub(crate) fn submit_context(model: &mut Model) -> Vec<Effect> {
     let (context, now) = (model.setup.policy.context.clone(), model.now);
     let Some(Dialog::Entry(entry)) = model.dialogs.last_mut() else { return Vec::new() };
     let InputPurpose::Context { position, command } = entry.purpose.clone() else { return Vec::new() };
@@ -132,7 +136,7 @@ fn send(
             Some(Effect::Send { op, run, position, command, permit })
         }
         Err(failure) => {
-            actions::show_denial(model, &failure);
+            message::show_denial(model, &failure);
             None
         }
     }

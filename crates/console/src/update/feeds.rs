@@ -1,10 +1,10 @@
 //! Applies updates from the API server, etcd and other data sources to the model, and logs notable changes.
 
-use super::{background_runs, detached, rolling_updates};
-use crate::model::{ClusterData, Lists};
-use crate::phase::{planned_outage, source_state};
-use crate::rolling_update::UpdateWatch;
-use crate::{Effect, Model, Pane, UnfinishedRun};
+use super::msg::{Effect, UnfinishedRun};
+use super::{background_runs, detached, watch};
+use crate::model::watch::UpdateWatch;
+use crate::model::{ClusterData, Lists, Model, Pane};
+use crate::status::phase::{planned_outage, source_state};
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::{
     Delta, EtcdView, Failure, Generation, LeftoverChange, Level, Liveness, LogLine, NodeName, NodeRow,
@@ -59,7 +59,7 @@ fn reset_for_new_context(model: &mut Model) {
 
 /// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to follow it.
 pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
-    model.watch.has_pending_changes |= rolling_updates::needs_refresh_on_tick(model, &observation);
+    model.watch.has_pending_changes |= watch::needs_refresh_on_tick(model, &observation);
     model.known.rollouts.observe(&observation);
     match observation {
         Observation::Nodes(delta) => apply_node_delta(model, delta),
@@ -370,7 +370,10 @@ pub(super) fn handle_recording_saved(
     let (level, text) = match result {
         Ok((path, messages)) => (
             Level::Info,
-            format!("recorded {messages} messages; replay with: {}", crate::cmd!("pitstop replay {}", path)),
+            format!(
+                "recorded {messages} messages; replay with: {}",
+                pitstop_domain::cmd!("pitstop replay {}", path)
+            ),
         ),
         Err(failure) => (Level::Error, format!("could not save the recording: {}", failure.to_line())),
     };
@@ -380,7 +383,7 @@ pub(super) fn handle_recording_saved(
 }
 
 /// Appends a system message to the log.
-pub(super) fn push_log(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
+pub(crate) fn push_log(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
     let at = model.now;
     model.log.push(LogLine { at, level, origin: Origin::System, op: None, node, text });
 }

@@ -1,12 +1,14 @@
 //! Handles host probe results, host commands and SSH prompts.
 
-use super::dialogs::{YesNo, accept_confirm_key, handle_yes_no_key};
-use super::{feeds, flash, lists, probes, typing};
-use crate::dialog::host::{MAX_MASK_LEN, build};
-use crate::model::UnreachableHost;
-use crate::{Code, Dialog, Effect, Key, Model, panes};
+use super::msg::Effect;
+use super::{feeds, flash};
+use crate::dialogs::Dialog;
+use crate::dialogs::host_key::host_key_dialog;
+use crate::dialogs::passphrase::PassphraseDialog;
+use crate::model::{Model, UnreachableHost};
+use crate::panes::{self, navigation};
 use pitstop_domain::cluster::power::PowerReading;
-use pitstop_domain::{ConfirmLevel, Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
+use pitstop_domain::{Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
 use std::time::Duration;
 
 const TIMEOUT_EXTENSION: Duration = Duration::from_mins(5);
@@ -45,13 +47,13 @@ pub(super) fn handle_unreachable(model: &mut Model, node: NodeName, failure: Fai
 
 /// Extends the timeout of the open run's current step.
 pub(super) fn extend_timeout(model: &mut Model) -> Vec<Effect> {
-    let Some((op, step)) = crate::phase::extendable_step(model) else { return Vec::new() };
+    let Some((op, step)) = crate::status::phase::extendable_step(model) else { return Vec::new() };
     vec![Effect::Command { op, command: RunCommand::Extend { step, by: TIMEOUT_EXTENSION } }]
 }
 
 /// Queries the BMC of the given node or the current selection for its power state.
 pub(super) fn query_power(model: &mut Model, target: Option<NodeName>) -> Vec<Effect> {
-    let nodes = target.map_or_else(|| lists::target_nodes(model), |node| vec![node]);
+    let nodes = target.map_or_else(|| navigation::target_nodes(model), |node| vec![node]);
     if nodes.is_empty() {
         flash(model, Level::Warn, "no node selected");
         return Vec::new();
@@ -64,8 +66,8 @@ pub(super) fn query_power(model: &mut Model, target: Option<NodeName>) -> Vec<Ef
 /// Opens a shell on the given node, or else on the selected one.
 pub(super) fn open_shell(model: &mut Model, target: Option<NodeName>) -> Vec<Effect> {
     let node = target.or_else(|| {
-        if model.focus != crate::Pane::Nodes {
-            return crate::startup::selected_node(model).cloned();
+        if model.focus != crate::model::Pane::Nodes {
+            return crate::model::startup::selected_node(model).cloned();
         }
         let keys = panes::node_keys(model);
         model.lists.nodes.current(&keys).cloned()
@@ -85,8 +87,9 @@ pub(super) fn handle_shell_exit(
     let prefix = format!("node-debugger-{node}-");
     let pods =
         model.known.cluster.pods().on_node(node).iter().filter(|pod| pod.key.name.starts_with(&prefix));
-    let commands: Vec<String> =
-        pods.map(|pod| crate::cmd!("kubectl -n {} delete pod {}", pod.key.namespace, pod.key.name)).collect();
+    let commands: Vec<String> = pods
+        .map(|pod| pitstop_domain::cmd!("kubectl -n {} delete pod {}", pod.key.namespace, pod.key.name))
+        .collect();
     for command in commands {
         let message = format!("delete the kubectl debug pod left on {node}: {command}");
         feeds::push_log(model, Level::Warn, Some(node.clone()), message);
@@ -136,127 +139,22 @@ pub(super) fn handle_prompts(model: &mut Model, prompts: Vec<SshPrompt>) -> Vec<
 pub(super) fn open_prompt(model: &mut Model) {
     match model.known.ssh_prompts.first().cloned() {
         Some(prompt) => {
-            let dialog = build(model, &prompt);
+            let dialog = prompt_dialog(model, &prompt);
             model.dialogs.push(dialog);
         }
         None => flash(model, Level::Info, "no pending SSH prompts"),
     }
 }
 
-/// Updates the number of dots in the passphrase dialog. The model never holds the passphrase itself.
-pub(super) fn set_passphrase_length(model: &mut Model, dots: u8) -> Vec<Effect> {
-    if let Some(Dialog::Passphrase(pending)) = model.dialogs.last_mut() {
-        pending.dots = dots.min(MAX_MASK_LEN);
-        pending.notice = None;
+/// Builds the dialog for an SSH prompt.
+pub fn prompt_dialog(model: &Model, question: &SshPrompt) -> Dialog {
+    match question {
+        SshPrompt::Passphrase(path) => Dialog::Passphrase(PassphraseDialog {
+            path: path.clone(),
+            dots: 0,
+            is_opening: false,
+            notice: None,
+        }),
+        SshPrompt::HostKey(host) => Dialog::Trust(Box::new(host_key_dialog(model, host))),
     }
-    Vec::new()
-}
-
-/// Handles Enter and Esc in the passphrase dialog.
-pub(super) fn handle_passphrase_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let Some(Dialog::Passphrase(pending)) = model.dialogs.last_mut() else { return Vec::new() };
-    match key.code {
-        Code::Esc => drop(model.dialogs.pop()),
-        Code::Enter if pending.is_opening || key.repeat => {}
-        Code::Enter if pending.dots == 0 => {
-            pending.notice = Some("Type the passphrase, or Esc to cancel".to_owned());
-        }
-        Code::Enter => {
-            pending.is_opening = true;
-            pending.dots = 0;
-            return vec![Effect::Unlock(pending.path.clone())];
-        }
-        _ => {}
-    }
-    Vec::new()
-}
-
-/// Closes the passphrase dialog and retries failed probes if the key was unlocked, or shows the error.
-pub(super) fn handle_unlock_result(
-    model: &mut Model,
-    path: &str,
-    result: Result<(), Failure>,
-) -> Vec<Effect> {
-    match result {
-        Ok(()) => {
-            model
-                .dialogs
-                .retain(|dialog| !matches!(dialog, Dialog::Passphrase(pending) if pending.path == path));
-            feeds::push_log(model, Level::Info, None, format!("key {path} unlocked until you quit"));
-            probes::retry_failed(model)
-        }
-        Err(failure) => {
-            let pending = model.dialogs.iter_mut().find_map(|dialog| match dialog {
-                Dialog::Passphrase(pending) if pending.path == path => Some(pending),
-                _ => None,
-            });
-            if let Some(pending) = pending {
-                pending.is_opening = false;
-                pending.notice = Some(failure.to_line());
-            }
-            Vec::new()
-        }
-    }
-}
-
-/// Retries failed probes if the host key was recorded, or shows the error.
-pub(super) fn handle_trust_result(model: &mut Model, name: &str, result: Result<(), Failure>) -> Vec<Effect> {
-    match result {
-        Ok(()) => {
-            feeds::push_log(model, Level::Warn, None, format!("host key for {name} is now trusted"));
-            probes::retry_failed(model)
-        }
-        Err(failure) => {
-            super::actions::show_denial(model, &failure);
-            Vec::new()
-        }
-    }
-}
-
-/// Handles a key in the host key dialog. The key is only trusted if it is still the one the host presents.
-pub(super) fn handle_trust_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let now = model.now;
-    let Some(Dialog::Trust(pending)) = model.dialogs.last_mut() else { return Vec::new() };
-    if key.repeat && key.code != Code::Backspace {
-        return Vec::new();
-    }
-    let is_confirmed = match &pending.level {
-        ConfirmLevel::Key => match handle_yes_no_key(&mut pending.prompt, &mut pending.notice, key, now) {
-            YesNo::Yes => true,
-            YesNo::No => {
-                model.dialogs.pop();
-                return Vec::new();
-            }
-            YesNo::Undecided => false,
-        },
-        ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => match key.code {
-            Code::Esc => {
-                model.dialogs.pop();
-                return Vec::new();
-            }
-            Code::Enter if *name == pending.prompt.typed => {
-                accept_confirm_key(&mut pending.prompt, &mut pending.notice, key, now)
-            }
-            Code::Enter => {
-                pending.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
-                false
-            }
-            _ => {
-                if typing::edit(&mut pending.prompt.typed, key) {
-                    pending.notice = None;
-                }
-                false
-            }
-        },
-    };
-    if !is_confirmed {
-        return Vec::new();
-    }
-    let host = pending.host.clone();
-    model.dialogs.pop();
-    if !model.known.ssh_prompts.contains(&SshPrompt::HostKey(host.clone())) {
-        flash(model, Level::Warn, "the host key has changed; verify it again");
-        return Vec::new();
-    }
-    vec![Effect::Trust(host)]
 }

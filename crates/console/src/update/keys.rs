@@ -1,13 +1,18 @@
 //! Routes keys and pasted text to the topmost dialog, the filter being edited or a pane command.
 
-use super::{
-    actions, dead_nodes, dialogs, flash, hosts, lists, pages, pods, remedies, runs, text_prompts, typing,
-};
-use crate::browse::BrowseScope;
-use crate::dialog::{Page, PaletteDialog};
-use crate::keymap::{bindings, command_for_key, rejection_reason};
-use crate::layout::is_large_enough;
-use crate::{Code, Command, Dialog, Effect, Key, Model, Pane, Subject, alarm, panes};
+use super::msg::Effect;
+use super::{flash, hosts, runs};
+use crate::dialogs::palette::PaletteDialog;
+use crate::dialogs::pod_list::{self, BrowseScope};
+use crate::dialogs::{self, Dialog, confirm, dead_node, quit, remedies, text_input};
+use crate::input::keymap::{Code, Command, Key, bindings, command_for_key, rejection_reason};
+use crate::input::typing;
+use crate::model::{Model, Pane};
+use crate::pages;
+use crate::pages::state::{Page, Subject};
+use crate::panes::layout::is_large_enough;
+use crate::panes::{self, navigation};
+use crate::status::alarm;
 use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{ConfirmLevel, Kind, Level, NodeName, NodeScope, OpId, RunView, Source};
 use std::time::Duration;
@@ -22,7 +27,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         return handle_key_when_too_small(model, key);
     }
     if key.is_same_key(Key::ctrl('c')) {
-        return dialogs::quit(model);
+        return quit::quit(model);
     }
     let is_typing = model.editing.is_some()
         || model.searching.is_some()
@@ -32,7 +37,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         return vec![Effect::Record];
     }
     if !model.dialogs.is_empty() {
-        return pages::intercept_key(model, key).unwrap_or_else(|| dialogs::handle_key(model, key));
+        return pages::keys::intercept_key(model, key).unwrap_or_else(|| dialogs::handle_key(model, key));
     }
     if swallow_after_cancel(model, key) {
         return Vec::new();
@@ -53,7 +58,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
 /// active.
 fn handle_key_when_too_small(model: &mut Model, key: Key) -> Vec<Effect> {
     let is_quit = key.is_same_key(Key::ctrl('c')) || key.is_same_key(Key::char('q'));
-    if is_quit && !model.has_active_runs() { dialogs::quit_now(model) } else { Vec::new() }
+    if is_quit && !model.has_active_runs() { quit::quit_now(model) } else { Vec::new() }
 }
 
 /// Returns `true` if the character continues a word whose first letter canceled a dialog, and must therefore be
@@ -112,10 +117,10 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
             trust.prompt.typed.push_str(line.trim());
         }
         Some(Dialog::Entry(entry)) => entry.prompt.typed.push_str(line.trim()),
-        Some(Dialog::Page(_)) => pages::handle_paste(model, line.trim()),
-        Some(_) => pods::handle_paste(model, line.trim()),
+        Some(Dialog::Page(_)) => pages::keys::handle_paste(model, line.trim()),
+        Some(_) => pod_list::keys::handle_paste(model, line.trim()),
         None => {
-            if let Some(filter) = model.editing.and_then(|pane| lists::filter_mut(model, pane)) {
+            if let Some(filter) = model.editing.and_then(|pane| navigation::filter_mut(model, pane)) {
                 filter.push_str(line.trim());
             }
         }
@@ -124,25 +129,25 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
 }
 
 fn edit_filter(model: &mut Model, pane: Pane, key: Key) {
-    let Some(filter) = lists::filter_mut(model, pane) else {
+    let Some(filter) = navigation::filter_mut(model, pane) else {
         model.editing = None;
         return;
     };
     match key.code {
-        _ if typing::edit(filter, key) => lists::ensure_selection(model, pane),
+        _ if typing::edit(filter, key) => navigation::ensure_selection(model, pane),
         Code::Esc => {
             filter.clear();
             model.editing = None;
         }
         Code::Enter | Code::Tab => model.editing = None,
-        Code::Up => lists::navigate(model, Command::Up),
-        Code::Down => lists::navigate(model, Command::Down),
+        Code::Up => navigation::navigate(model, Command::Up),
+        Code::Down => navigation::navigate(model, Command::Down),
         _ => {}
     }
 }
 
 /// Executes a command from a key binding or the command line, which may name a `target` node.
-pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeName>) -> Vec<Effect> {
+pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeName>) -> Vec<Effect> {
     use Command as C;
     if let Some(reason) = rejection_reason(model, command) {
         flash(model, Level::Warn, reason);
@@ -151,8 +156,8 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         }
         return Vec::new();
     }
-    if let Some(node) = dead_nodes::menu_target(model, command, target.as_ref()) {
-        return dead_nodes::open(model, node);
+    if let Some(node) = dead_node::menu_target(model, command, target.as_ref()) {
+        return dead_node::open(model, node);
     }
     match command {
         C::Unfinished => open_unfinished(model),
@@ -163,24 +168,24 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::NextPane => cycle_focus(model, 1),
         C::PriorPane => cycle_focus(model, -1),
         C::Up | C::Down | C::Top | C::Bottom | C::PageUp | C::PageDown | C::HalfUp | C::HalfDown => {
-            lists::navigate(model, command);
+            navigation::navigate(model, command);
         }
         C::Filter => model.editing = Some(model.focus),
         C::Palette => model.dialogs.push(Dialog::Palette(PaletteDialog::default())),
         C::Help => model.dialogs.push(Dialog::Help(0)),
         C::Back => go_back(model),
-        C::Sort => lists::cycle_sort(model),
+        C::Sort => navigation::cycle_sort(model),
         C::Reverse => model.lists.query_mut(model.focus).descending ^= true,
-        C::Copy => return lists::copy_selection(model),
-        C::Report => return lists::copy_report(model),
-        C::Mark => lists::toggle_mark(model),
+        C::Copy => return navigation::copy_selection(model),
+        C::Report => return navigation::copy_report(model),
+        C::Mark => navigation::toggle_mark(model),
         C::Details => open_page(model),
         C::Describe | C::Yaml => {
             let object = target.map(ObjectRef::Node).or_else(|| pages::selected_object(model));
             return pages::open_object(model, command, object);
         }
         C::Check => pages::open(model, Subject::Checks { hosts: false }),
-        C::Moved => pods::open_evicted(model),
+        C::Moved => pod_list::open_evicted(model),
         C::Problem => return super::problems::open(model),
         C::Why => return super::problems::open_startup(model, target),
         C::Events => show_events(model),
@@ -201,10 +206,10 @@ pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Lock => pages::open(model, Subject::Lock),
         C::Runs => pages::open(model, Subject::Runs),
         C::Zoom => model.is_zoomed ^= true,
-        C::Accept | C::Settle => text_prompts::open(model, command),
+        C::Accept | C::Settle => text_input::open(model, command),
         C::NextRun => next_run(model),
-        C::Quit => return dialogs::quit(model),
-        C::Run(kind) => actions::open_confirm(model, kind, target),
+        C::Quit => return quit::quit(model),
+        C::Run(kind) => confirm::open(model, kind, target),
         C::Confirm | C::Automatic | C::Pause | C::HandOver | C::Retry | C::Skip | C::Last | C::Abort => {
             return runs::handle_command(model, command);
         }
@@ -219,7 +224,7 @@ fn show_events(model: &mut Model) {
 }
 
 /// Moves the focus to `pane`. The run pane only takes it if there is a run to show.
-pub(super) fn focus(model: &mut Model, pane: Pane) {
+pub(crate) fn focus(model: &mut Model, pane: Pane) {
     // Pressing the key again in the node pane jumps to the node that has a problem.
     if (pane, model.focus) == (Pane::Nodes, Pane::Nodes)
         && let Some(node) = alarm::affected_node(model)
@@ -227,7 +232,7 @@ pub(super) fn focus(model: &mut Model, pane: Pane) {
         model.lists.nodes.query.filter.clear();
         let index = panes::node_keys(model).iter().position(|key| *key == node);
         if let Some(index) = index {
-            lists::select(model, pane, index);
+            navigation::select(model, pane, index);
         }
     }
     if pane == Pane::Budgets && model.focus != pane {
@@ -277,7 +282,7 @@ fn cycle_focus(model: &mut Model, offset: isize) {
 fn go_back(model: &mut Model) {
     let pane = model.focus;
     let is_run_over = model.open_run().is_some_and(|run| run.state.is_terminal());
-    if let Some(filter) = lists::filter_mut(model, pane)
+    if let Some(filter) = navigation::filter_mut(model, pane)
         && !filter.is_empty()
     {
         filter.clear();
@@ -286,7 +291,7 @@ fn go_back(model: &mut Model) {
     } else if model.lists_steps() {
         model.lists.run.selected = None;
     } else if pane == Pane::WatchedUpdate && model.lists_tracks() {
-        model.lists.rolling_update = crate::list::ListState::default();
+        model.lists.rolling_update = crate::model::list::ListState::default();
     } else if model.shows_unfinished_banner || model.watch.shows_banner || is_run_over {
         (model.shows_unfinished_banner, model.watch.shows_banner) = (false, false);
         model.open.take_if(|_| is_run_over);
@@ -315,7 +320,7 @@ fn open_page(model: &mut Model) {
     if let (Pane::Nodes, Some(index)) = (model.focus, index)
         && let Some(node) = panes::node_keys(model).into_iter().nth(index)
     {
-        return pods::open_list(model, BrowseScope::Node(node));
+        return pod_list::open_list(model, BrowseScope::Node(node));
     }
     let subject = match model.focus {
         Pane::Nodes => None,
@@ -334,7 +339,7 @@ fn open_page(model: &mut Model) {
             index.and_then(|index| panes::track_keys(model).into_iter().nth(index)).map(Subject::NodeRun)
         }
     };
-    let is_filtered = lists::filter_mut(model, model.focus).is_some_and(|filter| !filter.is_empty());
+    let is_filtered = navigation::filter_mut(model, model.focus).is_some_and(|filter| !filter.is_empty());
     let source = match model.focus {
         Pane::Nodes | Pane::Budgets | Pane::WatchedUpdate => Some(Source::Api),
         Pane::Etcd => Some(Source::Etcd),

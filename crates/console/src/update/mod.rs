@@ -2,34 +2,28 @@
 //!
 //! It is synchronous and deterministic, so the same messages always produce the same model and effects.
 
-mod actions;
 mod background_runs;
-mod dead_nodes;
-mod detached;
-mod dialogs;
-mod feeds;
+pub(crate) mod detached;
+pub(crate) mod feeds;
 mod hosts;
-mod keys;
-mod lists;
+pub(crate) mod keys;
 mod mouse;
+pub mod msg;
 mod needs;
 mod notices;
-mod pages;
-mod palette;
-mod pods;
-mod probes;
-mod problems;
-mod remedies;
-mod rolling_updates;
+pub mod pods;
+pub(crate) mod probes;
+pub(crate) mod problems;
 mod run_log;
-mod runs;
-mod step_dialogs;
-mod text_prompts;
-mod typing;
+pub(crate) mod runs;
+mod watch;
 
-use super::keymap::rejection_reason;
-use super::model::{Flash, Theme};
-use crate::{Effect, Model, Msg, Pane};
+use crate::dialogs::{self, container_log, host_key, passphrase, quit, remedies, step};
+use crate::input::keymap::rejection_reason;
+use crate::model::{Flash, Model, Pane, Theme};
+use crate::pages::{self, fetch};
+use crate::panes::navigation;
+use msg::{Effect, Msg};
 use pitstop_domain::{Generation, Level, Observation, Stamp};
 use std::time::Duration;
 
@@ -37,16 +31,16 @@ const FLASH_DURATION: Duration = Duration::from_secs(8);
 
 /// Applies `msg` to `model` and returns the effects to execute.
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
-    let changes = lists::RowChanges::of(model, &msg);
+    let changes = navigation::RowChanges::of(model, &msg);
     let affects_prompt = matches!(msg, Msg::Key(..) | Msg::Tick(_) | Msg::Run(_));
     let effects = dispatch(model, msg).into_iter();
     let mut effects: Vec<Effect> = effects.filter_map(|effect| detached::route(model, effect)).collect();
     changes.invalidate(&mut model.lists);
     if affects_prompt {
-        step_dialogs::refresh(model);
+        step::refresh(model);
     }
     reconcile(model);
-    effects.extend(pages::fetch_if_due(model));
+    effects.extend(fetch::fetch_if_due(model));
     effects
 }
 
@@ -66,9 +60,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             when_current(model, generation, |model| handle_observation(model, observation))
         }
         Msg::Actors(generation, actors, report) => {
-            when_current(model, generation, |model| rolling_updates::handle_actors(model, actors, report))
+            when_current(model, generation, |model| watch::handle_actors(model, actors, report))
         }
-        Msg::UpdateLoaded(context, saved) => rolling_updates::handle_loaded(model, &context, saved),
+        Msg::UpdateLoaded(context, saved) => watch::handle_loaded(model, &context, saved),
         Msg::Etcd(generation, view) => {
             when_current(model, generation, |model| feeds::apply_etcd_status(model, view))
         }
@@ -88,9 +82,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         msg @ (Msg::Usage(..) | Msg::Fetched(..) | Msg::Inspected(..) | Msg::ContainerLog(..)) => {
             handle_detail_msg(model, msg)
         }
-        Msg::Masked(dots) => hosts::set_passphrase_length(model, dots),
-        Msg::Unlocked(path, outcome) => hosts::handle_unlock_result(model, &path, outcome),
-        Msg::Trusted(name, outcome) => hosts::handle_trust_result(model, &name, outcome),
+        Msg::Masked(dots) => passphrase::set_passphrase_length(model, dots),
+        Msg::Unlocked(path, outcome) => passphrase::handle_unlock_result(model, &path, outcome),
+        Msg::Trusted(name, outcome) => host_key::handle_trust_result(model, &name, outcome),
         Msg::Run(event) => runs::handle_event(model, &event),
         Msg::RunLost(op, report) => runs::handle_lost(model, op, &report),
         Msg::RemoteCommandResult(op, answer) => detached::handle_answer(model, op, answer),
@@ -123,17 +117,17 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             dialogs::handle_resize(model, model.size);
             hosts::handle_shell_exit(model, &node, ended)
         }
-        Msg::ShutdownRequested(false) => dialogs::quit(model),
-        Msg::ShutdownRequested(true) => dialogs::quit_now(model),
+        Msg::ShutdownRequested(false) => quit::quit(model),
+        Msg::ShutdownRequested(true) => quit::quit_now(model),
     }
 }
 
 fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
-    let mut effects = rolling_updates::refresh_before(model, &observation);
-    let needs_refresh = rolling_updates::needs_immediate_refresh(model, &observation);
+    let mut effects = watch::refresh_before(model, &observation);
+    let needs_refresh = watch::needs_immediate_refresh(model, &observation);
     effects.extend(feeds::apply_observation(model, observation));
     if needs_refresh {
-        effects.extend(rolling_updates::refresh(model));
+        effects.extend(watch::refresh(model));
     }
     effects
 }
@@ -142,7 +136,7 @@ fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect
 fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
         Msg::Prepared(generation, request, result) if generation == model.known.generation => {
-            super::preflight::record(model, &request, result);
+            crate::dialogs::confirm::preflight::record(model, &request, result);
         }
         Msg::Rehearsed(args, result) => {
             if let Some((_, outcome)) =
@@ -180,7 +174,7 @@ fn handle_terminal_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Paste(text) => return keys::handle_paste(model, &text),
         Msg::Resize(columns, lines) => {
             dialogs::handle_resize(model, (columns, lines));
-            pages::reflow(model);
+            pages::keys::reflow(model);
         }
         // A theme that the user chose in the meantime takes precedence.
         Msg::Background(is_light) if std::mem::take(&mut model.setup.auto_theme) => {
@@ -197,13 +191,13 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     let mut effects = runs::refresh(model);
     effects.extend(notices::send_due(model));
     effects.extend(remedies::refresh(model));
-    effects.extend(super::preflight::refresh(model));
-    effects.extend(rolling_updates::refresh_if_due(model));
-    effects.extend(rolling_updates::save_if_due(model));
-    effects.extend(rolling_updates::inspect_if_due(model));
+    effects.extend(crate::dialogs::confirm::preflight::refresh(model));
+    effects.extend(watch::refresh_if_due(model));
+    effects.extend(watch::save_if_due(model));
+    effects.extend(watch::inspect_if_due(model));
     effects.extend(probes::probe_visible(model));
     effects.extend(pods::refresh(model));
-    effects.extend(crate::startup::refresh(model));
+    effects.extend(crate::model::startup::refresh(model));
     effects
 }
 
@@ -214,13 +208,13 @@ fn handle_detail_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
             Vec::new()
         }),
         Msg::Fetched(generation, request, result) => {
-            when_current(model, generation, |model| pages::handle_content(model, &request, *result))
+            when_current(model, generation, |model| fetch::handle_content(model, &request, *result))
         }
         Msg::Inspected(generation, pod, result) => {
             when_current(model, generation, |model| pods::handle_details(model, &pod, *result))
         }
         Msg::ContainerLog(stream_id, log_update) => {
-            pods::handle_log_update(model, stream_id, log_update);
+            container_log::handle_log_update(model, stream_id, log_update);
             Vec::new()
         }
         _ => Vec::new(),
@@ -273,7 +267,7 @@ fn advance_clock(model: &mut Model, at: Stamp) {
 }
 
 /// Shows a transient status message.
-fn flash(model: &mut Model, level: Level, text: impl Into<String>) {
+pub(crate) fn flash(model: &mut Model, level: Level, text: impl Into<String>) {
     model.flash = Some(Flash { level, text: text.into(), at: model.now, refuses: None });
 }
 
@@ -291,7 +285,7 @@ fn reconcile(model: &mut Model) {
         (Pane::Budgets, lists.budgets.selected.is_none()),
     ];
     for (pane, _) in unselected.into_iter().filter(|(_, is_unselected)| *is_unselected) {
-        lists::ensure_selection(model, pane);
+        navigation::ensure_selection(model, pane);
     }
 }
 

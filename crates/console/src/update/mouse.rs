@@ -3,10 +3,14 @@
 //! A click selects and focuses, and a double click opens. The mouse can cancel a dialog and toggle its options. It can
 //! confirm one only if a key would be enough, never if a name must be typed.
 
-use super::{keys, lists, pods, remedies};
-use crate::layout::is_large_enough;
-use crate::mouse::Gesture;
-use crate::{Code, Command, Dialog, Effect, Key, Model, MouseTarget};
+use super::keys;
+use super::msg::Effect;
+use crate::dialogs::{Dialog, pod_list, remedies};
+use crate::input::keymap::{Code, Command, Key};
+use crate::input::mouse::{Gesture, MouseTarget};
+use crate::model::Model;
+use crate::panes::layout::is_large_enough;
+use crate::panes::navigation;
 use std::time::Duration;
 
 /// The longest gap between the clicks of a double click.
@@ -39,7 +43,7 @@ fn handle_click(model: &mut Model, target: MouseTarget) -> Vec<Effect> {
         MouseTarget::Pane(pane) => keys::focus(model, pane),
         MouseTarget::Row(pane, index) => {
             keys::focus(model, pane);
-            lists::select(model, pane, index);
+            navigation::select(model, pane, index);
             if is_double {
                 return keys::execute(model, Command::Details, None);
             }
@@ -52,10 +56,10 @@ fn handle_click(model: &mut Model, target: MouseTarget) -> Vec<Effect> {
             }
         }
         MouseTarget::Item(index) if matches!(model.dialog(), Some(Dialog::Page(_))) => {
-            super::pages::handle_click(model, index, is_double);
+            crate::pages::keys::handle_click(model, index, is_double);
         }
-        MouseTarget::Item(index) => return pods::handle_click(model, index, is_double),
-        MouseTarget::Remedy(index) => return remedies::handle_click(model, index, is_double),
+        MouseTarget::Item(index) => return pod_list::keys::handle_click(model, index, is_double),
+        MouseTarget::Remedy(index) => return remedies::keys::handle_click(model, index, is_double),
         MouseTarget::Dialog => {}
     }
     Vec::new()
@@ -71,7 +75,7 @@ fn handle_wheel(model: &mut Model, target: MouseTarget, delta: isize) -> Vec<Eff
         return keys::handle_key(model, Key::new(if has_choices { page } else { code }));
     }
     if let MouseTarget::Pane(pane) | MouseTarget::Row(pane, _) = target {
-        lists::move_selection(model, pane, delta);
+        navigation::move_selection(model, pane, delta);
     }
     Vec::new()
 }

@@ -1,8 +1,12 @@
 //! Checks which hosts need a reboot, and rolls those nodes.
 
-use super::{actions, feeds, flash};
-use crate::dialog::confirm::{build, build_request};
-use crate::{Dialog, Effect, Model, Pane, needs, panes};
+use super::msg::Effect;
+use super::{feeds, flash};
+use crate::dialogs::confirm::content::{build, build_request};
+use crate::dialogs::{Dialog, message};
+use crate::model::{Model, Pane};
+use crate::panes;
+use crate::status::needs;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::{Kind, Level, NodeName, Request, RunChange, RunEvent, RunState, RunView};
@@ -36,7 +40,7 @@ pub(super) fn open_roll_confirm(model: &mut Model) {
 fn open_confirm(model: &mut Model, request: Request) {
     match build(model, request) {
         Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
-        Err(failure) => actions::show_denial(model, &failure),
+        Err(failure) => message::show_denial(model, &failure),
     }
 }
 

@@ -3,9 +3,9 @@
 //! A run that stops on its own, fails or ends is reported immediately. In a run that is confirmed step by step, a
 //! waiting step is reported only after the user has been idle for a while.
 
-use crate::model::PendingNotification;
-use crate::outcome::summarize_run;
-use crate::{Effect, Model};
+use super::msg::Effect;
+use crate::model::{Model, PendingNotification};
+use crate::status::outcome::summarize_run;
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::run::notice::{Cause, for_change, is_urgent, situation};

@@ -1,9 +1,10 @@
 //! Requests boot-time probes for the visible nodes only, so that a large cluster is never probed all at once.
 
-use crate::layout::max_visible_nodes;
-use crate::list::visible_range;
+use super::msg::Effect;
+use crate::model::Model;
+use crate::model::list::visible_range;
 use crate::panes;
-use crate::{Effect, Model};
+use crate::panes::layout::max_visible_nodes;
 use pitstop_domain::NodeName;
 
 fn nodes_on_screen(model: &Model) -> Vec<NodeName> {
@@ -27,7 +28,7 @@ pub(super) fn probe_visible(model: &mut Model) -> Vec<Effect> {
 }
 
 /// Probes the visible hosts that have not responded, in case SSH works now.
-pub(super) fn retry_failed(model: &mut Model) -> Vec<Effect> {
+pub(crate) fn retry_failed(model: &mut Model) -> Vec<Effect> {
     for name in nodes_on_screen(model) {
         if !model.known.hosts.contains_key(&name) || model.known.unreachable.contains_key(&name) {
             model.known.probed_boots.remove(&name);

@@ -1,11 +1,13 @@
 //! Handles the keys that lead from a problem to its cause.
 
-use super::{flash, hosts, keys, pages, pods};
-use crate::dialog::Subject;
-use crate::keymap::{Code, Command, Key};
-use crate::model::Model;
-use crate::msg::Effect;
-use crate::{alarm, startup};
+use super::msg::Effect;
+use super::pods;
+use super::{flash, hosts, keys};
+use crate::input::keymap::{Code, Command, Key};
+use crate::model::{Model, startup};
+use crate::pages;
+use crate::pages::state::Subject;
+use crate::status::alarm;
 use pitstop_domain::{Kind, Level, NodeName};
 
 /// Lists the problems. If the first is that of a pod, opens the pod on top of the list.
@@ -31,7 +33,7 @@ pub(super) fn open(model: &mut Model) -> Vec<Effect> {
 pub(super) fn open_cause(model: &mut Model) -> Vec<Effect> {
     let node = startup::node_to_explain(model);
     let is_broken = node.as_ref().is_some_and(|node| model.known.startups.broken(node).is_some());
-    match (crate::cause::current(model), node) {
+    match (crate::status::cause::current(model), node) {
         (Some(pod), _) if !is_broken => pods::open_cause(model, pod),
         (_, Some(node)) => open_log(model, &node).unwrap_or_else(|| open_startup(model, Some(node))),
         (_, None) => Vec::new(),
@@ -60,7 +62,7 @@ fn open_log(model: &mut Model, node: &NodeName) -> Option<Vec<Effect>> {
 }
 
 /// Handles the keys of the pages about problems. Returns `None` for any other key or page.
-pub(super) fn handle_page_key(model: &mut Model, subject: &Subject, key: Key) -> Option<Vec<Effect>> {
+pub(crate) fn handle_page_key(model: &mut Model, subject: &Subject, key: Key) -> Option<Vec<Effect>> {
     let node = match subject {
         _ if key.repeat || key.ctrl => return None,
         Subject::Problems => startup::node_to_explain(model),

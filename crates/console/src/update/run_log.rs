@@ -1,7 +1,7 @@
 //! Writes the significant events of a run to the log.
 
-use crate::Model;
-use crate::outcome::summarize_run;
+use crate::model::Model;
+use crate::status::outcome::summarize_run;
 use pitstop_domain::run::progress::text::{self, LogEntry};
 use pitstop_domain::{Level, LogLine, Origin, RunChange, RunEvent, RunState, RunView};
 

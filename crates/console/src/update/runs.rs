@@ -1,10 +1,13 @@
 //! Applies run events to the model and handles the commands for the open run.
 
+use super::msg::Effect;
 use super::{background_runs, detached, flash, notices, run_log};
-use crate::dialog::{Message, StepDialog, step};
-use crate::evicted::EvictedPods;
-use crate::keymap::rejection_reason;
-use crate::{Command, Dialog, Effect, Model, Pane, blocks, stalled};
+use crate::dialogs::message::Message;
+use crate::dialogs::{Dialog, step};
+use crate::input::keymap::Command;
+use crate::model::evicted::EvictedPods;
+use crate::model::{Model, Pane, stalled};
+use crate::status::blocks;
 use pitstop_domain::run::undo::{descriptions, summarize_changes, unfinished_run_leftovers};
 use pitstop_domain::{
     Failure, Kind, Level, LogLine, OpId, Origin, RunChange, RunCommand, RunEvent, RunState, RunView, StepKind,
@@ -72,7 +75,7 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
     };
     let mut lines = vec![
         "To resume it from any machine, run:".to_owned(),
-        crate::handover::resume_command(run),
+        crate::status::handover::resume_command(run),
         String::new(),
         "Or press 5, then N, in any console connected to this cluster.".to_owned(),
     ];
@@ -204,36 +207,13 @@ pub(super) fn handle_command(model: &mut Model, command: Command) -> Vec<Effect>
         },
         Command::Retry if !changes => send(run.op, RunCommand::Retry),
         _ => {
-            let question = step::build(model, run, command);
+            let question = step::content::build(model, run, command);
             model.dialogs.push(Dialog::Step(Box::new(question)));
             Vec::new()
         }
     }
 }
 
-/// Sends the command that the user confirmed, provided that the run is still at the step the dialog was about.
-pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
-    let Some(Dialog::Step(question)) = model.dialogs.pop() else { return Vec::new() };
-    let StepDialog { op, step, command, .. } = *question;
-    let is_open = model.open == Some(op);
-    let has_advanced = model.run(op).is_none_or(|run| run.current() != step && command != Command::Abort);
-    let refusal =
-        if is_open { rejection_reason(model, command) } else { Some("another run is open".to_owned()) };
-    if let Some(reason) = refusal.or_else(|| has_advanced.then(|| "the run has advanced".to_owned())) {
-        flash(model, Level::Warn, format!("command ignored: {reason}"));
-        return Vec::new();
-    }
-    match (command, step) {
-        (Command::Confirm, Some(step)) => send(op, RunCommand::Confirm(step)),
-        (Command::Automatic, _) => send(op, RunCommand::Automatic),
-        (Command::Retry, _) => send(op, RunCommand::Retry),
-        (Command::Skip, _) => send(op, RunCommand::Skip),
-        (Command::Last, Some(step)) => send(op, RunCommand::Postpone(step)),
-        (Command::Abort, _) => send(op, RunCommand::Abort),
-        _ => Vec::new(),
-    }
-}
-
-fn send(op: OpId, command: RunCommand) -> Vec<Effect> {
+pub(crate) fn send(op: OpId, command: RunCommand) -> Vec<Effect> {
     vec![Effect::Command { op, command }]
 }

@@ -3,16 +3,17 @@
 //! Each starts with its subject and has key hints on the right. A run that needs the user gets a style that nothing else
 //! uses, so that it stands out most.
 
-use super::labels;
-use super::style::FrameStyle;
-use super::text::{shorten_uuids, truncate, width};
-use super::theme::Tone;
-use crate::alarm::{TopProblem, top_problem};
-use crate::handover::describe_stop;
-use crate::layout::MAX_BANNERS;
-use crate::outcome::summarize_run;
-use crate::stalled::StalledDrain;
-use crate::{Command, Model, Pane, history, keymap};
+use crate::input::keymap::{self, Command};
+use crate::model::stalled::StalledDrain;
+use crate::model::{Model, Pane, history};
+use crate::panes::layout::MAX_BANNERS;
+use crate::status::alarm::{TopProblem, top_problem};
+use crate::status::handover::describe_stop;
+use crate::status::outcome::summarize_run;
+use crate::widgets::cell::Tone;
+use crate::widgets::labels;
+use crate::widgets::style::FrameStyle;
+use crate::widgets::text::{shorten_uuids, truncate, width};
 use pitstop_domain::base::time::{format_age, format_timer};
 use pitstop_domain::run::progress::phase::describe_activity;
 use pitstop_domain::{Outcome, RunState, RunView, StepState, StepView, UpdateEnd, UpdatePace, UpdateStage};
@@ -83,7 +84,7 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
 
 /// Draws one banner per row of `area`.
 pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banner>) {
-    for (row, banner) in crate::layout::rows(area).zip(banners) {
+    for (row, banner) in crate::panes::layout::rows(area).zip(banners) {
         let row_width = usize::from(row.width);
         let abort = banner.abort.map(|hint| format!("  {hint}")).unwrap_or_default();
         // The text takes precedence over all hints but the first, which the footer repeats.
@@ -184,7 +185,8 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
 /// Builds the banner for an active run. There is none if the run is progressing normally and its pane `is_shown`.
 fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) -> Option<Banner> {
     let step = run.current().and_then(|index| run.steps.get(index));
-    let subject = super::roll::featured_node(run).map_or_else(|| run.operation_name(), ToString::to_string);
+    let subject =
+        crate::panes::run::roll::featured_node(run).map_or_else(|| run.operation_name(), ToString::to_string);
     let name = step.map_or("the end", |view| view.step.kind.label());
     let badge = labels::run_state_badge(style, run.state);
     let make_banner =
@@ -276,7 +278,7 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         _ if model.focus == Pane::Run => (Command::Details, "details"),
         _ => (Command::Focus(Pane::Run), "details"),
     };
-    let cause = crate::cause::current(model).map(|_| (Command::Cause, "cause"));
+    let cause = crate::status::cause::current(model).map(|_| (Command::Cause, "cause"));
     Banner::new(Tone::Warn, text, key_hints(model, &std::iter::once(remedy).chain(cause).collect::<Vec<_>>()))
         .urgent()
 }
@@ -337,7 +339,8 @@ fn roll_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banne
         |text: String| Banner::new(badge.tone, format!("{} {text}", badge.glyph), run_key_hints(model, run));
     match (run.state, node_run.filter(|node_run| node_run.is_stuck())) {
         (RunState::Failed | RunState::Waiting | RunState::Paused, Some(node_run)) => {
-            let reason = node_run.child.as_deref().map(super::roll::stuck_reason).unwrap_or_default();
+            let reason =
+                node_run.child.as_deref().map(crate::panes::run::roll::stuck_reason).unwrap_or_default();
             let banner = make_banner(format!("{}: {reason}", node_run.node));
             Some(if run.state == RunState::Paused { banner } else { banner.urgent() })
         }
@@ -352,7 +355,7 @@ fn roll_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banne
             Some(make_banner(format!("{done} of {total} nodes done   {}", roll.paced)))
         }
         (RunState::Running, _) if node_run.is_some() || roll.running(run).next().is_some() => {
-            let activity = super::roll::current_activity(run, roll, model.now, ROLL_STATUS_WIDTH);
+            let activity = crate::panes::run::roll::current_activity(run, roll, model.now, ROLL_STATUS_WIDTH);
             Some(Banner {
                 keys: Vec::new(),
                 ..make_banner(format!("{done} of {total} nodes done   {activity}"))

@@ -1,11 +1,12 @@
 //! Draws the last two rows: the flash message, and the filter input or key hints.
 
-use super::style::FrameStyle;
-use super::text::{line_width, saturating_u16};
-use super::theme::Tone;
-use crate::keymap::{self, Hint};
-use crate::layout::{inset, split_left};
-use crate::{Model, MouseTarget};
+use crate::input::keymap::{self, Hint};
+use crate::input::mouse::MouseTarget;
+use crate::model::Model;
+use crate::panes::layout::{inset, split_left};
+use crate::widgets::cell::Tone;
+use crate::widgets::style::FrameStyle;
+use crate::widgets::text::{line_width, saturating_u16};
 use pitstop_domain::Level;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -41,7 +42,7 @@ pub fn draw_flash(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rec
         Level::Warn => (Tone::Warn, style.glyphs.warn),
         Level::Error => (Tone::Bad, style.glyphs.bad),
     };
-    super::dialog::clear_area(buf, area);
+    crate::widgets::sheet::clear_area(buf, area);
     style.draw_line(buf, area, style.line(tone, format!(" {glyph} {}", flash.text)));
 }
 

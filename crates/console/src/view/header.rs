@@ -1,11 +1,12 @@
 //! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active runs.
 
-use super::style::FrameStyle;
-use super::text::{line_width, truncate_middle, width};
-use super::theme::Tone;
-use super::{banner, labels, source};
-use crate::phase::{describe_quorum, quorum_tone};
-use crate::{Model, Pane};
+use super::banner;
+use crate::model::{Model, Pane};
+use crate::status::phase::{describe_quorum, quorum_tone};
+use crate::widgets::cell::Tone;
+use crate::widgets::style::FrameStyle;
+use crate::widgets::text::{line_width, truncate_middle, width};
+use crate::widgets::{labels, source};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_timer;
 use pitstop_domain::run::notice::headline;
@@ -154,15 +155,15 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     }
     let holder = &lease.holder;
     let text = match (&lease.failure_note, lease.is_stale(model.now)) {
-        (Some(_), _) => {
-            crate::handover::describe_lock(model).unwrap_or_else(|| format!("Lock abandoned by {holder}"))
-        }
+        (Some(_), _) => crate::status::handover::describe_lock(model)
+            .unwrap_or_else(|| format!("Lock abandoned by {holder}")),
         (None, true) => format!("Lock held by {holder} expired"),
         (None, false) => {
             // A run ID starts with the kind of run.
             let run = lease.run.as_ref().and_then(|run| run.as_str().split('-').next().map(str::to_owned));
             let node = lease.node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
-            let state = crate::service::colleagues_run(model).and_then(describe_position).unwrap_or_default();
+            let state =
+                crate::status::service::colleagues_run(model).and_then(describe_position).unwrap_or_default();
             format!("{holder}: {}{node}{state}", run.unwrap_or_else(|| "maintenance".to_owned()))
         }
     };

@@ -1,39 +1,19 @@
-//! Renders the model, with one module per region of the screen.
-//!
-//! Rendering keeps no state between frames and only processes the visible rows.
+//! Draws a frame: the header, the banner and the footer, around the panes and the topmost dialog.
 
-mod action;
-mod banner;
-mod chart;
-mod chart_cells;
-mod checks;
-mod dialog;
-mod drain;
+pub(crate) mod banner;
 mod footer;
 mod header;
-mod labels;
-mod listing;
-mod log;
-mod pane;
-mod probes;
-mod roll;
-mod rolling_update;
-mod run;
-mod source;
-mod steps;
-mod style;
-mod table;
-mod text;
-pub mod theme;
+pub mod title;
 
-pub use self::labels::run_title;
-
-use self::style::FrameStyle;
-use self::theme::{Palette, Tone};
-use crate::glyph;
-use crate::layout::{self, LayoutInput, MIN_SIZE, Regions};
-use crate::model::Theme;
-use crate::{Model, MouseTarget, Pane};
+use crate::dialogs;
+use crate::input::mouse::MouseTarget;
+use crate::model::{Model, Pane, Theme};
+use crate::panes::layout::{self, LayoutInput, MIN_SIZE, Regions};
+use crate::panes::{frame, listing, log, run, watched_update};
+use crate::widgets::cell::Tone;
+use crate::widgets::style::FrameStyle;
+use crate::widgets::theme::Palette;
+use crate::widgets::{glyph, text};
 use ratatui::Frame;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -86,10 +66,10 @@ fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Re
         draw_regions(style, model, buf, &regions);
         if !model.dialogs.is_empty() {
             for area in &regions.panes {
-                pane::dim(style, buf, area.rect);
+                frame::dim(style, buf, area.rect);
             }
             style.clear_click_targets();
-            dialog::draw(style, model, buf, area);
+            dialogs::draw(style, model, buf, area);
         }
         footer::draw_flash(style, model, buf, regions.message);
     } else {
@@ -117,9 +97,9 @@ fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &R
     for area in &regions.panes {
         match area.pane {
             Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area),
-            Pane::Log => log::draw(style, model, buf, *area),
+            Pane::Log => log::view::draw(style, model, buf, *area),
             Pane::Run => run::draw(style, model, buf, *area),
-            Pane::WatchedUpdate => rolling_update::draw(style, model, buf, *area),
+            Pane::WatchedUpdate => watched_update::view::draw(style, model, buf, *area),
         }
     }
     footer::draw(style, model, buf, regions.footer);
@@ -138,7 +118,7 @@ fn draw_tabs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         if !is_available {
             continue;
         }
-        let label = format!("{} {}", pane::number(pane), pane.label());
+        let label = format!("{} {}", frame::number(pane), pane.label());
         let offset: usize = spans.iter().map(|span| text::width(&span.content)).sum();
         let rect = Rect {
             x: area.x + text::saturating_u16(offset),

@@ -1,10 +1,13 @@
 //! Tests for the read-only parts of the console: tables, the log, lists, filters and the command line.
 
 use super::{confirm_dialog, emit, enter, observe, press, select_node, type_keys, with_run};
-use crate::model::{MAX_LOG_LINES, Theme, UnreachableHost};
+use crate::dialogs::Dialog;
+use crate::input::keymap::{Code, Key};
+use crate::model::{MAX_LOG_LINES, Model, Pane, Theme, UnreachableHost, history};
+use crate::pages::state::Subject;
 use crate::samples::{self, node};
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, Subject, history};
 use pitstop_domain::{
     Delta, Failure, FailureKind, Generation, Kind, Liveness, NodeRow, Observation, OpId, Outcome, Readiness,
     RunChange, Source, Stamp, StepKind, TableKind,
@@ -50,7 +53,7 @@ fn probes_only_visible_hosts() {
     observe(&mut model, Observation::Nodes(Delta::Reset(many.collect())));
     model.size = (80, 24);
     let i = model.now;
-    let visible = crate::layout::max_visible_nodes(&model);
+    let visible = crate::panes::layout::max_visible_nodes(&model);
     assert!((8..24).contains(&visible), "{visible}");
     assert_eq!(update(&mut model, Msg::Tick(i)).len(), visible);
     type_keys(&mut model, "G");
@@ -144,7 +147,7 @@ fn enter_opens_details_without_changing_anything() {
         type_keys(&mut model, pane);
         assert!(enter(&mut model).iter().all(|effect| matches!(effect, Effect::Fetch(_))));
         let Some(Dialog::Page(page)) = model.dialog() else { panic!("{pane}") };
-        assert!(crate::page::facts(&model, &page.subject).len() > 1);
+        assert!(crate::pages::facts(&model, &page.subject).len() > 1);
         enter(&mut model);
     }
     type_keys(&mut model, "3B");
@@ -172,7 +175,7 @@ fn k9s_keys_require_preset() {
     select_node(&mut model, "worker-1");
     type_keys(&mut model, "u");
     assert!(model.dialogs.is_empty());
-    model.setup.preset = crate::keymap::Preset::K9s;
+    model.setup.preset = crate::input::keymap::Preset::K9s;
     type_keys(&mut model, "u");
     assert_eq!(confirm_dialog(&model).request.kind, Kind::Uncordon);
 }
@@ -232,7 +235,7 @@ fn slow_step_shows_warning_and_power_cycle_hint() {
     assert_eq!(warning(&model).as_deref(), Some("4x slower than usual"));
     type_keys(&mut model, "5");
     enter(&mut model);
-    let facts = crate::page::facts(&model, &Subject::Step(OpId(1), 0));
+    let facts = crate::pages::facts(&model, &Subject::Step(OpId(1), 0));
     assert!(facts.iter().any(|fact| fact.text.contains(":power-cycle cp-1")), "{facts:?}");
 }
 

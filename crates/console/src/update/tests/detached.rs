@@ -1,7 +1,8 @@
 //! Tests for the policy that applies to the commands for a detached run.
 
 use super::{emit, enter, type_keys, with_run};
-use crate::{Effect, Model};
+use crate::model::Model;
+use crate::update::msg::Effect;
 use pitstop_domain::run::remote::Contact;
 use pitstop_domain::{RunChange, RunCommand, StepKind};
 

@@ -1,8 +1,12 @@
 //! Tests for SSH prompts and host probe results.
 
 use super::{enter, press, type_keys};
+use crate::dialogs::Dialog;
+use crate::input::keymap::{Code, Key};
+use crate::model::Model;
+use crate::samples;
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Dialog, Effect, Key, Model, Msg, samples};
 use pitstop_domain::cluster::host::{RebootNeed, RebootRequirement};
 use pitstop_domain::{ConfirmLevel, Failure, FailureKind, SshPrompt, UnknownHost};
 
@@ -99,7 +103,7 @@ fn reboot_need_is_queried_on_demand_and_may_be_unknown() {
     let need = RebootNeed::new(at, RebootRequirement::Unknown("no response".into()));
     update(&mut model, Msg::RebootNeed(generation, nodes[0].clone(), need));
     assert!(model.known.pending_reboot_checks.is_empty());
-    let facts = crate::page::facts(&model, &crate::dialog::Subject::Node(nodes[0].clone()));
+    let facts = crate::pages::facts(&model, &crate::pages::state::Subject::Node(nodes[0].clone()));
     let fact = facts.iter().find(|fact| fact.label == "needs reboot").expect("a line");
     assert!(fact.text.starts_with("unknown") && fact.text.contains("no response"), "{}", fact.text);
 }

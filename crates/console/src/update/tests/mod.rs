@@ -12,11 +12,14 @@ mod step_dialogs;
 mod text_prompts;
 mod unfinished;
 
+use super::msg::{Effect, Msg};
 use super::update;
-use crate::dialog::Toggle;
-use crate::keymap::{footer_hints, rejection_reason};
+use crate::dialogs::Dialog;
+use crate::dialogs::confirm::Toggle;
+use crate::input::keymap::{Code, Command, Key, footer_hints, rejection_reason};
+use crate::model::{Model, Pane};
+use crate::pages::state::Subject;
 use crate::samples::{self, NOW, node};
-use crate::{Code, Command, Dialog, Effect, Key, Model, Msg, Pane, Subject};
 use pitstop_domain::{
     ConfirmLevel, Delta, Failure, FailureKind, Generation, Kind, Liveness, NodeRow, Observation, OpId,
     Outcome, Plan, RunChange, RunCommand, RunEvent, RunId, RunState, Source, Stamp, Step, StepKind,
@@ -41,7 +44,7 @@ pub(super) fn observe(model: &mut Model, observation: Observation) -> Vec<Effect
     update(model, Msg::Observed(Generation(1), observation))
 }
 
-pub(super) fn confirm_dialog(model: &Model) -> &crate::dialog::ConfirmDialog {
+pub(super) fn confirm_dialog(model: &Model) -> &crate::dialogs::confirm::ConfirmDialog {
     match model.dialog() {
         Some(Dialog::Confirm(confirm)) => confirm,
         other => panic!("no confirmation dialog is open: {other:?}"),
@@ -364,7 +367,7 @@ fn unreachable_etcd_shows_last_known_quorum() {
     }
     update(&mut model, Msg::Etcd(Generation(1), view));
     model.now = Stamp(NOW.0 + 8_000);
-    let summary = crate::phase::describe_quorum(&model).unwrap();
+    let summary = crate::status::phase::describe_quorum(&model).unwrap();
     assert_eq!(summary, "etcd: no member responds (last known 3/3, 8s ago)");
     let last = model.log.iter().last().unwrap().1;
     assert!(!last.text.contains("etcd"), "the source already reports that no member responds: {}", last.text);
@@ -375,7 +378,7 @@ fn node_details_include_labels() {
     let mut model = samples::model();
     let labels = [("topology.kubernetes.io/zone", "b")].into();
     observe(&mut model, Observation::Nodes(Delta::Upsert(NodeRow { labels, ..node("worker-1") })));
-    let facts = crate::page::facts(&model, &Subject::Node("worker-1".into()));
+    let facts = crate::pages::facts(&model, &Subject::Node("worker-1".into()));
     assert!(facts.iter().any(|fact| fact.text == "topology.kubernetes.io/zone=b"), "{facts:?}");
 }
 
@@ -397,7 +400,7 @@ fn unfinished_run_alerts_until_viewed() {
     type_keys(&mut model, "5");
     let page = Subject::Unfinished;
     assert!(matches!(model.dialog(), Some(Dialog::Page(shown)) if shown.subject == page));
-    let facts = crate::page::facts(&model, &page);
+    let facts = crate::pages::facts(&model, &page);
     assert!(facts.iter().any(|fact| fact.text.contains("pitstop uncordon worker-2")), "{facts:?}");
     assert!(!model.shows_unfinished_banner);
     enter(&mut model);

@@ -1,12 +1,15 @@
 //! Tests for descriptions, YAML, searching, the checklist and the node table's usage and label features.
 
 use super::{enter, observe, press, select_node, type_keys};
-use crate::fetch::{Content, FetchRequest};
-use crate::keymap::{Preset, footer_hints};
+use crate::dialogs::Dialog;
+use crate::input::keymap::{Code, Key, Preset, footer_hints};
+use crate::model::{Model, Pane};
+use crate::pages::fetch::{Content, FetchRequest};
 use crate::record::Recorder;
 use crate::samples::{self, NOW, node};
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, page, panes};
+use crate::{pages, panes};
 use pitstop_domain::cluster::detail::{ObjectDetail, ObjectRef};
 use pitstop_domain::cluster::scheduling::ResourceAmounts;
 use pitstop_domain::cluster::usage::{NodeUsage, UsageReading};
@@ -25,8 +28,8 @@ fn fetched(request: FetchRequest, content: Content) -> Msg {
 
 fn page_rows(model: &Model) -> Vec<String> {
     let Some(Dialog::Page(page)) = model.dialog() else { panic!("{:?}", model.dialogs) };
-    let rows = page::rows(model, &page.subject, page::text_width(&page.subject, model.size.0));
-    rows.iter().map(page::row_text).collect()
+    let rows = pages::rows(model, &page.subject, pages::text_width(&page.subject, model.size.0));
+    rows.iter().map(pages::row_text).collect()
 }
 
 fn scroll(model: &Model) -> usize {
@@ -113,7 +116,7 @@ fn yaml_scrolls_exactly_and_search_wraps_around() {
         .collect();
     update(&mut model, fetched(yaml_of("cp-1"), Content::Text(yaml.clone())));
     type_keys(&mut model, "Gjjk");
-    assert_eq!(scroll(&model), 100 - page::body_height(model.size.1) - 1);
+    assert_eq!(scroll(&model), 100 - pages::body_height(model.size.1) - 1);
     assert!(type_keys(&mut model, "/needle").is_empty(), "typed letters are not commands");
     enter(&mut model);
     let positions = ["", "n", "n", "n", "N"].map(|key| {

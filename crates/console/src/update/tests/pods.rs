@@ -1,14 +1,17 @@
 //! Tests for browsing pods, viewing their logs and switching contexts.
 
 use super::{enter, observe, press, select_node, type_keys};
-use crate::browse::{BrowseScope, PodBrowser};
-use crate::dialog::Page;
-use crate::palette::suggestions;
+use crate::dialogs::Dialog;
+use crate::dialogs::container_log::{LogUpdate, TailState};
+use crate::dialogs::palette::parse::suggestions;
+use crate::dialogs::pod_list::{BrowseScope, PodBrowser};
+use crate::input::keymap::{Code, Key};
+use crate::model::{Model, Pane};
+use crate::pages::state::{Page, Subject};
 use crate::record::{RecordedEvent, Recorder};
 use crate::samples::{self, NOW, pod};
-use crate::tail::{LogUpdate, TailState};
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane, Subject};
 use pitstop_domain::cluster::detail::{ContainerDetails, PodDetail};
 use pitstop_domain::{Delta, Generation, Observation, PodKey, PodRow};
 

@@ -1,9 +1,14 @@
 //! Property tests that no key sequence can trigger a change without its confirmation.
 
 use super::{emit, with_run};
-use crate::dialog::ARMING_DELAY;
+use crate::dialogs::Dialog;
+use crate::dialogs::confirm::ConfirmDialog;
+use crate::dialogs::prompt::ARMING_DELAY;
+use crate::input::keymap::{Code, Command, Key};
+use crate::model::{Model, Pane};
+use crate::samples;
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Command, ConfirmDialog, Dialog, Effect, Key, Model, Msg, Pane, samples};
 use pitstop_domain::{
     ConfirmLevel, Delta, Generation, NodeRow, Observation, Outcome, RunChange, RunCommand, RunState, RunView,
     Stamp, StepKind,

@@ -1,9 +1,12 @@
 //! Tests for choosing remedies, in particular for resolving every blocking PDB with one confirmation.
 
 use super::{confirm_dialog, enter, observe, step, type_keys};
-use crate::dialog::blocks::safest_remedy;
+use crate::dialogs::Dialog;
+use crate::dialogs::confirm::bulk::safest_remedy;
+use crate::model::Model;
+use crate::samples;
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Dialog, Effect, Model, Msg, samples};
 use pitstop_domain::remedy::PodToMove;
 use pitstop_domain::{
     Analysis, BudgetKey, ConfirmLevel, Delta, Generation, Kind, Observation, OpId, Plan, Remedy, RunChange,
@@ -106,7 +109,7 @@ fn skip_node_postpones_node_in_roll() {
     let mut model = blocked_run(Kind::Roll, StepKind::NodeRun);
     let budget = BudgetKey { namespace: "team-a".into(), name: "api".into() };
     send_diagnosis(&mut model, &budget, Remedy::SkipNode);
-    crate::update::remedies::choose(&mut model, &budget, Remedy::SkipNode);
+    crate::dialogs::remedies::choose(&mut model, &budget, Remedy::SkipNode);
     let Some(Dialog::Step(question)) = model.dialog() else { panic!("{:?}", model.dialog()) };
     assert_eq!(question.title, "Move worker-1 to the end of the roll?");
 }
@@ -169,7 +172,7 @@ fn remedy_run_opens_only_when_it_needs_attention() {
 
 #[test]
 fn menu_rates_each_remedy_and_opens_it_by_its_key() {
-    use crate::FactTone::{Attention, Bad, Good};
+    use crate::widgets::fact::FactTone::{Attention, Bad, Good};
     let cases = [
         ("2", Remedy::Surge, Good),
         ("6", Remedy::Relax, Attention),
@@ -182,7 +185,7 @@ fn menu_rates_each_remedy_and_opens_it_by_its_key() {
         let budget = BudgetKey { namespace: "team-a".into(), name: "api".into() };
         send_diagnosis(&mut model, &budget, remedy);
         let offer = model.analysis(&budget).and_then(|analysis| analysis.offer(remedy));
-        assert_eq!(offer.map(crate::dialog::resolve::risk), Some(risk));
+        assert_eq!(offer.map(crate::dialogs::confirm::resolve::risk), Some(risk));
         type_keys(&mut model, key);
         assert_eq!(confirm_dialog(&model).request.resolve.as_ref().map(|chosen| chosen.remedy), Some(remedy));
     }

@@ -1,13 +1,14 @@
 //! Tests that the console never misleads about a command's target, what is being confirmed or the state of a run.
 
 use super::{confirm_dialog, emit, enter, observe, press, select_node, type_keys};
-use crate::dialog::RemedyMenu;
-use crate::keymap::footer_hints;
-use crate::model::Theme;
-use crate::outcome::summarize_run;
+use crate::dialogs::Dialog;
+use crate::dialogs::remedies::RemedyMenu;
+use crate::input::keymap::{Code, Key, footer_hints};
+use crate::model::{Model, Pane, Theme};
 use crate::samples::{self, node, pod};
+use crate::status::outcome::summarize_run;
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Dialog, Effect, Key, Model, Msg, Pane};
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
     ConfirmLevel, Delta, Failure, FailureKind, Generation, Kind, NodeRow, Notice, Observation, OpId, Outcome,

@@ -1,11 +1,12 @@
 //! Tests for the dialog that opens automatically before each action.
 
 use super::{emit, with_run};
-use crate::dialog::{Dialog, StepDialog};
-use crate::keymap::{Code, Key};
+use crate::dialogs::Dialog;
+use crate::dialogs::step::StepDialog;
+use crate::input::keymap::{Code, Key};
 use crate::model::{Model, Pane};
-use crate::msg::{Effect, Msg};
 use crate::samples;
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
 use pitstop_domain::base::failure::{Failure, FailureKind};
 use pitstop_domain::base::ids::{Generation, OpId};

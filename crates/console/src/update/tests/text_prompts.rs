@@ -1,11 +1,13 @@
 //! Tests for text prompts and the lock page.
 
 use super::{emit, enter, observe, press, select_node, step, type_keys, with_run};
-use crate::keymap::rejection_reason;
+use crate::dialogs::Dialog;
+use crate::input::keymap::{Code, Command, Key, rejection_reason};
+use crate::model::Model;
 use crate::record::Recorder;
 use crate::samples::{self, NOW};
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Command, Dialog, Effect, Key, Model, Msg};
 use pitstop_domain::{
     Failure, FailureKind, Gate, Kind, LeaseRow, LockChoice, Observation, OpId, Outcome, Plan, Roll,
     RollGroup, RollNode, RollOptions, RunChange, RunCommand, RunEvent, RunId, RunState, Stamp, StepKind,

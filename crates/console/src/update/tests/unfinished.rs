@@ -1,11 +1,15 @@
 //! Tests for viewing, resuming and undoing runs that earlier processes left unfinished.
 
 use super::{enter, press, type_keys};
+use crate::dialogs::Dialog;
+use crate::input::keymap::{Code, Key};
+use crate::model::Model;
+use crate::samples;
+use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use crate::{Code, Dialog, Effect, Key, Model, Msg, samples};
 use pitstop_domain::{OpId, RunChange, RunEvent, RunId};
 
-fn with_unfinished_page(change: impl Fn(&mut crate::msg::UnfinishedRun)) -> Model {
+fn with_unfinished_page(change: impl Fn(&mut crate::update::msg::UnfinishedRun)) -> Model {
     let mut model = samples::model();
     let mut runs = ["worker-1", "worker-2"].map(samples::unfinished_run);
     for run in &mut runs {
@@ -73,7 +77,7 @@ fn undo_shows_plan_before_starting() {
 
 #[test]
 fn refuses_resume_in_other_context_or_after_abort() {
-    type Change = fn(&mut crate::msg::UnfinishedRun);
+    type Change = fn(&mut crate::update::msg::UnfinishedRun);
     let cases: [(Change, &str); 2] = [
         (|unfinished| unfinished.context = "elsewhere".into(), "belongs to context elsewhere"),
         (|unfinished| unfinished.obstacle = Some("its abort was begun".into()), "its abort was begun"),
@@ -91,11 +95,13 @@ fn lists_current_context_first_and_hides_resume_for_others() {
     let mut model = samples::model();
     let mut own = samples::unfinished_run("worker-1");
     own.context.clone_from(&model.setup.policy.context);
-    let other =
-        crate::msg::UnfinishedRun { context: "elsewhere".into(), ..samples::unfinished_run("worker-2") };
+    let other = crate::update::msg::UnfinishedRun {
+        context: "elsewhere".into(),
+        ..samples::unfinished_run("worker-2")
+    };
     update(&mut model, Msg::Unfinished(vec![other, own]));
     let page_text = |model: &Model| -> String {
-        let facts = crate::page::facts(model, &crate::dialog::Subject::Unfinished);
+        let facts = crate::pages::facts(model, &crate::pages::state::Subject::Unfinished);
         facts.iter().map(|fact| format!("{} {}\n", fact.label, fact.text)).collect()
     };
     let first = page_text(&model);
@@ -112,7 +118,7 @@ fn lists_current_context_first_and_hides_resume_for_others() {
 fn tab_cycles_through_unfinished_runs() {
     let mut model = with_unfinished_page(|_| {});
     press(&mut model, Key::new(Code::Tab));
-    let facts = crate::page::facts(&model, &crate::dialog::Subject::Unfinished);
+    let facts = crate::pages::facts(&model, &crate::pages::state::Subject::Unfinished);
     assert!(facts.iter().any(|fact| fact.text.contains("reboot-worker-2")), "{facts:?}");
     press(&mut model, Key::new(Code::Tab));
     assert_eq!(model.unfinished_at, 0);

@@ -1,0 +1,123 @@
+//! The preflight result that the confirmation dialog shows.
+
+use super::ConfirmDialog;
+use crate::dialogs::Dialog;
+use crate::model::Model;
+use crate::update::msg::Effect;
+use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT};
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::{Failure, Request, Stamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How old a result may become before an open dialog repeats the preflight.
+const REFRESH: Duration = Duration::from_secs(30);
+/// The same for a result that keeps the user from starting the run.
+const REFRESH_WHILE_BLOCKED: Duration = Duration::from_secs(5);
+
+/// What the engine's preflight found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PreflightResult {
+    /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be checked.
+    Passed { checks: usize, warnings: Vec<String> },
+    /// The run would stop at a check that the user can override.
+    Refused(Failure),
+    /// The run would be refused, whatever the user accepts.
+    Blocked(Failure),
+    /// The cluster could not be read.
+    Unknown(Failure),
+}
+
+/// The preflight of the request in the open confirmation dialog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preflight {
+    pub request: Request,
+    /// The latest result; `None` until the first one arrives.
+    pub result: Option<PreflightResult>,
+    /// When the latest result arrived; `None` while a preflight is in progress.
+    pub finished: Option<Stamp>,
+}
+
+impl Preflight {
+    fn is_blocked(&self) -> bool {
+        matches!(self.result, Some(PreflightResult::Blocked(_)))
+    }
+
+    fn lifetime(&self) -> Duration {
+        if self.is_blocked() { REFRESH_WHILE_BLOCKED } else { REFRESH }
+    }
+}
+
+/// Returns whether the dialog must not offer to start its run.
+pub fn blocks(model: &Model, confirm: &ConfirmDialog) -> bool {
+    model
+        .preflight
+        .as_ref()
+        .is_some_and(|preflight| preflight.request == confirm.request && preflight.is_blocked())
+}
+
+/// Returns whether the dialog starts a new run other than a remedy, which has its own diagnosis.
+fn applies(confirm: &ConfirmDialog) -> bool {
+    confirm.earlier.is_none() && confirm.request.resolve.is_none() && confirm.request.kind.rules().needs_api
+}
+
+/// Starts a preflight if the open dialog has no recent one, and discards the result once the dialog is closed.
+pub fn refresh(model: &mut Model) -> Option<Effect> {
+    let open = model.dialogs.iter().rev().find_map(|dialog| match dialog {
+        Dialog::Confirm(confirm) if applies(confirm) => Some(&confirm.request),
+        _ => None,
+    });
+    let previous = model.preflight.take().filter(|preflight| Some(&preflight.request) == open);
+    let request = open?.clone();
+    if previous.as_ref().is_some_and(|preflight| {
+        preflight.finished.is_none_or(|at| model.now.since(at) < preflight.lifetime())
+    }) {
+        model.preflight = previous;
+        return None;
+    }
+    let result = previous.and_then(|preflight| preflight.result);
+    model.preflight = Some(Preflight { request: request.clone(), result, finished: None });
+    Some(Effect::Prepare(Box::new(request)))
+}
+
+/// Stores `result` unless the dialog has changed since the preflight started.
+pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
+    if let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) {
+        (preflight.result, preflight.finished) = (Some(result), Some(model.now));
+    }
+}
+
+/// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the preflight has passed.
+///
+/// `suspected` is a failure that the watches already show; it is shown until the result arrives.
+pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {
+    if !applies(confirm) {
+        return;
+    }
+    let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
+    let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
+        (Some(PreflightResult::Passed { checks, warnings }), _) => {
+            facts.extend(
+                warnings.iter().map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)),
+            );
+            let passed = format!("{} passed", pluralize(*checks, "check"));
+            facts.extend((*checks > 0).then(|| Fact::with_tone(FactTone::Good, "preflight", passed)));
+            return;
+        }
+        (Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)), _) => {
+            (FactTone::Bad, format!("Preflight failed: {}", failure.message), failure.hint.clone())
+        }
+        (Some(PreflightResult::Unknown(failure)), _) => {
+            (FactTone::Attention, format!("Preflight result unknown: {}", failure.to_line()), None)
+        }
+        (None, Some(reason)) => (FactTone::Bad, format!("Preflight failed: {reason}"), None),
+        (None, None) if confirm.request.kind.rules().confirms_each_step => {
+            (FactTone::Attention, "Running preflight checks".to_owned(), None)
+        }
+        (None, None) => return,
+    };
+    facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
+    let hint = hint.map(|hint| Fact::with_tone(FactTone::Attention, HINT, hint));
+    facts.splice(0..0, std::iter::once(Fact::with_tone(tone, VERDICT, text)).chain(hint));
+}

@@ -1,0 +1,132 @@
+//! The confirmation dialog for a remedy: its preconditions, its impact and how it is undone.
+
+use crate::model::Model;
+use crate::widgets::fact::{Fact, FactTone, IMPACT};
+use pitstop_domain::remedy::{Met, Offer};
+use pitstop_domain::{Remedy, Request};
+
+/// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only explains have
+/// none.
+pub fn shortcut_key(remedy: Remedy) -> Option<char> {
+    Some(match remedy {
+        Remedy::Wait => '1',
+        Remedy::Surge => '2',
+        Remedy::Restart => '3',
+        Remedy::AllowUnhealthy => '4',
+        Remedy::DeleteUnready => '5',
+        Remedy::Relax => '6',
+        Remedy::SkipPod => '7',
+        Remedy::SkipNode => '8',
+        Remedy::DeleteHealthy => '9',
+        Remedy::DisableEviction => '0',
+        Remedy::OutOfService => 'o',
+        Remedy::Capacity | Remedy::HandOver | Remedy::Narrow | Remedy::ForceDelete | Remedy::DeleteBudget => {
+            return None;
+        }
+    })
+}
+
+/// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard, `Attention` if it weakens one or could
+/// not be verified, and otherwise `Good`.
+pub fn risk(offer: &Offer) -> FactTone {
+    if offer.downtime || offer.remedy >= Remedy::DeleteHealthy {
+        FactTone::Bad
+    } else if offer.remedy.weakens_protection()
+        || offer.remedy == Remedy::DeleteUnready
+        || offer.is_uncertain()
+    {
+        FactTone::Attention
+    } else {
+        FactTone::Good
+    }
+}
+
+/// Returns the dialog title, which names the PDB and the remedy.
+pub(super) fn title(request: &Request) -> String {
+    match (&request.resolve, request.nodes.first()) {
+        (Some(resolution), Some(node)) if resolution.remedy == Remedy::OutOfService => {
+            format!("Mark {node} out of service now?")
+        }
+        (Some(resolution), _) => format!("{}: {}?", resolution.budget, resolution.remedy),
+        (None, _) => "Resolve?".to_owned(),
+    }
+}
+
+/// Returns the equivalent `pitstop resolve` command.
+pub(super) fn equivalent_command(request: &Request) -> String {
+    let Some(resolution) = &request.resolve else { return String::new() };
+    match resolution.targets.first() {
+        _ if !resolution.pending.is_empty() => {
+            pitstop_domain::cmd!(
+                "pitstop resolve {} --remedy {} --ahead",
+                resolution.budget,
+                resolution.remedy
+            )
+        }
+        Some(target) => pitstop_domain::cmd!(
+            "pitstop resolve {} --remedy {} --pod {}",
+            resolution.budget,
+            resolution.remedy,
+            target.pod
+        ),
+        None => pitstop_domain::cmd!("pitstop resolve {} --remedy {}", resolution.budget, resolution.remedy),
+    }
+}
+
+/// Describes the remedy, its target pods and its impact.
+pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
+    let Some(resolution) = &request.resolve else { return Vec::new() };
+    let sequencing =
+        if resolution.rounds() > 1 { "; one pod at a time, waiting for each replacement" } else { "" };
+    let offer = model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy));
+    let title = offer
+        .filter(|_| !resolution.pending.is_empty())
+        .map_or(resolution.remedy.title(), |offer| &offer.title);
+    let mut facts = vec![Fact::plain("remedy", format!("{title}{sequencing}"))];
+    for (index, target) in resolution.targets.iter().enumerate() {
+        let ready = if target.is_ready { "Ready" } else { "not Ready" };
+        let text = format!("{} on {}, {ready}", target.pod, target.node);
+        facts.push(Fact::plain(if index == 0 { "pod" } else { "" }, text));
+    }
+    if resolution.remedy == Remedy::DisableEviction {
+        let on_empty_dir = if request.drain.delete_emptydir_data { "is deleted" } else { "stops the run" };
+        let on_unmanaged = if request.drain.force { "are deleted" } else { "stop the run" };
+        facts.push(Fact::plain(
+            "options",
+            format!("emptyDir data {on_empty_dir}; pods without a controller {on_unmanaged}"),
+        ));
+    }
+    match offer {
+        Some(offer) => facts.extend(offer_facts(offer)),
+        None => {
+            facts.push(Fact::with_tone(FactTone::Attention, "checks", "unknown; reopen the PDB's remedies"));
+        }
+    }
+    facts
+}
+
+/// Describes a remedy's impact, its unmet or unknown preconditions and its warnings. Satisfied preconditions are only
+/// counted.
+pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
+    let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
+    let mut facts = vec![Fact::with_tone(tone, IMPACT, &*offer.effect)];
+    if let Some(undo) = offer.undo() {
+        facts.push(Fact::plain("undo", undo));
+    }
+    let (met, unmet): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
+    for condition in unmet {
+        let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
+        facts.push(match condition.met {
+            Met::No => Fact::with_tone(FactTone::Bad, "not met", format!("{}{reason}", condition.what)),
+            _ => Fact::with_tone(FactTone::Attention, "unverified", format!("{}{reason}", condition.what)),
+        });
+    }
+    if !met.is_empty() {
+        facts.push(Fact::with_tone(FactTone::Dim, "checks", format!("{} passed", met.len())));
+    }
+    for (index, warning) in offer.traps.iter().enumerate() {
+        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "warning" } else { "" }, &**warning));
+    }
+
+    facts
+}

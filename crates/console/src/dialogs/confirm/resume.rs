@@ -1,0 +1,105 @@
+//! The confirmation dialog for resuming or undoing a run that a previous process left unfinished.
+
+use super::content::{capture_targets, deny_conflicting_run, guard_input};
+use super::{ConfirmDialog, ResumeAction};
+use crate::dialogs::prompt::Prompt;
+use crate::model::Model;
+use crate::update::msg::UnfinishedRun;
+use crate::widgets::fact::{Fact, FactTone};
+use pitstop_domain::run::guard::required_level_for;
+use pitstop_domain::{Failure, FailureKind, PermitPurpose};
+
+/// Returns the kind of permit needed to undo or resume `run`.
+pub fn permit_purpose(run: &UnfinishedRun, aborts: bool) -> PermitPurpose {
+    if aborts { PermitPurpose::Undo } else { PermitPurpose::Resume { request_sent: run.reboot_requested } }
+}
+
+/// Describes a maintenance lock held for a different run, if it prevents this one from continuing.
+pub fn conflicting_lock(model: &Model, run: &UnfinishedRun) -> Option<String> {
+    let lock = model.known.cluster.lock.as_ref().filter(|lock| lock.run.as_ref() != Some(&run.run))?;
+    lock.conflict(&model.setup.holder, run.request.lock, model.now)
+}
+
+/// Builds the dialog, or returns why the run cannot be resumed or undone.
+pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<ConfirmDialog, Failure> {
+    let denied = |message: String| Err(Failure::new(FailureKind::Denied, message));
+    if let Some(reason) = run.obstacle.as_ref().filter(|_| !aborts) {
+        return denied(format!("{} cannot be resumed: {reason}", run.run));
+    }
+    let context = &model.setup.policy.context;
+    if run.context != *context {
+        return denied(format!(
+            "{} belongs to context {}, but the current context is {context}",
+            run.run, run.context
+        ));
+    }
+    deny_conflicting_run(model, &run.request)?;
+    let lock = conflicting_lock(model, run);
+    let input = guard_input(model, lock.as_deref());
+    let level = required_level_for(permit_purpose(run, aborts), &model.setup.policy, &run.request, input)?;
+    let name = run.request.nodes.first().map_or("", |node| node.as_str());
+    let review = run.reviews.as_ref().map(|reviews| reviews.get(aborts));
+    let verb = match (review.is_some_and(|review| !review.unapproved.is_empty()), aborts) {
+        (false, true) => "Undo",
+        (false, false) => "Resume",
+        (true, true) => "Approve these commands and undo",
+        (true, false) => "Approve these commands and resume",
+    };
+    let title = format!("{verb} the {} of {name}?", run.request.kind);
+    let approval = review.map(|review| review.digest.clone());
+    Ok(ConfirmDialog {
+        level,
+        title,
+        facts: facts(run, aborts),
+        choices: Vec::new(),
+        at: None,
+        targets: capture_targets(model, &run.request.nodes),
+        notice: None,
+        also: Vec::new(),
+        prompt: Prompt::new(model.now),
+        scroll: 0,
+        earlier: Some(ResumeAction { run: run.run.clone(), aborts, approval }),
+        request: run.request.clone(),
+    })
+}
+
+fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
+    let mut facts = vec![Fact::plain("run", format!("{}: {}", run.run, run.description))];
+    let label = |index: usize, label: &'static str| if index == 0 { label } else { "" };
+    if let Some(review) = run.reviews.as_ref().map(|reviews| reviews.get(aborts)) {
+        let unapproved = review.unapproved.iter().enumerate();
+        facts.extend(
+            unapproved
+                .map(|(index, text)| Fact::with_tone(FactTone::Bad, label(index, "approve"), text.as_str())),
+        );
+        let details = review.details.iter().enumerate();
+        facts.extend(details.map(|(index, text)| {
+            Fact::with_tone(FactTone::Attention, label(index, "journal"), text.as_str())
+        }));
+    }
+    if aborts {
+        let undo = run.undo.iter().enumerate();
+        facts.extend(undo.map(|(index, text)| Fact::plain(label(index, "action"), text.as_str())));
+        if run.undo.is_empty() {
+            facts.push(Fact::plain("action", "Close the run; nothing to undo"));
+        }
+    } else {
+        let action = if run.reboot_requested {
+            "Check whether the host has rebooted, then resume; it is never rebooted twice"
+        } else {
+            "Resume without repeating any work. You confirm each remaining action"
+        };
+        facts.push(Fact::plain("action", action));
+    }
+    if run.now.is_empty() {
+        let leftovers = run.left.iter().enumerate();
+        facts.extend(leftovers.map(|(index, text)| {
+            Fact::with_tone(FactTone::Attention, label(index, "leftover"), text.as_str())
+        }));
+    }
+    let current = run.now.iter().enumerate();
+    facts.extend(current.map(|(index, leftover)| {
+        Fact::with_tone(FactTone::Attention, label(index, "leftover"), leftover.line())
+    }));
+    facts
+}

@@ -1,0 +1,151 @@
+//! The dialog that confirms an unknown SSH host key.
+
+use super::Dialog;
+use super::prompt::view::{WIDTH, button_line, name_field_lines, notice_lines, register_buttons};
+use super::prompt::{Prompt, YesNo, accept_confirm_key, handle_yes_no_key};
+use crate::input::keymap::{Code, Key};
+use crate::input::typing;
+use crate::model::Model;
+use crate::update::msg::Effect;
+use crate::update::{feeds, flash, probes};
+use crate::widgets::cell::Tone;
+use crate::widgets::fact::{Fact, FactTone};
+use crate::widgets::fact_list;
+use crate::widgets::sheet::{Sheet, content_width};
+use crate::widgets::style::FrameStyle;
+use pitstop_domain::{ConfirmLevel, Failure, Level, SshPrompt, UnknownHost};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use serde::{Deserialize, Serialize};
+
+/// A dialog that confirms an unknown host key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostKeyDialog {
+    pub host: UnknownHost,
+    /// The required confirmation: `y` for a worker, otherwise the name of the node, jump host or protected context.
+    #[serde(rename = "rung")]
+    pub level: ConfirmLevel,
+    pub facts: Vec<Fact>,
+    pub prompt: Prompt,
+    pub notice: Option<String>,
+}
+
+pub(crate) fn host_key_dialog(model: &Model, host: &UnknownHost) -> HostKeyDialog {
+    let is_worker =
+        host.node.as_ref().is_some_and(|node| !model.known.cluster.hosts_control_plane_or_etcd(node));
+    let policy = &model.setup.policy;
+    let level = match &host.node {
+        _ if policy.is_protected() => ConfirmLevel::TypeContext(policy.context.clone()),
+        Some(_) if is_worker => ConfirmLevel::Key,
+        Some(node) => ConfirmLevel::TypeName(node.0.clone().into()),
+        None => ConfirmLevel::TypeName(host.name.clone()),
+    };
+    let kind = match host.algorithm.as_str() {
+        "ssh-ed25519" => "ed25519",
+        "ssh-rsa" => "rsa",
+        _ => "ecdsa",
+    };
+    let role = host.node.as_ref().map_or_else(|| "a jump host".to_owned(), |node| format!("node {node}"));
+    let facts = vec![
+        Fact::plain("host", format!("{}, {role}", host.name)),
+        Fact::with_tone(FactTone::Attention, "key", format!("{} {}", host.algorithm, host.fingerprint)),
+        Fact::plain(
+            "verify",
+            format!("ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub  # on the host's console, not over SSH"),
+        ),
+        Fact::with_tone(
+            FactTone::Attention,
+            "risk",
+            "If the key is wrong, another machine could read every command",
+        ),
+        Fact::plain("adds", format!("one line to {}", host.file)),
+        Fact::with_tone(FactTone::Dim, "undo", format!("ssh-keygen -R '{}' -f {}", host.name, host.file)),
+    ];
+    HostKeyDialog { host: host.clone(), level, facts, prompt: Prompt::new(model.now), notice: None }
+}
+
+/// Retries failed probes if the host key was recorded, or shows the error.
+pub(crate) fn handle_trust_result(model: &mut Model, name: &str, result: Result<(), Failure>) -> Vec<Effect> {
+    match result {
+        Ok(()) => {
+            feeds::push_log(model, Level::Warn, None, format!("host key for {name} is now trusted"));
+            probes::retry_failed(model)
+        }
+        Err(failure) => {
+            super::message::show_denial(model, &failure);
+            Vec::new()
+        }
+    }
+}
+
+/// Handles a key in the host key dialog. The key is only trusted if it is still the one the host presents.
+pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    let now = model.now;
+    let Some(Dialog::Trust(pending)) = model.dialogs.last_mut() else { return Vec::new() };
+    if key.repeat && key.code != Code::Backspace {
+        return Vec::new();
+    }
+    let is_confirmed = match &pending.level {
+        ConfirmLevel::Key => match handle_yes_no_key(&mut pending.prompt, &mut pending.notice, key, now) {
+            YesNo::Yes => true,
+            YesNo::No => {
+                model.dialogs.pop();
+                return Vec::new();
+            }
+            YesNo::Undecided => false,
+        },
+        ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => match key.code {
+            Code::Esc => {
+                model.dialogs.pop();
+                return Vec::new();
+            }
+            Code::Enter if *name == pending.prompt.typed => {
+                accept_confirm_key(&mut pending.prompt, &mut pending.notice, key, now)
+            }
+            Code::Enter => {
+                pending.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
+                false
+            }
+            _ => {
+                if typing::edit(&mut pending.prompt.typed, key) {
+                    pending.notice = None;
+                }
+                false
+            }
+        },
+    };
+    if !is_confirmed {
+        return Vec::new();
+    }
+    let host = pending.host.clone();
+    model.dialogs.pop();
+    if !model.known.ssh_prompts.contains(&SshPrompt::HostKey(host.clone())) {
+        flash(model, Level::Warn, "the host key has changed; verify it again");
+        return Vec::new();
+    }
+    vec![Effect::Trust(host)]
+}
+
+/// Draws the prompt to trust an unknown host key.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dialog: &HostKeyDialog) {
+    let max_width = content_width(area, WIDTH);
+    let armed = dialog.prompt.is_armed(model.now);
+    let mut bottom = notice_lines(style, dialog.notice.as_deref(), max_width);
+    match &dialog.level {
+        ConfirmLevel::Key => bottom.push(button_line(style, armed, true, "y", "trust")),
+        ConfirmLevel::TypeName(name) => {
+            let input_label = if dialog.host.node.is_some() { "node name" } else { "hostname" };
+            bottom.extend(name_field_lines(style, &dialog.prompt, input_label, name, max_width));
+            bottom.push(button_line(style, armed, true, "Enter", "trust"));
+        }
+        ConfirmLevel::TypeContext(name) => {
+            bottom.extend(name_field_lines(style, &dialog.prompt, "context name", name, max_width));
+            bottom.push(button_line(style, armed, true, "Enter", "trust"));
+        }
+    }
+    let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
+    let body = fact_list::render_to_fit(style, &dialog.facts, max_width, height);
+    let title = format!("Trust the host key for {}?", dialog.host.name);
+    let sheet = Sheet { title, tone: Tone::Warn, body, scroll: Some(0), is_prompt: true, bottom, max_width };
+    register_buttons(style, sheet.draw(style, buf, area).pinned, dialog.level == ConfirmLevel::Key);
+}

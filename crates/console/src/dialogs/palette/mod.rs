@@ -1,0 +1,17 @@
+//! The command line that `:` opens.
+
+pub(super) mod keys;
+pub mod parse;
+pub(super) mod view;
+
+use serde::{Deserialize, Serialize};
+
+/// The command palette.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PaletteDialog {
+    pub text: String,
+    /// The index of the selected suggestion, if any.
+    pub at: Option<usize>,
+    /// The error from parsing the input, if any.
+    pub notice: Option<String>,
+}

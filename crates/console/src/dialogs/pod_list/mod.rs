@@ -1,0 +1,149 @@
+//! The pod list overlay, which shows the pods of a node, a namespace or a run.
+//!
+//! The visible pods and their order are recomputed when the list is opened, filtered or sorted, and once per second,
+//! rather than on every frame.
+
+pub mod columns;
+pub(crate) mod keys;
+pub(super) mod view;
+
+use super::Dialog;
+use crate::model::Model;
+use crate::model::list::ListState;
+use crate::panes::filter::Filter;
+use crate::panes::{filter_and_sort, sortable_names};
+use columns::COLUMNS;
+use pitstop_domain::base::text::natural_cmp;
+use pitstop_domain::{NodeName, OpId, PodKey, PodRow, Text};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The maximum number of pods in one list. The list indicates when it is truncated.
+pub const MAX_PODS: usize = 20_000;
+
+/// The set of pods to list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BrowseScope {
+    Node(NodeName),
+    /// The pods that a run evicts, and their replacements.
+    Run(OpId),
+    Namespace(Text),
+    All,
+}
+
+/// The state of the pod list overlay.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodBrowser {
+    pub scope: BrowseScope,
+    /// The selection, filter and sort order.
+    pub list: ListState<PodKey>,
+    /// The visible pods in display order.
+    pub keys: Vec<PodKey>,
+    /// The number of pods before filtering.
+    pub all: usize,
+    /// Whether the list was truncated to `MAX_PODS`.
+    pub is_cut: bool,
+    /// Whether the filter is being edited.
+    pub is_typing: bool,
+}
+
+impl PodBrowser {
+    /// Creates a list with the least healthy pods first.
+    pub fn new(model: &Model, scope: BrowseScope) -> Self {
+        let mut browser = Self {
+            scope,
+            list: ListState::default(),
+            keys: Vec::new(),
+            all: 0,
+            is_cut: false,
+            is_typing: false,
+        };
+        browser.refresh(model);
+        browser
+    }
+
+    /// Returns the selected pod, if any.
+    pub fn selected(&self) -> Option<&PodKey> {
+        self.list.current(&self.keys)
+    }
+
+    /// Switches to the next sort order.
+    pub fn cycle_sort(&mut self) {
+        self.list.query.cycle_sort(&sortable_names(COLUMNS));
+    }
+
+    /// Recomputes the visible pods from `model`.
+    pub fn refresh(&mut self, model: &Model) {
+        let (mut rows, deleted) = self.rows(model);
+        self.is_cut = rows.len() > MAX_PODS;
+        rows.truncate(MAX_PODS);
+        self.all = rows.len() + deleted.len();
+        rows.sort_by(|a, b| {
+            let by_name = || natural_cmp(&a.key.name, &b.key.name);
+            a.key.namespace.cmp(&b.key.namespace).then_with(by_name)
+        });
+        self.keys = filter_and_sort(model, COLUMNS, &self.list.query, rows)
+            .into_iter()
+            .map(|row| row.key.clone())
+            .collect();
+        let filter = Filter::parse(&self.list.query.filter, &[]);
+        self.keys.extend(
+            deleted.into_iter().filter(|key| filter.matches(|| format!("{key} gone"), |_| Vec::new())),
+        );
+        self.list.ensure_selection(&self.keys);
+    }
+
+    fn rows<'m>(&self, model: &'m Model) -> (Vec<&'m PodRow>, Vec<PodKey>) {
+        let pods = model.known.cluster.pods();
+        let limited =
+            |rows: &mut dyn Iterator<Item = &'m PodRow>| (rows.take(MAX_PODS + 1).collect(), Vec::new());
+        match &self.scope {
+            BrowseScope::Node(node) => limited(&mut pods.on_node(node).iter().map(|pod| &**pod)),
+            BrowseScope::Namespace(namespace) => limited(&mut pods.in_namespace(namespace).map(|pod| &**pod)),
+            BrowseScope::All => limited(&mut pods.rows().values()),
+            BrowseScope::Run(op) => {
+                let Some(moved) = model.evicted_pods.get(op) else { return (Vec::new(), Vec::new()) };
+                let exists = |key: &&PodKey| pods.rows().contains_key(key);
+                let evicted = moved.owners.values().flat_map(|owned| &owned.pods);
+                let deleted = evicted.clone().filter(|key| !exists(key)).cloned().collect();
+                let namespaces: BTreeSet<&Text> = evicted.map(|key| &key.namespace).collect();
+                let candidates =
+                    namespaces.into_iter().flat_map(|namespace| pods.in_namespace(namespace)).take(MAX_PODS);
+                let started = model.run(*op).map(|run| run.started);
+                // Other pods of the same owners predate the run and are not affected.
+                let is_owned = |pod: &&PodRow| {
+                    let owned = pod.owner.as_ref().and_then(|owner| moved.owners.get(&owner.uid));
+                    let of_app = || {
+                        let app = pitstop_domain::cluster::apps::Application::from_pod(pod)?;
+                        moved.owners.values().find(|owned| owned.app.as_ref() == Some(&app))
+                    };
+                    owned
+                        .or_else(of_app)
+                        .is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= started)
+                };
+                (candidates.map(|pod| &**pod).filter(is_owned).collect(), deleted)
+            }
+        }
+    }
+}
+
+/// Opens the list of the pods in `scope`.
+pub(crate) fn open_list(model: &mut Model, scope: BrowseScope) {
+    let browse = PodBrowser::new(model, scope);
+    model.dialogs.push(Dialog::Pods(Box::new(browse)));
+}
+
+/// Opens the list of pods that the open run has evicted.
+pub(crate) fn open_evicted(model: &mut Model) {
+    if let Some(op) = model.open {
+        open_list(model, BrowseScope::Run(op));
+    }
+}
+
+pub(crate) fn modify_list(model: &mut Model, apply: impl FnOnce(&mut PodBrowser)) {
+    let Some(Dialog::Pods(mut browse)) = model.dialogs.pop() else { return };
+    apply(&mut browse);
+    browse.refresh(model);
+    model.dialogs.push(Dialog::Pods(browse));
+}

@@ -1,0 +1,84 @@
+//! The arming delay and the keys that all confirmations share.
+
+pub mod view;
+
+use crate::input::keymap::{Code, Key};
+use pitstop_domain::Stamp;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a dialog must be visible before it can be confirmed.
+pub const ARMING_DELAY: Duration = Duration::from_millis(250);
+
+/// The text typed into a dialog, and the time when its current content first appeared.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prompt {
+    pub typed: String,
+    pub shown: Stamp,
+    /// The arming delay, if it is not `ARMING_DELAY`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<Duration>,
+}
+
+impl Prompt {
+    pub fn new(now: Stamp) -> Self {
+        Self { shown: now, ..Self::default() }
+    }
+
+    /// Returns the time until the dialog can be confirmed.
+    pub fn until_armed(&self, now: Stamp) -> Duration {
+        self.delay.unwrap_or(ARMING_DELAY).saturating_sub(now.since(self.shown))
+    }
+
+    /// Returns whether the arming delay has passed, so that the dialog can be confirmed.
+    pub fn is_armed(&self, now: Stamp) -> bool {
+        self.until_armed(now).is_zero()
+    }
+}
+
+/// The effect of a key on a yes/no prompt.
+pub(super) enum YesNo {
+    Yes,
+    No,
+    Undecided,
+}
+
+/// Interprets a key in a prompt that is confirmed with `y`.
+pub(super) fn handle_yes_no_key(
+    prompt: &mut Prompt,
+    notice: &mut Option<String>,
+    key: Key,
+    now: Stamp,
+) -> YesNo {
+    match key.code {
+        Code::Esc | Code::Enter | Code::Char('n' | 'q') if !key.ctrl => YesNo::No,
+        Code::Char('y') if !key.ctrl => {
+            if accept_confirm_key(prompt, notice, key, now) {
+                YesNo::Yes
+            } else {
+                YesNo::Undecided
+            }
+        }
+        _ => YesNo::Undecided,
+    }
+}
+
+/// Returns `true` if a confirming key counts.
+///
+/// A key that comes too early restarts the arming delay, so that a stray or held key cannot confirm just by continuing.
+pub(super) fn accept_confirm_key(
+    prompt: &mut Prompt,
+    notice: &mut Option<String>,
+    key: Key,
+    now: Stamp,
+) -> bool {
+    if key.repeat {
+        return false;
+    }
+    if !prompt.is_armed(now) {
+        prompt.shown = now;
+        *notice = Some("Too fast. Review, then press again".to_owned());
+        return false;
+    }
+    true
+}

@@ -1,0 +1,82 @@
+//! The dialog that confirms quitting while runs are active.
+
+use super::Dialog;
+use super::prompt::Prompt;
+use super::prompt::view::{WIDTH, button_line, draw_prompt, notice_lines, register_buttons};
+use crate::model::Model;
+use crate::update::flash;
+use crate::update::msg::Effect;
+use crate::widgets::fact::Fact;
+use crate::widgets::fact::FactTone::Attention;
+use crate::widgets::labels;
+use crate::widgets::sheet::content_width;
+use crate::widgets::style::FrameStyle;
+use pitstop_domain::Level;
+use pitstop_domain::run::undo::summarize_changes;
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use serde::{Deserialize, Serialize};
+
+/// The dialog that confirms quitting while runs are active.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuitDialog {
+    pub prompt: Prompt,
+    pub notice: Option<String>,
+}
+
+/// Quits, or prompts first if a run is active.
+pub(crate) fn quit(model: &mut Model) -> Vec<Effect> {
+    let is_prompting = matches!(model.dialogs.last(), Some(Dialog::Quit(_)));
+    if !model.has_active_runs() {
+        return quit_now(model);
+    }
+    if !is_prompting {
+        model.dialogs.push(Dialog::Quit(QuitDialog { prompt: Prompt::new(model.now), notice: None }));
+    }
+    Vec::new()
+}
+
+/// Quits without prompting. Does nothing more if the console is already quitting.
+pub(crate) fn quit_now(model: &mut Model) -> Vec<Effect> {
+    model.dialogs.clear();
+    if std::mem::replace(&mut model.is_quitting, true) {
+        return Vec::new();
+    }
+    if model.has_active_runs() {
+        flash(model, Level::Warn, "Stopping active runs and quitting");
+    }
+    vec![Effect::Quit]
+}
+
+/// Draws the quit confirmation, which lists the active runs and what they have changed.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, quit: &QuitDialog) {
+    let max_width = content_width(area, WIDTH);
+    let mut facts = Vec::new();
+    let background = model
+        .background_runs
+        .iter()
+        .filter(|background| background.is_live())
+        .map(|background| &background.run);
+    for run in model.live_runs().chain(background).filter(|run| run.contact.is_none()) {
+        let state = labels::run_state_badge(style, run.state);
+        let text = format!("{} {}, step {}", state.glyph, state.label, labels::step_counter(run));
+        facts.push(Fact::plain(&labels::run_title(run), text));
+        let changed = summarize_changes(run);
+        facts.push(if changed.is_empty() {
+            Fact::plain("changes", "none")
+        } else {
+            Fact::with_tone(Attention, "changes", changed)
+        });
+    }
+    facts.extend(model.starting.values().map(|request| Fact::plain(&request.kind.to_string(), "starting")));
+    let text = if model.setup.demo.is_some() {
+        "The simulated cluster is deleted"
+    } else {
+        "Changes remain. Resume later, or abort first to undo them"
+    };
+    facts.push(Fact::plain("on quit", text));
+    let mut bottom = notice_lines(style, quit.notice.as_deref(), max_width);
+    bottom.push(button_line(style, quit.prompt.is_armed(model.now), true, "y", "quit"));
+    let pinned = draw_prompt(style, buf, area, "Quit with work in progress?", &facts, bottom, 0).pinned;
+    register_buttons(style, pinned, true);
+}

@@ -1,0 +1,220 @@
+//! The menu of remedies for a blocking PDB, from the diagnosis to the confirmation dialog.
+
+pub mod keys;
+pub(super) mod view;
+
+use super::confirm::bulk::safest_remedy;
+use super::confirm::content::build;
+use super::step::{self, StepDialog};
+use super::{Dialog, message};
+use crate::input::keymap::Command;
+use crate::model::Model;
+use crate::pages::state::{Page, Subject};
+use crate::panes;
+use crate::status::blocks;
+use crate::update::msg::Effect;
+use pitstop_domain::remedy::Offer;
+use pitstop_domain::{
+    Analysis, BudgetKey, Failure, FailureKind, NodeName, Remedy, Request, RunView, StepKind,
+};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Opens the remedies for the blocking PDB shown at the top of the screen. Bound to `B` in every pane.
+pub(crate) fn open_current(model: &mut Model) -> Vec<Effect> {
+    blocks::pdb_to_open(model).map(|budget| open(model, budget)).unwrap_or_default()
+}
+
+/// Selects the first blocking PDB in the PDB pane.
+pub(crate) fn select_blocking(model: &mut Model) {
+    let first = blocks::blocking_pdbs(model).into_iter().next();
+    let keys = panes::budget_keys(model);
+    if let Some(index) = first.and_then(|budget| keys.iter().position(|key| *key == budget)) {
+        model.lists.budgets.select(&keys, index);
+    }
+}
+
+/// Opens the remedy page for `budget` and requests a new diagnosis.
+pub(crate) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
+    model.diagnosing.remove(&budget);
+    // Diagnose the other blocking PDBs too, so that one confirmation can resolve them all.
+    let others: Vec<BudgetKey> = unresolved_budgets(model)
+        .into_iter()
+        .filter(|other| *other != budget && !is_recently_diagnosed(model, other))
+        .collect();
+    let index = default_selection(model, &budget);
+    model.dialogs.push(Dialog::Remedies(RemedyMenu { budget, at: index, scroll: 0 }));
+    let mut effects = refresh(model);
+    for other in others {
+        model.diagnosing.insert(other.clone(), model.now);
+        effects.push(Effect::Diagnose(other));
+    }
+    effects
+}
+
+/// Returns the index of the remedy to preselect, which is the safest one that can run now.
+fn default_selection(model: &Model, budget: &BudgetKey) -> usize {
+    let safest = safest_remedy(model, budget);
+    let offers = model.analysis(budget).map_or(&[][..], |analysis| &analysis.offers);
+    let is_default = |offer: &Offer| {
+        safest.map_or(offer.is_runnable() && offer.remedy != Remedy::DisableEviction, |safest| {
+            offer.remedy == safest
+        })
+    };
+    let harmless = || offers.iter().position(|offer| !offer.is_runnable());
+    offers.iter().position(is_default).or_else(harmless).unwrap_or(0)
+}
+
+fn is_recently_diagnosed(model: &Model, budget: &BudgetKey) -> bool {
+    model
+        .diagnosing
+        .get(budget)
+        .is_some_and(|requested_at| model.now.since(*requested_at) < DIAGNOSIS_INTERVAL)
+}
+
+/// Returns the PDBs that block, or else those that will, for which no remedy is starting or running.
+pub(super) fn unresolved_budgets(model: &Model) -> Vec<BudgetKey> {
+    let starting = model.starting.values().filter_map(|request| request.resolve.as_ref());
+    let running = model.live_runs().filter_map(|run| run.resolve.as_ref());
+    let in_progress: Vec<&BudgetKey> = starting.chain(running).map(|chosen| &chosen.budget).collect();
+    // A block that is only predicted concerns another node than a present one, so it has to wait for that.
+    let mut pdbs = blocks::blocking_pdbs(model);
+    if pdbs.is_empty() {
+        pdbs = blocks::pdbs_to_resolve(model);
+    }
+    pdbs.into_iter().filter(|budget| !in_progress.contains(&budget)).collect()
+}
+
+/// Requests a new diagnosis for the open remedy page if the last one is stale.
+pub(crate) fn refresh(model: &mut Model) -> Vec<Effect> {
+    let shown = model.dialogs.iter().rev().find_map(|dialog| match dialog {
+        Dialog::Remedies(page) => Some(page.budget.clone()),
+        _ => None,
+    });
+    let Some(budget) = shown else { return Vec::new() };
+    if is_recently_diagnosed(model, &budget) {
+        return Vec::new();
+    }
+    model.diagnosing.insert(budget.clone(), model.now);
+    vec![Effect::Diagnose(budget)]
+}
+
+/// Stores a diagnosis and updates the selection on the PDB's remedy page.
+pub(crate) fn handle_diagnosis(
+    model: &mut Model,
+    budget: BudgetKey,
+    mut result: Result<Analysis, Failure>,
+) -> Vec<Effect> {
+    if let Ok(analysis) = &mut result {
+        let name = analysis.targets.first().map(|target| &target.node);
+        let is_draining = name.is_some_and(|name| drain_on(model, name).is_some());
+        let node = name.and_then(|name| model.known.cluster.nodes.get(name));
+        analysis.restrict_skips(node, &model.setup.holder, is_draining);
+        // The page folds the unavailable remedies into its last line.
+        analysis.offers.sort_by_key(|offer| offer.first_unmet().is_some());
+    }
+    let remedies = |model: &Model| -> Vec<Remedy> {
+        model.analysis(&budget).iter().flat_map(|it| &it.offers).map(|offer| offer.remedy).collect()
+    };
+    let before = remedies(model);
+    model.analyses.insert(budget.clone(), result);
+    let after = remedies(model);
+    let default_index = default_selection(model, &budget);
+    for dialog in &mut model.dialogs {
+        if let Dialog::Remedies(page) = dialog
+            && page.budget == budget
+        {
+            // The selection stays on its remedy when the order changes.
+            page.at =
+                after.iter().position(|remedy| before.get(page.at) == Some(remedy)).unwrap_or(default_index);
+        }
+    }
+    Vec::new()
+}
+
+/// Opens the confirmation dialog for `remedy`, or a page that explains why it cannot run.
+pub(crate) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
+    let may_run = model
+        .analysis(budget)
+        .and_then(|analysis| analysis.offer(remedy))
+        .is_some_and(|offer| offer.is_runnable());
+    if !may_run {
+        let subject = Subject::Remedy(budget.clone(), remedy);
+        model.dialogs.push(Dialog::Page(Page { subject, scroll: 0 }));
+        return;
+    }
+    if remedy == Remedy::SkipPod && blocked_drain(model, budget).is_none() {
+        let message = "cannot skip the pod: no drain in this console is waiting for it";
+        let failure =
+            Failure::new(FailureKind::Denied, message).with_hint("drain the node with --pod-selector");
+        return message::show_denial(model, &failure);
+    }
+    if remedy == Remedy::SkipNode && prompt_skip_node(model, budget) {
+        return;
+    }
+    match build_request(model, budget, remedy).and_then(|request| build(model, request)) {
+        Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
+        Err(failure) => message::show_denial(model, &failure),
+    }
+}
+
+fn blocked_node<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a NodeName> {
+    Some(&model.analysis(budget)?.targets.first()?.node)
+}
+
+fn blocked_drain<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a RunView> {
+    drain_on(model, blocked_node(model, budget)?)
+}
+
+fn drain_on<'a>(model: &'a Model, node: &NodeName) -> Option<&'a RunView> {
+    model.live_runs().find(|run| run.kind.rules().drains && run.nodes.contains(node))
+}
+
+/// Skips a node that this console is draining by prompting to abort the run, which shows its undo plan. Returns `false`
+/// if there is no such run.
+fn prompt_skip_node(model: &mut Model, budget: &BudgetKey) -> bool {
+    let Some(run) = blocked_drain(model, budget).cloned() else { return false };
+    model.open = Some(run.op);
+    // A roll postpones the node and continues with the others.
+    let node = blocked_node(model, budget);
+    let view = run.current().and_then(|index| run.steps.get(index));
+    let is_roll_node =
+        view.is_some_and(|view| view.step.kind == StepKind::NodeRun && view.step.node.as_ref() == node);
+    let command = if is_roll_node { Command::Last } else { Command::Abort };
+    let question: StepDialog = step::content::build(model, &run, command);
+    model.dialogs.push(Dialog::Step(Box::new(question)));
+    true
+}
+
+/// Builds the request that applies `remedy` to `budget`. Fails if the diagnosis is pending or the remedy is not
+/// possible.
+pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -> Result<Request, Failure> {
+    let denied = |message: String| Failure::new(FailureKind::Denied, message);
+    let analysis =
+        model.analysis(budget).ok_or_else(|| denied(format!("{budget} is still being checked")))?;
+    let offer = analysis
+        .offer(remedy)
+        .ok_or_else(|| denied(format!("{remedy} no longer applies to {budget}: {}", analysis.summary)))?;
+    if let Some(missing) = offer.first_unmet() {
+        return Err(denied(format!("cannot apply {remedy}: {} ({})", missing.what, missing.why)));
+    }
+    let request = Request::from_resolution(analysis.choose_all(remedy));
+    // The options confirmed for the blocked drain also apply to the rest of the node.
+    Ok(match blocked_drain(model, budget) {
+        Some(run) if remedy == Remedy::DisableEviction => request.with_drain(&run.drain),
+        _ => request,
+    })
+}
+
+/// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate dialog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemedyMenu {
+    /// The blocking PDB. Its diagnosis is in `Model::analyses`.
+    pub budget: BudgetKey,
+    /// The index of the selected remedy.
+    pub at: usize,
+    /// The index of the first visible line.
+    pub scroll: usize,
+}

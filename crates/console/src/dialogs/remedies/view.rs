@@ -1,0 +1,219 @@
+//! Draws the remedy page, which explains why a PDB blocks and lists the remedies, safest first.
+
+use super::RemedyMenu;
+use crate::dialogs::confirm::resolve::{risk, shortcut_key};
+use crate::input::mouse::MouseTarget;
+use crate::model::Model;
+use crate::panes::block_reason;
+use crate::panes::layout::rows;
+use crate::status::blocks;
+use crate::widgets::cell::Tone;
+use crate::widgets::fact::FactTone;
+use crate::widgets::sheet::{Sheet, content_width};
+use crate::widgets::style::FrameStyle;
+use crate::widgets::text::{truncate, width, wrap};
+use pitstop_domain::base::time::format_age;
+use pitstop_domain::remedy::{BlockClass, Offer};
+use pitstop_domain::{Analysis, Waiting};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::Line;
+
+const MAX_EVIDENCE_LINES: usize = 5;
+
+/// Draws the remedy page, or a placeholder until the diagnosis arrives.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, page: &RemedyMenu) {
+    let max_width = content_width(area, 110);
+    let mut body = Vec::new();
+    let (mut selected_line, mut count) = (0, 0);
+    match model.analyses.get(&page.budget) {
+        None => {
+            let known = model.known.cluster.budgets().get(&page.budget);
+            let note = known.and_then(|row| block_reason(model, row)).unwrap_or_default();
+            body.extend(wrapped_lines(style, Tone::Text, &note, max_width));
+            body.push(style.line(Tone::Busy, "checking pods, owners and nodes"));
+        }
+        Some(Err(report)) => body.extend(wrapped_lines(style, Tone::Bad, &report.to_line(), max_width)),
+        Some(Ok(analysis)) => {
+            body.extend(diagnosis_lines(style, analysis, max_width));
+            selected_line = body.len() + page.at;
+            let lines = remedy_lines(style, &analysis.offers, page.at, max_width);
+            count = lines.len();
+            body.extend(lines);
+            body.extend(remedy_details(style, analysis.offers.get(page.at), max_width));
+            for note in &analysis.notes {
+                body.extend(wrapped_lines(style, Tone::Muted, &format!("note: {note}"), max_width));
+            }
+            body.push(
+                style.line(Tone::Muted, format!("checked {} ago", format_age(model.now.since(analysis.at)))),
+            );
+        }
+    }
+    let keys = if max_width >= 70 {
+        "0-9 or Enter select   Tab next PDB   a resolve all   Esc close"
+    } else {
+        "0-9 select   a resolve all   Esc close"
+    };
+    let cause = crate::status::cause::unhealthy_pod(model, &page.budget).map(|pod| {
+        let text = format!("l logs   d describe and Events   of {}", pod.key.name);
+        style.line(Tone::Accent, truncate(&text, max_width, style.glyphs.ellipsis).into_owned())
+    });
+    let bottom: Vec<Line<'_>> = cause.into_iter().chain([style.line(Tone::Muted, keys)]).collect();
+    // Keep the selected remedy visible.
+    let height = usize::from(area.height).saturating_sub(5 + bottom.len()).max(1);
+    let scroll = page.scroll.max((selected_line + 2).saturating_sub(height));
+    let title = title(model, page);
+    let sheet =
+        Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(scroll), bottom, max_width };
+    let layout = sheet.draw(style, buf, area);
+    for (row, line) in rows(layout.body).zip(layout.first_line..) {
+        if let Some(at) = (line + page.at).checked_sub(selected_line).filter(|at| *at < count) {
+            style.add_click_target(row, MouseTarget::Remedy(at));
+        }
+    }
+}
+
+/// Returns the title, with the PDB's position if there are several to resolve.
+fn title(model: &Model, page: &RemedyMenu) -> String {
+    let all = blocks::pdbs_to_resolve(model);
+    let index = all.iter().position(|budget| *budget == page.budget);
+    let position = index.filter(|_| all.len() > 1).map(|index| format!(" ({} of {})", index + 1, all.len()));
+    let is_ahead = index.is_some() && !blocks::blocking_pdbs(model).contains(&page.budget);
+    let state = if is_ahead { "The update will be blocked" } else { "Eviction blocked" };
+    format!("{state} by PDB {}{}", page.budget, position.unwrap_or_default())
+}
+
+fn wrapped_lines<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usize) -> Vec<Line<'a>> {
+    wrap(text, max_width).into_iter().map(|part| style.line(tone, part)).collect()
+}
+
+fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize) -> Vec<Line<'a>> {
+    let mut lines = Vec::new();
+    if analysis.findings.is_empty() {
+        lines.extend(wrapped_lines(style, Tone::Good, &analysis.summary, max_width));
+    }
+    let mut evidence_left = MAX_EVIDENCE_LINES;
+    for (index, finding) in analysis.findings.iter().enumerate() {
+        let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
+        let cause = match finding.class {
+            BlockClass::StructuralZero => format!(
+                "The PDB requires {}",
+                if analysis.healthy == 1 {
+                    "its only pod".to_owned()
+                } else {
+                    format!("all {} pods", analysis.healthy)
+                }
+            ),
+            class => class.description().to_owned(),
+        };
+        let waiting = match finding.waiting {
+            Waiting::Helps => "Waiting will help",
+            Waiting::MayHelp => "Waiting may not help",
+            Waiting::Never => "Waiting will not help",
+        };
+        let head = if index == 0 { format!("{cause}. {waiting}") } else { cause };
+        lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
+        for text in finding.evidence.iter().take(evidence_left.min(2)) {
+            let text = format!("   {text}");
+            lines
+                .push(style.line(Tone::Text, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
+            evidence_left = evidence_left.saturating_sub(1);
+        }
+    }
+    if let Some(first) = analysis.targets.first() {
+        let more = match analysis.targets.len() {
+            1 => String::new(),
+            total => format!(" and {} more", total - 1),
+        };
+        let text = format!("to evict: {} on {}{more}", first.pod, first.node);
+        lines.push(style.line(Tone::Muted, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
+    }
+    lines
+}
+
+/// Renders the remedies. The unavailable ones at the end share a line until the selection reaches them.
+fn remedy_lines<'a>(
+    style: &FrameStyle,
+    offers: &[Offer],
+    selected: usize,
+    max_width: usize,
+) -> Vec<Line<'a>> {
+    let available = offers.iter().rposition(|offer| offer.first_unmet().is_none()).map_or(0, |last| last + 1);
+    let (listed, folded) = offers.split_at(if selected < available { available } else { offers.len() });
+    let mut lines: Vec<_> = listed
+        .iter()
+        .enumerate()
+        .map(|(index, offer)| remedy_line(style, offer, index == selected, max_width))
+        .collect();
+    if !folded.is_empty() {
+        let names = pitstop_domain::base::text::join(folded.iter().map(|offer| offer.remedy), ", ");
+        lines.push(menu_line(style, (' ', "unavailable"), None, &names, false, max_width));
+    }
+    lines
+}
+
+/// Renders one remedy with its key and effect. A remedy that cannot run is dimmed and shows why.
+fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_width: usize) -> Line<'a> {
+    let key = shortcut_key(offer.remedy).unwrap_or(' ');
+    let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
+    let (risk, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
+        (false, _) => (None, format!("manual: {}", offer.title)),
+        (true, Some(missing)) => (None, format!("unavailable: {}", missing.unmet_reason())),
+        (true, None) => (Some(risk(offer)), offer.effect.clone()),
+    };
+    menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
+}
+
+/// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is dimmed.
+pub(crate) fn menu_line<'a>(
+    style: &FrameStyle,
+    (key, name): (char, &str),
+    risk: Option<FactTone>,
+    text: &str,
+    is_selected: bool,
+    max_width: usize,
+) -> Line<'a> {
+    let glyphs = style.glyphs;
+    let (glyph, tone, text_tone) = match risk {
+        None => (" ", Tone::Muted, Tone::Muted),
+        Some(FactTone::Bad) => (glyphs.bad, Tone::Bad, Tone::Bad),
+        Some(FactTone::Attention) => (glyphs.warn, Tone::Warn, Tone::Warn),
+        Some(_) => (glyphs.good, Tone::Good, Tone::Text),
+    };
+    let cursor = format!("{} {key} ", if is_selected { glyphs.selected } else { " " });
+    let head = format!("{glyph} {name:<17}");
+    let rest = max_width.saturating_sub(width(&cursor) + width(&head));
+    Line::from(vec![
+        style.span(if is_selected { Tone::Strong } else { Tone::Muted }, cursor),
+        style.span(tone, head),
+        style.span(text_tone, truncate(text, rest, glyphs.ellipsis).into_owned()),
+    ])
+}
+
+fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usize) -> Vec<Line<'a>> {
+    let Some(offer) = offer else { return Vec::new() };
+    let mut lines = vec![Line::default()];
+    lines.extend(wrapped_lines(
+        style,
+        if offer.downtime { Tone::Bad } else { Tone::Text },
+        &offer.effect,
+        max_width,
+    ));
+    if let Some(missing) = offer.first_unmet() {
+        lines.extend(wrapped_lines(
+            style,
+            Tone::Warn,
+            &format!("Unavailable: {}", missing.unmet_reason()),
+            max_width,
+        ));
+    }
+    if let Some(undo) = offer.undo() {
+        lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards, {undo}"), max_width));
+    }
+    let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
+    for condition in unknown {
+        let text = format!("Could not verify that {} ({})", condition.what, condition.why);
+        lines.extend(wrapped_lines(style, Tone::Warn, &text, max_width));
+    }
+    lines
+}

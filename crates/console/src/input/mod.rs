@@ -1,0 +1,6 @@
+//! Keys, mouse gestures and line editing.
+
+pub mod keymap;
+pub mod mouse;
+pub mod scroll;
+pub(crate) mod typing;

@@ -1,0 +1,37 @@
+//! Shell-style line editing for names, reasons, filters and commands.
+
+use super::keymap::{Code, Key};
+
+/// Applies an editing key to `line`. Returns `false` if `key` is not an editing key.
+pub(crate) fn edit(line: &mut String, key: Key) -> bool {
+    match key.code {
+        Code::Char('u') if key.ctrl => line.clear(),
+        Code::Char('w') if key.ctrl => {
+            let end = line.trim_end().rfind(char::is_whitespace).map_or(0, |index| index + 1);
+            line.truncate(end);
+        }
+        Code::Char('h') if key.ctrl => drop(line.pop()),
+        Code::Char(ch) if !key.ctrl && !key.repeat => line.push(ch),
+        Code::Backspace => drop(line.pop()),
+        _ => return false,
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn supports_shell_editing_keys() {
+        let mut line = "drain worker-1 ".to_owned();
+        assert!(edit(&mut line, Key::ctrl('w')));
+        assert_eq!(line, "drain ");
+        assert!(edit(&mut line, Key::new(Code::Backspace)) && edit(&mut line, Key::char('x')));
+        assert_eq!(line, "drainx");
+        assert!(edit(&mut line, Key::ctrl('w')) && line.is_empty());
+        line.push_str("cp-1");
+        assert!(edit(&mut line, Key::ctrl('u')) && line.is_empty());
+        assert!(!edit(&mut line, Key::new(Code::Enter)) && !edit(&mut line, Key::char('x').repeated()));
+    }
+}

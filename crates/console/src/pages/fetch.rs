@@ -1,0 +1,99 @@
+//! Content that a page loads on demand: descriptions, YAML, run reports, the run history and check results.
+
+use super::keys::reflow;
+use super::state::Subject;
+use super::{Fetch, PageState};
+use crate::dialogs::Dialog;
+use crate::model::Model;
+use crate::model::history::RunHistory;
+use crate::update::msg::Effect;
+use pitstop_domain::cluster::detail::{ObjectDetail, ObjectRef};
+use pitstop_domain::{Failure, Gate, RunId, Stamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A read-only request for the content of a page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FetchRequest {
+    Describe(ObjectRef),
+    Yaml(ObjectRef),
+    Report(RunId),
+    HostLog(pitstop_domain::NodeName, pitstop_domain::health::startup::HostLog),
+    History,
+    /// Evaluates the checks of `pitstop check`. With `hosts`, also logs in to every host.
+    Checks {
+        hosts: bool,
+    },
+}
+
+/// The response to a [`FetchRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Content {
+    Detail(ObjectDetail),
+    /// An object's YAML, or a report in Markdown.
+    Text(String),
+    History(RunHistory),
+    /// The evaluated checks, and the API server's time when they were evaluated.
+    Checks(Vec<Gate>, Stamp),
+}
+
+/// How often an open description is fetched again. Other content is refreshed with `r`.
+const DESCRIBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Requests the content of the topmost page if it is missing or outdated. Forgets it once all pages are closed.
+pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
+    let Some(Dialog::Page(page)) = model.dialog() else {
+        if !model.dialogs.iter().any(|dialog| matches!(dialog, Dialog::Page(_))) {
+            model.page = PageState::default();
+        }
+        return None;
+    };
+    let (request, generation) = (page.subject.request()?, model.known.generation);
+    let cluster = &model.known.cluster;
+    let ready_changed = match &page.subject {
+        Subject::Node(name) => cluster.nodes.get(name).and_then(|row| row.ready_since),
+        Subject::Pod(key) => cluster.pods().rows().get(key).and_then(|row| row.ready_changed),
+        _ => None,
+    };
+    match &mut model.page.fetch {
+        Some(fetch) if fetch.request == request && fetch.generation == generation => {
+            let is_old =
+                fetch.result.as_ref().is_some_and(|(_, at)| model.now.since(*at) >= DESCRIBE_INTERVAL);
+            let is_due = is_old && matches!(request, FetchRequest::Describe(_))
+                || fetch.ready_changed != ready_changed;
+            if fetch.is_pending || !is_due {
+                return None;
+            }
+            (fetch.is_pending, fetch.ready_changed) = (true, ready_changed);
+        }
+        slot => {
+            *slot = Some(Fetch {
+                request: request.clone(),
+                generation,
+                is_pending: true,
+                ready_changed,
+                result: None,
+                wrapped: None,
+            });
+        }
+    }
+    Some(Effect::Fetch(request))
+}
+
+/// Stores the content of a page, unless another one has been opened since.
+pub(crate) fn handle_content(
+    model: &mut Model,
+    request: &FetchRequest,
+    result: Result<Content, Failure>,
+) -> Vec<Effect> {
+    if let Ok(Content::History(history)) = &result {
+        model.known.history = history.clone();
+    }
+    if let Some(fetch) = model.page.fetch.as_mut().filter(|fetch| fetch.request == *request) {
+        (fetch.is_pending, fetch.result, fetch.wrapped) = (false, Some((result, model.now)), None);
+        reflow(model);
+    }
+    Vec::new()
+}

@@ -1,0 +1,237 @@
+//! Draws the run pane: the run's phases and progress, above its current action, its result or the list of its steps.
+
+mod action;
+mod checks;
+mod drain;
+mod probes;
+pub(crate) mod roll;
+mod steps;
+
+use super::chart;
+use super::frame::{self, Title};
+use super::layout::{PaneArea, first_row, inset, split_bottom, split_top};
+use crate::model::Model;
+use crate::widgets::cell::Tone;
+use crate::widgets::labels;
+use crate::widgets::style::FrameStyle;
+use crate::widgets::text::{capitalize, line_width, saturating_u16, width, wrap};
+use action::Action;
+use pitstop_domain::base::time::{format_duration, format_timer};
+use pitstop_domain::run::progress::{PhaseState, PhaseView, RunPhase};
+use pitstop_domain::run::remote::Contact;
+use pitstop_domain::{RunState, RunView, StepKind, WindowState};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::{Line, Span};
+
+const MAX_BAR_WIDTH: usize = 60;
+/// From this height, blank lines separate the parts of the pane.
+const SPACIOUS_HEIGHT: u16 = 12;
+/// The rows that the current action keeps beside a chart.
+const ACTION_HEIGHT: u16 = 9;
+
+/// Draws the open run, or a placeholder if there is none.
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
+    let Some(run) = model.open_run() else {
+        let body = frame::draw_title(style, model, buf, area, Title::default());
+        let message = match model.open.and_then(|op| model.starting.get(&op)) {
+            Some(request) => format!("planning {}", request.kind),
+            None => "no run is open".to_owned(),
+        };
+        frame::draw_empty(style, buf, body, Tone::Muted, &message);
+        return;
+    };
+    let body = inset(frame::draw_title(style, model, buf, area, title(style, model, run)), 1);
+    let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) else {
+        return draw_body(style, model, buf, area, body, run);
+    };
+    let notes =
+        std::iter::once("Last known state; it may have changed".to_owned()).chain(contact.hints(&run.id));
+    let notes = notes.flat_map(|text| wrap(&capitalize(&text), body.width.into()));
+    let lines: Vec<Line<'_>> = notes.map(|text| style.line(Tone::Unknown, text)).collect();
+    let (top, body) = split_top(body, saturating_u16(lines.len()));
+    style.draw_lines(buf, top, lines);
+    draw_body(style, model, buf, area, body, run);
+    frame::dim(style, buf, body);
+}
+
+fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea, body: Rect, run: &RunView) {
+    let (max_width, is_spacious) = (usize::from(body.width), body.height >= SPACIOUS_HEIGHT);
+    let probes = if run.state.is_terminal() { &[] } else { run.watched.probes.as_slice() };
+    let (body, strip) = split_bottom(body, probes::height(probes, usize::from(body.height)));
+    probes::draw(style, buf, strip, probes);
+    let (hidden, hint) = if let Some(selected) = model.lists.run.selected.filter(|_| model.lists_steps()) {
+        let below = steps::draw_list(style, model, buf, body, run, selected);
+        draw_step(style, model, buf, below, run, selected);
+        (0, "Enter details   Esc back")
+    } else {
+        let mut summary = vec![phase_line(style, model, run, max_width)];
+        summary.extend((!run.state.is_terminal()).then(|| progress_line(style, model, run, max_width)));
+        summary.extend(roll::summary(style, model, run, max_width));
+        let (top, body) = split_top(body, saturating_u16(summary.len()) + u16::from(is_spacious));
+        style.draw_lines(buf, top, summary);
+        let body = draw_chart(style, model, buf, body, run);
+        (draw_current(style, model, buf, body, run), "j all steps")
+    };
+    let more = (hidden > 0).then(|| format!("{}{hidden} more: Enter   ", style.glyphs.down));
+    if model.focus == area.pane {
+        frame::draw_hint(style, buf, area, &format!("{}{hint}", more.unwrap_or_default()));
+    }
+}
+
+/// Draws the chart of a roll at the bottom of `area` if the current action leaves room for it, and returns the rest.
+fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, run: &RunView) -> Rect {
+    let available = area.height.saturating_sub(ACTION_HEIGHT);
+    if run.roll.is_none() || available < chart::MIN_HEIGHT {
+        return area;
+    }
+    let nodes = run.chart(model.now, &model.watch.update);
+    let (rest, bottom) = split_bottom(area, available.min(saturating_u16(nodes.len() + chart::OVERHEAD)));
+    chart::draw(style, buf, bottom, &nodes, run.ended.is_none().then_some(model.now));
+    rest
+}
+
+/// Draws the current action or the result, and returns the number of lines that did not fit.
+fn draw_current(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, run: &RunView) -> usize {
+    if run.state.is_terminal() {
+        let mut lines = steps::result_lines(style, model, run, area.width.into());
+        let hidden = lines.len().saturating_sub(area.height.into());
+        let phases = run.phases(model.now).into_iter().filter(|phase| phase.span.phase != RunPhase::Nodes);
+        let started = phases.filter(|phase| phase.state != PhaseState::Pending);
+        lines.extend(started.map(|phase| steps::step_line(style, model, run, phase.span.action)));
+        style.draw_lines(buf, area, lines);
+        return hidden;
+    }
+    let index = roll::featured_step(run).or_else(|| run.current());
+    index.map_or(0, |index| draw_step(style, model, buf, area, run, index))
+}
+
+/// Draws step `index` or, if it is the run of a node, that run's phases and current step.
+fn draw_step(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: Rect,
+    run: &RunView,
+    index: usize,
+) -> usize {
+    let node_run = run.roll.as_ref().and_then(|roll| roll.node_run(index));
+    let Some((node, child)) =
+        node_run.and_then(|node_run| Some((&node_run.node, node_run.child.as_deref()?)))
+    else {
+        let is_node_run = run.steps.get(index).is_some_and(|view| view.step.kind == StepKind::NodeRun);
+        if is_node_run {
+            let lines = roll::idle_node_lines(style, run, index, area.width.into());
+            style.draw_lines(buf, area, lines);
+            return 0;
+        }
+        return Action { style, model, run, index }.draw(buf, area);
+    };
+    let (row, below) = first_row(area);
+    let name = style.span(Tone::Strong, format!("{node}  "));
+    let mut line =
+        phase_line(style, model, child, usize::from(area.width).saturating_sub(width(&name.content)));
+    line.spans.insert(0, name);
+    style.draw_line(buf, row, line);
+    let index = child.current().unwrap_or(child.steps.len().saturating_sub(1));
+    Action { style, model, run: child, index }.draw(buf, below)
+}
+
+fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
+    let mut badge = labels::run_badge(style, model, run);
+    let contact = run.contact.as_ref().filter(|_| run.ended.is_none());
+    let is_stale = contact.is_some_and(Contact::is_stale);
+    if run.automatic
+        && run.state == RunState::Running
+        && !model.stalled_drains.contains_key(&run.op)
+        && !is_stale
+    {
+        badge.label = match &run.window {
+            _ if run.paused_by.is_some() => "pausing".to_owned(),
+            _ if run.brake().is_some() => "held".to_owned(),
+            WindowState::Open(closes) => {
+                format!("automatic, window closes in {}", format_duration(closes.at.since(model.now)))
+            }
+            WindowState::Always | WindowState::Closed { .. } => "automatic".to_owned(),
+        };
+    }
+    let remedy =
+        run.resolve.iter().map(|it| style.span(Tone::Text, format!("{} for {}", it.remedy, it.budget)));
+    let contact = contact.filter(|_| !is_stale).map(|contact| style.span(Tone::Text, contact.label()));
+    let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
+    let mut right = vec![style.span(Tone::Text, elapsed)];
+    let active_runs = model.live_runs().count();
+    right.extend((active_runs > 1).then(|| style.span(Tone::Muted, format!("{active_runs} active runs"))));
+    Title {
+        name: Some(capitalize(&labels::run_title(run))),
+        after: std::iter::once(style.badge_span(&badge)).chain(remedy).chain(contact).collect(),
+        right,
+    }
+}
+
+/// Renders the progress bar of the whole run and the time it has left.
+fn progress_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
+    if run.keeps_surge() && run.state == RunState::Running {
+        return style.line(Tone::Text, "lasts until the update has passed these pods; 6 shows the update");
+    }
+    let estimate = model.known.history.typical.of_run(run, model.now);
+    let condition = match run.state {
+        _ if model.stalled_drains.contains_key(&run.op) => " once unblocked",
+        RunState::Failed => " after a retry",
+        _ => "",
+    };
+    let basis = if estimate.remaining.is_measured { "" } else { " (default estimate)" };
+    let mut spans = style.gauge(estimate.percent.into(), 100, (max_width / 3).min(MAX_BAR_WIDTH));
+    if condition.is_empty() && crate::model::history::has_outrun_estimate(model, run) {
+        spans.push(style.span(Tone::Warn, "  time left unknown"));
+        return Line::from(spans);
+    }
+    spans.push(style.span(Tone::Text, format!("  about {} left{condition}", estimate.remaining.rounded())));
+    spans.push(style.span(Tone::Muted, basis));
+    Line::from(spans)
+}
+
+/// Renders the phases on one line. If they do not fit, drops the durations of finished phases, then the connecting
+/// lines, and then the phases that are furthest from the current one.
+fn phase_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
+    let mut phases = run.phases(model.now);
+    // After an abort, the remaining phases will not run.
+    if phases.last().is_some_and(|phase| phase.span.phase == RunPhase::Undo) {
+        phases.retain(|phase| phase.state != PhaseState::Pending);
+    }
+    let current = phases.iter().rposition(|phase| phase.state != PhaseState::Pending).unwrap_or(0);
+    let connector = format!(" {} ", style.glyphs.rule);
+    let render = |range: std::ops::Range<usize>, has_durations: bool, separator: &str| {
+        let count =
+            |number: usize| (number > 0).then(|| vec![style.span(Tone::Muted, format!("{number} more"))]);
+        let items = phases[range.clone()].iter().map(|phase| phase_spans(style, phase, has_durations));
+        let items: Vec<_> =
+            count(range.start).into_iter().chain(items).chain(count(phases.len() - range.end)).collect();
+        Line::from(items.join(&style.span(Tone::Faint, separator.to_owned())))
+    };
+    let around = |count: usize| crate::model::list::visible_range(Some(current), phases.len(), count);
+    let count = phases.len().min(max_width / 8);
+    let complete =
+        [true, false].into_iter().map(|has_durations| render(around(count), has_durations, &connector));
+    let mut candidates = complete.chain((1..=count).rev().map(|count| render(around(count), false, "  ")));
+    candidates.find(|line| line_width(line) <= max_width).unwrap_or_else(|| render(around(1), false, "  "))
+}
+
+fn phase_spans<'a>(style: &FrameStyle, phase: &PhaseView, has_duration: bool) -> Vec<Span<'a>> {
+    let glyphs = style.glyphs;
+    let (glyph, tone, name_tone) = match phase.state {
+        PhaseState::Pending => (glyphs.pending, Tone::Muted, Tone::Muted),
+        PhaseState::Waiting => (glyphs.waiting, Tone::Warn, Tone::Strong),
+        PhaseState::Running => (glyphs.running, Tone::Busy, Tone::Strong),
+        PhaseState::Done => (glyphs.done, Tone::Good, Tone::Text),
+        PhaseState::Warned => (glyphs.warn, Tone::Warn, Tone::Text),
+        PhaseState::Skipped => (glyphs.skipped, Tone::Muted, Tone::Muted),
+        PhaseState::Failed => (glyphs.bad, Tone::Bad, Tone::Bad),
+        PhaseState::Stopped => (glyphs.stopped, Tone::Warn, Tone::Warn),
+    };
+    let mut spans = vec![style.span(tone, format!("{glyph} ")), style.span(name_tone, phase.title.clone())];
+    if phase.elapsed.as_secs() > 0 && (has_duration || phase.state == PhaseState::Running) {
+        spans.push(style.span(Tone::Muted, format!(" {}", format_timer(phase.elapsed))));
+    }
+    spans
+}

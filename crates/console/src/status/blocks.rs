@@ -1,0 +1,135 @@
+//! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
+
+use crate::model::{Model, Pane};
+use crate::panes;
+use pitstop_domain::observe::watched_update::ExpectedBlock;
+use pitstop_domain::remedy::{PendingNodes, budgets_on_dead_nodes};
+use pitstop_domain::{BudgetKey, BudgetRow, NodeName};
+use std::collections::BTreeMap;
+
+/// Returns the PDBs that block this console's run or, if there are none, a rolling update.
+pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
+    let run_pdbs = pdbs_blocking_run(model);
+    if !run_pdbs.is_empty() {
+        return run_pdbs;
+    }
+    let roll = &model.watch.update;
+    let stalls = roll.stalls(model.now).into_iter().filter_map(|stall| stall.budget);
+    let active =
+        roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
+    let mut pdbs: Vec<BudgetKey> = Vec::new();
+    for budget in stalls.chain(active) {
+        if !pdbs.contains(&budget) && !has_only_skipped_pods(model, &budget) {
+            pdbs.push(budget);
+        }
+    }
+    pdbs
+}
+
+/// Returns whether the user has chosen to leave all pods of `budget` that are on cordoned nodes.
+fn has_only_skipped_pods(model: &Model, budget: &BudgetKey) -> bool {
+    let cluster = &model.known.cluster;
+    let is_cordoned = |node: &NodeName| cluster.nodes.get(node).is_some_and(|row| row.cordoned);
+    let mut waiting = cluster
+        .pods()
+        .covered_by(budget)
+        .iter()
+        .filter(|pod| pod.node.as_ref().is_some_and(is_cordoned))
+        .peekable();
+    waiting.peek().is_some()
+        && waiting.all(|pod| crate::model::stalled::skipped_pods(model).any(|skipped| skipped.pod == pod.key))
+}
+
+/// Returns the PDBs to resolve: those that block now, and then those that will block a rolling update.
+pub fn pdbs_to_resolve(model: &Model) -> Vec<BudgetKey> {
+    let mut pdbs = blocking_pdbs(model);
+    for block in expected_blocks(model) {
+        if !pdbs.contains(&block.budget) {
+            pdbs.push(block.budget.clone());
+        }
+    }
+    pdbs
+}
+
+/// Returns the blocks ahead of a rolling update. A run of this console forecasts and postpones its own nodes.
+fn expected_blocks(model: &Model) -> &[ExpectedBlock] {
+    if model.live_runs().any(|run| run.kind.rules().drains) {
+        &[]
+    } else {
+        model.watch.update.expected_blocks()
+    }
+}
+
+/// Returns the nodes that a rolling update has yet to finish if `budget` will block one of them.
+pub fn nodes_ahead_of(model: &Model, budget: &BudgetKey) -> PendingNodes {
+    if expected_blocks(model).is_empty() {
+        return PendingNodes::default();
+    }
+    model.watch.update.nodes_ahead_of(budget)
+}
+
+/// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking PDB of its
+/// own.
+pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
+    let lists = &model.lists;
+    let first_blocking = pdbs_to_resolve(model).into_iter().next();
+    match model.focus {
+        Pane::WatchedUpdate => {
+            let is_visible = |node: &NodeName| {
+                lists.rolling_update.query.filter.is_empty()
+                    || panes::visible_tracks(model).iter().any(|track| track.name == *node)
+            };
+            let node = lists.rolling_update.selected.clone().filter(is_visible);
+            let update = &model.watch.update;
+            let of_node = node.and_then(|node| match &update.track(&node)?.load.block {
+                Some(block) => Some(block.budget.clone()),
+                None => Some(update.expected_block_at(&node)?.budget.clone()),
+            });
+            of_node.or(first_blocking)
+        }
+        Pane::Budgets => {
+            let selected = lists.budgets.current(&panes::budget_keys(model)).cloned();
+            let row = selected.as_ref().and_then(|key| model.known.cluster.budgets().get(key));
+            let is_blocking = row.is_some_and(|row| panes::block_reason(model, row).is_some());
+            selected.clone().filter(|_| is_blocking).or(first_blocking).or(selected)
+        }
+        _ => first_blocking,
+    }
+}
+
+/// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict. Uses the
+/// open run or, failing that, a blocked one.
+fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
+    let blocked = || model.stalled_drains.keys().next().and_then(|op| model.run(*op));
+    let run = model.open_run().filter(|run| !run.state.is_terminal()).or_else(blocked);
+    let nodes = run.map(nodes_in_progress).unwrap_or_default();
+    let cluster = &model.known.cluster;
+    if let Some(blocked) = run.and_then(|run| model.stalled_drains.get(&run.op)) {
+        return if blocked.budgets.is_empty() {
+            budgets_on_dead_nodes(cluster, nodes)
+        } else {
+            blocked.budgets.clone()
+        };
+    }
+    let pods = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
+    let waiting = pods.filter(|pod| {
+        pod.deleting.is_none()
+            && pod.needs_eviction()
+            && !crate::model::stalled::skipped_pods(model).any(|skipped| skipped.pod == pod.key)
+    });
+    let covering: BTreeMap<_, _> =
+        waiting.flat_map(|pod| cluster.budgets_covering(pod)).map(|budget| (&budget.key, budget)).collect();
+    let is_blocking =
+        |budget: &&BudgetRow| !budget.allows_disruption() || panes::block_reason(model, budget).is_some();
+    covering.into_values().filter(is_blocking).map(|budget| budget.key.clone()).collect()
+}
+
+/// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started. A detached
+/// roll can also be unblocked at the nodes that it has postponed.
+fn nodes_in_progress(run: &pitstop_domain::RunView) -> Vec<&NodeName> {
+    match &run.roll {
+        Some(_) if run.contact.is_some() => run.nodes_awaiting_drain(),
+        Some(roll) => roll.running(run).map(|node_run| &node_run.node).collect(),
+        None => run.nodes.iter().collect(),
+    }
+}

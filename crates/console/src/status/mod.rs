@@ -1,0 +1,12 @@
+//! What the model means for the user: problems, blocks, the phases of nodes and the results of runs.
+//!
+//! Panes, dialogs and pages share these answers, so that they never disagree.
+
+pub mod alarm;
+pub mod blocks;
+pub mod cause;
+pub mod handover;
+pub mod needs;
+pub mod outcome;
+pub mod phase;
+pub mod service;

@@ -1,0 +1,259 @@
+//! The messages that the console core receives and the effects that it returns, as plain data.
+
+use crate::dialogs::confirm::preflight::PreflightResult;
+use crate::dialogs::container_log::LogUpdate;
+use crate::input::keymap::Key;
+use crate::input::mouse::{Gesture, MouseTarget};
+use crate::model::history::RunHistory;
+use crate::pages::fetch::{Content, FetchRequest};
+use pitstop_domain::cluster::detail::PodDetail;
+use pitstop_domain::cluster::host::RebootNeed;
+use pitstop_domain::cluster::power::PowerReading;
+use pitstop_domain::cluster::usage::UsageReading;
+use pitstop_domain::health::finding::Finding;
+use pitstop_domain::run::access::AccessReview;
+use pitstop_domain::run::remote::RunPosition;
+use pitstop_domain::run::review::TakeoverReviews;
+use pitstop_domain::{
+    Actor, Analysis, BudgetKey, EtcdView, Failure, Generation, HostFacts, LeftoverChange, LeftoverState,
+    Liveness, LogLine, NodeName, Notice, Observation, OpId, Permit, PodKey, Rehearsal, Request, RunCommand,
+    RunEvent, RunId, RunView, Source, SshPrompt, Stamp, UnknownHost, WatchedUpdate,
+};
+use serde::{Deserialize, Serialize};
+
+/// A run that a previous process left unfinished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRun {
+    pub run: RunId,
+    /// A short summary of its leftover changes, starting with the node. Empty if they are known only from requests in
+    /// the journal.
+    pub brief: String,
+    #[serde(rename = "words")]
+    pub description: String,
+    pub left: Vec<String>,
+    /// The current state of the leftover changes in the cluster. Empty until it has been checked.
+    #[serde(default)]
+    pub now: Vec<LeftoverChange>,
+    pub at: Stamp,
+    pub context: String,
+    /// The `user@host` that last executed the run.
+    pub holder: String,
+    pub request: Request,
+    #[serde(rename = "has_asked")]
+    pub reboot_requested: bool,
+    pub undo: Vec<String>,
+    /// Whether `holder` stopped the run so that another user can resume it.
+    #[serde(default)]
+    pub handed_over: bool,
+    /// Why the run cannot be resumed, or `None` if it can.
+    pub obstacle: Option<String>,
+    /// What the user must see before taking over a run that comes from the in-cluster copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reviews: Option<Box<TakeoverReviews>>,
+}
+
+impl UnfinishedRun {
+    /// Returns whether at least one leftover change was checked and all checked changes have been reverted.
+    pub fn is_reverted(&self) -> bool {
+        let mut states = self.now.iter().filter_map(|change| change.now.as_ref()).peekable();
+        states.peek().is_some() && states.all(|state| *state == LeftoverState::PutBack)
+    }
+
+    /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is included if
+    /// it differs from `current_context`, because node names can repeat across clusters.
+    pub fn summary(&self, current_context: &str) -> String {
+        let mut kind = self.request.kind.to_string();
+        if let Some(first) = kind.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        let target = match self.request.nodes.as_slice() {
+            [] => String::new(),
+            [node] => format!(" of {node}"),
+            nodes => format!(" of {} nodes", nodes.len()),
+        };
+        let context =
+            if self.context == current_context { String::new() } else { format!(" in {}", self.context) };
+        if self.handed_over {
+            return format!("{kind}{target}{context} was handed over by {}", self.holder);
+        }
+        let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
+            (true, _) => "no changes remain".to_owned(),
+            (false, true) => self.left.join(", "),
+            (false, false) => self.brief.clone(),
+        };
+        format!("{kind}{target}{context} was interrupted; {leftovers}")
+    }
+}
+
+/// An event delivered to the console core.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Msg {
+    Key(Key, Stamp),
+    Paste(String),
+    Mouse(Gesture, MouseTarget, Stamp),
+    /// The terminal was resized to the given columns and rows.
+    Resize(u16, u16),
+    /// The terminal reported its background: `true` for light, `false` for dark.
+    Background(bool),
+    Tick(Stamp),
+    /// A kubeconfig was loaded, starting a new connection to the given context.
+    #[serde(rename = "joined")]
+    Connected(Generation, String),
+    #[serde(rename = "seen")]
+    Observed(Generation, Observation),
+    Etcd(Generation, EtcdView),
+    Source(Generation, Source, Liveness),
+    Access(Generation, Vec<AccessReview>),
+    Host(Generation, NodeName, HostFacts),
+    /// A host was unreachable or responded unexpectedly.
+    #[serde(rename = "host_away")]
+    HostUnreachable(Generation, NodeName, Failure),
+    /// The result of checking whether a host needs a reboot.
+    #[serde(rename = "need")]
+    RebootNeed(Generation, NodeName, RebootNeed),
+    Power(Generation, NodeName, PowerReading),
+    Traced(Generation, NodeName, pitstop_domain::health::startup::StartupChain),
+    /// The nodes that an earlier process saved, and when it did.
+    SavedNodes(Generation, Vec<pitstop_domain::NodeRow>, Stamp),
+    #[serde(rename = "past")]
+    History(RunHistory),
+    Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
+    /// The cluster's problems, most serious first.
+    Findings(Generation, Vec<Finding>),
+    #[serde(rename = "questions")]
+    SshPrompts(Generation, Vec<SshPrompt>),
+    /// A masked field was edited. Carries the number of mask characters, never the text.
+    Masked(u8),
+    /// The result of decrypting the SSH key in the given file.
+    Unlocked(String, Result<(), Failure>),
+    /// The result of recording the given host's key.
+    Trusted(String, Result<(), Failure>),
+    Run(RunEvent),
+    /// A run failed to start, or its task ended without a final event.
+    RunLost(OpId, Failure),
+    /// A detached run has accepted this command, or it was not applied.
+    #[serde(rename = "answered")]
+    RemoteCommandResult(OpId, Result<RunCommand, Failure>),
+    /// Runs that previous processes left unfinished.
+    #[serde(rename = "orphans")]
+    Unfinished(Vec<UnfinishedRun>),
+    /// The current state of an unfinished run's leftover changes.
+    #[serde(rename = "stands")]
+    LeftoversChecked(RunId, Vec<LeftoverChange>),
+    /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
+    #[serde(rename = "theirs")]
+    ForeignRun(Generation, Box<RunView>),
+    Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
+    /// What the forecast needs to know about the pods that a rolling update evicts next. Recordings omit it.
+    InspectedAhead(
+        Generation,
+        #[serde(skip)] pitstop_domain::Shared<pitstop_domain::cluster::inspection::Inspection>,
+    ),
+    /// The preflight of a request has finished.
+    Prepared(Generation, Box<Request>, PreflightResult),
+    /// The result of polling the metrics API.
+    Usage(Generation, UsageReading),
+    /// The content that a page requested.
+    Fetched(Generation, FetchRequest, Box<Result<Content, Failure>>),
+    Inspected(Generation, PodKey, Box<Result<PodDetail, Failure>>),
+    /// An update from a container log stream, identified by its stream number.
+    #[serde(rename = "heard")]
+    ContainerLog(u64, LogUpdate),
+    /// The maintenance that other tools report in their own objects, and the error if the list is incomplete.
+    Actors(Generation, Vec<Actor>, Option<Failure>),
+    /// The saved rolling update for the given context was loaded.
+    #[serde(rename = "recalled")]
+    UpdateLoaded(String, Box<WatchedUpdate>),
+    Log(LogLine),
+    LogDropped(u64),
+    ShellEnded(NodeName, Result<(), Failure>),
+    /// The result of saving a recording: its path and number of messages.
+    Recorded(Result<(String, usize), Failure>),
+    /// The process received SIGINT, SIGTERM or SIGHUP. `true` means exit without confirmation.
+    #[serde(rename = "end_asked")]
+    ShutdownRequested(bool),
+}
+
+/// An action that the core requests from the shell.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Effect {
+    Start {
+        op: OpId,
+        request: Box<Request>,
+        permit: Permit,
+        automatic: bool,
+    },
+    TakeOver {
+        op: OpId,
+        run: RunId,
+        permit: Permit,
+        /// Whether to undo the run instead of resuming it.
+        aborts: bool,
+        /// The digest of the review that the confirmation dialog showed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        approval: Option<String>,
+    },
+    Command {
+        op: OpId,
+        command: RunCommand,
+    },
+    /// Follows a run that another process drives. Its events arrive under `op`.
+    Attach {
+        op: OpId,
+        run: RunId,
+    },
+    /// Sends a command to a detached run, for the step at `position`.
+    Send {
+        op: OpId,
+        run: RunId,
+        position: RunPosition,
+        command: RunCommand,
+        permit: Permit,
+    },
+    /// Reads the steps of a run that another console or machine is executing.
+    Follow(RunId),
+    Copy(String),
+    #[serde(rename = "tell")]
+    Notify(Notice),
+    /// Notifies only the terminal, because another process posts the event to the webhook.
+    NotifyTerminal(Notice),
+    CopyReport(RunId),
+    Record,
+    #[serde(rename = "keep_rollout")]
+    SaveUpdate,
+    #[serde(rename = "recall_rollout")]
+    LoadUpdate(String),
+    Diagnose(BudgetKey),
+    InspectAhead(Vec<pitstop_domain::PodRow>),
+    /// Run the read-only preflight for the request in the confirmation dialog.
+    Prepare(Box<Request>),
+    /// Loads the content of a page, cancelling the previous request.
+    Fetch(FetchRequest),
+    Inspect(PodKey),
+    /// Streams a container's log, replacing the current stream.
+    ReadLog {
+        reading: u64,
+        pod: PodKey,
+        container: String,
+        previous: bool,
+    },
+    CloseLog,
+    Reconnect,
+    Switch(String),
+    Probe(NodeName),
+    /// Reads the startup chain of a node from its host.
+    Trace(NodeName),
+    Unlock(String),
+    Trust(UnknownHost),
+    #[serde(rename = "ask_need")]
+    CheckRebootNeeded(Vec<NodeName>),
+    /// Opens a shell on the node, which takes over the terminal until it exits.
+    Shell(NodeName),
+    Rehearse(Vec<String>),
+    #[serde(rename = "ask_power")]
+    FetchPowerState(NodeName),
+    /// Exits the console after cancelling active runs and waiting for them.
+    Quit,
+}

@@ -1,0 +1,44 @@
+//! The labeled lines that dialogs and pages consist of.
+
+use serde::{Deserialize, Serialize};
+
+/// The severity of a fact, which determines its style.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FactTone {
+    Plain,
+    Good,
+    Attention,
+    Bad,
+    Dim,
+}
+
+/// The label of a dialog's verdict, which is shown first on its own line.
+pub const VERDICT: &str = "verdict";
+
+/// A labeled line in a dialog or page. An empty label continues the previous one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fact {
+    pub label: String,
+    pub text: String,
+    pub tone: FactTone,
+}
+
+impl Fact {
+    /// Creates a fact with the plain tone.
+    pub fn plain(label: &str, text: impl Into<String>) -> Self {
+        Self::with_tone(FactTone::Plain, label, text)
+    }
+
+    /// Creates a fact with the given tone.
+    pub fn with_tone(tone: FactTone, label: &str, text: impl Into<String>) -> Self {
+        Self { label: label.to_owned(), text: text.into(), tone }
+    }
+}
+
+/// The labels of the facts that have a fixed place in a dialog.
+pub const HINT: &str = "hint";
+
+pub const IMPACT: &str = "impact";
+
+pub const COMMAND: &str = "command";

@@ -1,0 +1,60 @@
+//! Renders labeled facts in two columns, with the text wrapped next to its label.
+
+use super::cell::Tone;
+use super::fact::{Fact, VERDICT};
+use super::style::FrameStyle;
+use super::text::{width, wrap};
+use crate::pages::fact_tone;
+use ratatui::style::Modifier;
+use ratatui::text::{Line, Span};
+
+/// The maximum width of the label column.
+const MAX_LABEL_WIDTH: usize = 16;
+
+/// Renders `facts` within `max_width` columns. Verdicts come first, without a label.
+pub fn render<'a>(style: &FrameStyle, facts: &[Fact], max_width: usize) -> Vec<Line<'a>> {
+    let (verdicts, facts): (Vec<&Fact>, Vec<&Fact>) = facts.iter().partition(|fact| fact.label == VERDICT);
+    let label_width = facts.iter().map(|fact| width(&fact.label)).max().unwrap_or(0).min(MAX_LABEL_WIDTH);
+    let indent = if label_width == 0 { 0 } else { label_width + 2 };
+    let mut lines = Vec::new();
+    for fact in &verdicts {
+        let verdict_style = style.theme.style(fact_tone(fact.tone)).add_modifier(Modifier::BOLD);
+        lines.extend(
+            wrap(&fact.text, max_width.max(1))
+                .into_iter()
+                .map(|part| Line::from(Span::styled(part, verdict_style))),
+        );
+    }
+    if !verdicts.is_empty() {
+        lines.push(Line::default());
+    }
+    for fact in facts {
+        let text = wrap(&fact.text, max_width.saturating_sub(indent).max(1));
+        for (index, part) in text.into_iter().enumerate() {
+            let label = if index == 0 { fact.label.as_str() } else { "" };
+            let label = super::text::truncate(label, label_width, style.glyphs.ellipsis);
+            let padding = " ".repeat(indent.saturating_sub(width(&label)));
+            lines.push(Line::from(vec![
+                style.span(Tone::Muted, format!("{label}{padding}")),
+                style.span(fact_tone(fact.tone), part),
+            ]));
+        }
+    }
+    lines
+}
+
+/// Renders `facts`, omitting the dimmed ones if the result would exceed `height` lines.
+pub fn render_to_fit<'a>(
+    style: &FrameStyle,
+    facts: &[Fact],
+    max_width: usize,
+    height: usize,
+) -> Vec<Line<'a>> {
+    let all = render(style, facts, max_width);
+    if all.len() <= height {
+        return all;
+    }
+    let kept: Vec<Fact> =
+        facts.iter().filter(|fact| fact.tone != crate::widgets::fact::FactTone::Dim).cloned().collect();
+    render(style, &kept, max_width)
+}

@@ -1,0 +1,13 @@
+//! The parts from which panes, dialogs and pages are drawn.
+
+pub mod cell;
+pub mod fact;
+pub(crate) mod fact_list;
+pub mod glyph;
+pub mod labels;
+pub(crate) mod sheet;
+pub(crate) mod source;
+pub(crate) mod style;
+pub(crate) mod table;
+pub(crate) mod text;
+pub mod theme;

@@ -1,0 +1,159 @@
+//! Draws a table from its visible rows, dropping columns by rank when space is short.
+
+use super::cell::Tone;
+use super::style::FrameStyle;
+use super::text::{line_width, saturating_u16, truncate_middle, width};
+use crate::panes::ColumnWidth;
+use crate::panes::layout::{rows, split_top};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::Line;
+
+/// The number of blank cells between columns.
+const GAP: u16 = 2;
+const GUTTER_WIDTH: u16 = 2;
+
+/// A column's title and sizing rules.
+pub type ColumnHeader = (&'static str, ColumnWidth);
+
+/// One visible row of a table.
+#[derive(Debug, Clone)]
+pub struct TableRow<'a> {
+    pub cells: Vec<Line<'a>>,
+    pub selected: bool,
+    pub marked: bool,
+}
+
+/// Distributes `max_width` among the columns by rank. Returns each column's width, or `None` if it is dropped.
+pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) -> Vec<Option<u16>> {
+    let mut widths = vec![None; headers.len()];
+    let mut order: Vec<usize> = (0..headers.len()).collect();
+    order.sort_by_key(|&index| headers[index].1.drop_order);
+    let preferred = |index: usize| natural[index].min(headers[index].1.max);
+    let mut remaining = max_width;
+    for &index in &order {
+        // Drop optional columns that are empty.
+        if natural[index] == 0 && headers[index].1.drop_order > 0 {
+            continue;
+        }
+        let gap = if widths.iter().any(Option::is_some) { GAP } else { 0 };
+        let min_width = preferred(index).min(headers[index].1.min);
+        if min_width + gap <= remaining {
+            widths[index] = Some(min_width);
+            remaining -= min_width + gap;
+        } else if headers[index].1.drop_order == 0 && remaining > gap {
+            widths[index] = Some(remaining - gap);
+            remaining = 0;
+        }
+    }
+    for &index in &order {
+        if let Some(assigned) = &mut widths[index] {
+            let more = preferred(index).saturating_sub(*assigned).min(remaining);
+            *assigned += more;
+            remaining -= more;
+        }
+    }
+    widths
+}
+
+/// Draws the visible rows, below the column headers if `has_headers` is set.
+/// `sorted` holds the title of the sort column and whether the order is
+/// descending.
+pub fn draw(
+    style: &FrameStyle,
+    buf: &mut Buffer,
+    area: Rect,
+    headers: &[ColumnHeader],
+    body: &[TableRow<'_>],
+    has_headers: bool,
+    sorted: Option<(&str, bool)>,
+) {
+    let title = |(name, _): &ColumnHeader| match sorted {
+        Some((title, false)) if title == *name => format!("{title}{}", style.glyphs.down),
+        Some((title, true)) if title == *name => format!("{title}{}", style.glyphs.up),
+        _ => (*name).to_owned(),
+    };
+    let natural: Vec<u16> = headers
+        .iter()
+        .enumerate()
+        .map(|(index, column)| {
+            let cells = body.iter().filter_map(|row| row.cells.get(index)).map(line_width).max().unwrap_or(0);
+            if cells == 0 { 0 } else { saturating_u16(cells.max(width(&title(column)))) }
+        })
+        .collect();
+    let widths = fit_columns(headers, &natural, area.width.saturating_sub(GUTTER_WIDTH));
+    let (heading, below) = split_top(area, has_headers.into());
+    let titles: Vec<Line<'_>> = headers.iter().map(|column| style.line(Tone::Muted, title(column))).collect();
+    draw_cells(style, buf, heading, headers, &widths, &titles);
+    for (rect, row) in rows(below).zip(body) {
+        draw_cells(style, buf, rect, headers, &widths, &row.cells);
+        let cursor = if row.selected { style.glyphs.selected } else { " " };
+        let mark = if row.marked { style.glyphs.marked } else { " " };
+        let gutter = Line::from(vec![style.span(Tone::Accent, cursor), style.span(Tone::Warn, mark)]);
+        style.draw_line(buf, Rect { width: GUTTER_WIDTH.min(rect.width), ..rect }, gutter);
+        if row.selected {
+            style.highlight_row(buf, rect);
+        }
+    }
+}
+
+fn draw_cells(
+    style: &FrameStyle,
+    buf: &mut Buffer,
+    rect: Rect,
+    headers: &[ColumnHeader],
+    widths: &[Option<u16>],
+    cells: &[Line<'_>],
+) {
+    let mut x = rect.x.saturating_add(GUTTER_WIDTH);
+    for (((_, fit), column_width), cell) in headers.iter().zip(widths).zip(cells) {
+        let Some(column_width) = *column_width else { continue };
+        let cell_area = Rect { x, width: column_width, ..rect }.intersection(rect);
+        let mut cell = cell.clone();
+        if fit.truncate_middle {
+            for span in &mut cell.spans {
+                let cut = truncate_middle(&span.content, usize::from(column_width), style.glyphs.ellipsis)
+                    .into_owned();
+                span.content = cut.into();
+            }
+        }
+        if fit.align_right {
+            style.draw_line_right(buf, cell_area, cell);
+        } else {
+            style.draw_line(buf, cell_area, cell);
+        }
+        x = x.saturating_add(column_width + GAP);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COLUMNS: [ColumnHeader; 4] = [
+        ("NAME", ColumnWidth::flexible(0, 8, 40)),
+        ("STATE", ColumnWidth::fit_content(0)),
+        ("VERSION", ColumnWidth::flexible(2, 7, 12)),
+        ("KERNEL", ColumnWidth::flexible(3, 10, 30)),
+    ];
+
+    #[test]
+    fn drops_columns_by_rank() {
+        let natural = [20, 15, 8, 30];
+        assert_eq!(fit_columns(&COLUMNS, &natural, 100), [Some(20), Some(15), Some(8), Some(30)]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 50), [Some(12), Some(15), Some(7), Some(10)]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 45), [Some(19), Some(15), Some(7), None]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 30), [Some(13), Some(15), None, None]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 12), [Some(8), Some(2), None, None]);
+    }
+
+    #[test]
+    fn widths_never_exceed_available_space() {
+        for max_width in 0..120 {
+            let widths = fit_columns(&COLUMNS, &[33, 15, 8, 30], max_width);
+            let visible = widths.iter().flatten().count();
+            let gaps = GAP * saturating_u16(visible.saturating_sub(1));
+            assert!(widths.iter().flatten().sum::<u16>() + gaps <= max_width, "{max_width}: {widths:?}");
+        }
+    }
+}
