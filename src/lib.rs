@@ -7,8 +7,10 @@ pub mod cli;
 pub mod commands;
 pub mod config;
 pub mod logging;
+pub mod output;
 pub mod panic;
 pub mod setup;
+mod signals;
 #[cfg(test)]
 mod tests;
 pub mod tui;

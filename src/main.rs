@@ -1,10 +1,10 @@
 //! The `pitstop` binary: parses the arguments, runs the command and maps the result to an exit code.
 
 use pitstop::cli::{Cli, CliCommand, complete, format_usage_error, requests_json};
-use pitstop::commands::headless::{Exit, json_log, print_error, print_error_json, print_notice};
 use pitstop::commands::runner::observe;
 use pitstop::commands::{self, ProcessSession};
-use pitstop::domain::{Failure, FailureKind};
+use pitstop::domain::{Exit, Failure, FailureKind};
+use pitstop::output::{json_log, print_error, print_error_json, print_notice};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;

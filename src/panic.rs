@@ -1,9 +1,9 @@
 //! The panic hook of every command. It restores the terminal, logs the location, and prints the version and how to resume.
 
-use crate::commands::headless::{json_log, print_error_json, print_notice};
 use crate::commands::runner::observe;
 use crate::domain::base::secret::redact;
 use crate::domain::{Failure, FailureKind};
+use crate::output::{json_log, print_error_json, print_notice};
 use crate::tui::terminal::{self, Screen};
 use color_eyre::config::{HookBuilder, PanicHook, Theme};
 use std::panic::PanicHookInfo;

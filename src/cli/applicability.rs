@@ -3,80 +3,35 @@
 //! `KIND`, `run KIND`, `plan KIND`, `rehearse KIND` and `runner KIND` parse the flags of all kinds, and are then checked
 //! against this declaration. A flag that does not apply is refused, unless it is known to be harmless.
 
+use super::flag_groups::{
+    ACCEPT, DETACH, DRAIN, EVICTION, Group, INTERVALS, LOAD_BALANCERS, LOCK, OUTAGE, PATCH, ROLL, SELECTOR,
+};
 use super::{Action, DryRun};
+use crate::commands;
 use crate::domain::{Kind, Remedy, RollAction};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, ValueEnum};
 
-/// The long names of flags that belong together.
-type Group = &'static [&'static str];
-
 /// The flags of the form, such as `plan`, and not of the kind.
 const COMMON: Group = &["yes", "dry-run", "strict", "output", "scenario", "times", "help"];
-const SELECTOR: Group = &["selector"];
-const LOCK: Group = &["adopt-lock", "unlocked"];
-const ACCEPT: Group = &["accept"];
-const INTERVALS: Group = &["control-plane-interval", "node-interval"];
-const EVICTION: Group = &[
-    "ignore-daemonsets",
-    "delete-emptydir-data",
-    "force",
-    "grace-period",
-    "timeout",
-    "pod-selector",
-    "skip-wait-for-delete-timeout",
-    "chunk-size",
-];
-const DRAIN: Group = &["disable-eviction", "wait-for-pods", "wait-for-pods-timeout", "reason"];
-const PATCH: Group = &["patch-command", "patch-timeout"];
-const DETACH: Group = &["detach", "cronjob", "detach-timeout"];
-const OUTAGE: Group = &["accept-outage"];
-const ROLL: Group =
-    &["all", "max-unavailable", "canary", "no-canary", "canary-pause", "keep-going", "approve-control-plane"];
-const LOAD_BALANCERS: &str = "exclude-from-load-balancers";
 
 /// Two flags for the number of nodes to work on at once. A kind that takes one also accepts the other's name for it.
 pub(super) const SYNONYMS: [&str; 2] = ["parallel", "max-unavailable"];
 
 const DECLARATIONS: &[(Action, &[Group])] = &[
-    (Action::Run(Kind::Cordon), &[SELECTOR, &["reason"]]),
-    (Action::Run(Kind::Uncordon), &[SELECTOR]),
-    (
-        Action::Run(Kind::Drain),
-        &[SELECTOR, LOCK, ACCEPT, EVICTION, DRAIN, &["parallel", "wait", LOAD_BALANCERS]],
-    ),
-    (
-        Action::Run(Kind::Reboot),
-        &[SELECTOR, LOCK, ACCEPT, OUTAGE, INTERVALS, EVICTION, DRAIN, PATCH, DETACH, &["no-drain"]],
-    ),
-    (
-        Action::Run(Kind::Roll),
-        &[
-            &["no-drain"],
-            SELECTOR,
-            LOCK,
-            ACCEPT,
-            OUTAGE,
-            INTERVALS,
-            EVICTION,
-            DRAIN,
-            PATCH,
-            DETACH,
-            ROLL,
-            &["action", "if-needed", LOAD_BALANCERS],
-        ],
-    ),
-    (
-        Action::Upgrade,
-        &[SELECTOR, LOCK, ACCEPT, OUTAGE, INTERVALS, EVICTION, DRAIN, PATCH, DETACH, ROLL, &["to", "reboot"]],
-    ),
-    (Action::Run(Kind::Resolve), &[EVICTION, &["remedy", "pod", "ahead"]]),
-    (Action::Run(Kind::PowerCycle), &[SELECTOR, LOCK, ACCEPT, &["next-boot"]]),
-    (Action::Run(Kind::PowerOff), &[SELECTOR, LOCK, ACCEPT, &["next-boot"]]),
-    (Action::Run(Kind::Replace), &[SELECTOR, LOCK, ACCEPT, INTERVALS]),
-    (Action::Run(Kind::Defrag), &[SELECTOR, LOCK, ACCEPT]),
-    (Action::Run(Kind::Move), &[&["keep-old"]]),
-    (Action::Restore, &[&["from", "despite-quorum", "require-quorum-lost"]]),
+    (Action::Run(Kind::Cordon), commands::cordon::FLAGS),
+    (Action::Run(Kind::Uncordon), commands::uncordon::FLAGS),
+    (Action::Run(Kind::Drain), commands::drain::FLAGS),
+    (Action::Run(Kind::Reboot), commands::reboot::FLAGS),
+    (Action::Run(Kind::Roll), commands::roll::FLAGS),
+    (Action::Upgrade, commands::upgrade::FLAGS),
+    (Action::Run(Kind::Resolve), commands::resolve::FLAGS),
+    (Action::Run(Kind::PowerCycle), commands::power_cycle::FLAGS),
+    (Action::Run(Kind::PowerOff), commands::power_off::FLAGS),
+    (Action::Run(Kind::Replace), commands::replace::FLAGS),
+    (Action::Run(Kind::Defrag), commands::defrag::FLAGS),
+    (Action::Run(Kind::Move), commands::r#move::FLAGS),
+    (Action::Restore, commands::plan::restore::FLAGS),
 ];
 
 /// The flags without which a run does no more than with them. They only permit or add something.

@@ -24,7 +24,7 @@ const GLOBAL_FLAGS_NOTE: &str = "For global flags such as --context and --read-o
 
 /// The additional help of one command.
 #[derive(Debug, Default)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     pub description: &'static str,
     /// The title and preformatted body of each section.
     pub sections: Vec<(&'static str, &'static str)>,
@@ -32,7 +32,7 @@ pub(super) struct Entry {
 
 impl Entry {
     /// Returns the entry for a command such as `pitstop runs show`, which is empty if there is none.
-    pub(super) fn find(path: &str) -> Self {
+    pub(crate) fn find(path: &str) -> Self {
         let mut entries = TEXT.split("== ").filter_map(|entry| entry.split_once('\n'));
         let Some((_, text)) = entries.find(|(name, _)| *name == path) else { return Self::default() };
         let description = text.split("-- ").next().unwrap_or_default().trim();

@@ -3,8 +3,8 @@
 use super::Cli;
 use super::applicability::{RunLine, SYNONYMS};
 use super::suggest::FailedLine;
-use crate::commands::headless::print_notice;
 use crate::domain::Version;
+use crate::output::print_notice;
 use clap::error::ErrorKind;
 use clap::{ArgAction, Command, CommandFactory, FromArgMatches};
 use std::collections::BTreeSet;

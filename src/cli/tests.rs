@@ -323,7 +323,7 @@ fn default_flags_match_clap_defaults() {
 #[test]
 fn generates_man_page_for_every_command() {
     let dir = tempfile::tempdir().unwrap();
-    manual::write_pages(&dir.path().join("man1")).unwrap();
+    crate::commands::man::write_pages(&dir.path().join("man1")).unwrap();
     let page = |name: &str| std::fs::read_to_string(dir.path().join("man1").join(name)).unwrap();
     assert!(page("pitstop.1").contains("pitstop\\-drain(1)"));
     assert!(page("pitstop-drain.1").contains("delete\\-emptydir\\-data"));
@@ -332,9 +332,9 @@ fn generates_man_page_for_every_command() {
     );
     assert!(page("pitstop-drain.1").contains("User to impersonate"), "global flags are described");
     assert!(page("pitstop-runs-resume.1").contains(".TH pitstop-runs-resume 1"));
-    let rendered = manual::render_page(&["runs".to_owned(), "resume".to_owned()]).unwrap();
+    let rendered = crate::commands::man::render_page(&["runs".to_owned(), "resume".to_owned()]).unwrap();
     assert_eq!(rendered, page("pitstop-runs-resume.1").trim_end());
-    assert!(manual::render_page(&["plna".to_owned()]).is_err());
+    assert!(crate::commands::man::render_page(&["plna".to_owned()]).is_err());
 }
 
 #[test]

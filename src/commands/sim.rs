@@ -1,13 +1,10 @@
-//! Commands for the simulated cluster: `pitstop sim` serves it to other clients, and `pitstop demo` opens the console
-//! on it.
+//! `pitstop sim`: serves a simulated cluster to other clients.
 
-use super::headless::{Exit, print_line, print_notice};
 use crate::backend::input_file;
-use crate::cli::{DemoOptions, GlobalFlags};
-use crate::config;
+use crate::cli::DemoOptions;
 use crate::domain::base::decode::{decode, diagnose_paste_artifact};
-use crate::domain::{Failure, FailureKind};
-use crate::setup::Environment;
+use crate::domain::{Exit, Failure, FailureKind};
+use crate::output::{print_line, print_notice};
 use crate::sim::scenario::captured::is_capture;
 use crate::sim::{Cluster, Pace, Scenario, ServedCluster, serve as publish};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -15,7 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::cell::Cell;
 use std::error::Error;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -52,7 +49,7 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
     })
 }
 
-fn start_cluster(options: &DemoOptions) -> Result<Cluster, Failure> {
+pub(super) fn start_cluster(options: &DemoOptions) -> Result<Cluster, Failure> {
     let scenario = load_scenario(&options.scenario)?;
     raise_open_file_limit();
     let nodes = scenario.machines().len();
@@ -77,7 +74,7 @@ fn raise_open_file_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-async fn publish_cluster(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Failure> {
+pub(super) async fn publish_cluster(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Failure> {
     publish(cluster, dir).await.map_err(|error| {
         local_failure(&format!("could not serve the simulated cluster from {}", dir.display()), &error)
     })
@@ -146,72 +143,8 @@ pub async fn replace_node(dir: &Path, node: &str) -> Result<Exit, Failure> {
     }
 }
 
-/// A simulated cluster for one demo.
-pub struct DemoCluster {
-    _cluster: Cluster,
-    served: ServedCluster,
-    dir: PathBuf,
-    label: String,
-    // Prevents a second demo from using the directory.
-    _lock: File,
-}
-
-impl DemoCluster {
-    /// Starts the cluster. Its files go to `demo` in the state directory, or to a per-process directory if that is in
-    /// use.
-    pub async fn open(options: &DemoOptions) -> Result<Self, Failure> {
-        let (dir, lock) = lock_demo_dir(&config::state_dir())?;
-        let cluster = start_cluster(options)?;
-        let served = publish_cluster(&cluster, &dir).await?;
-        let label = format!("demo: {}, speed {}", options.scenario, options.speed);
-        Ok(Self { _cluster: cluster, served, dir, label, _lock: lock })
-    }
-
-    /// Returns the environment for connecting to the demo as to any other cluster. Appearance flags still apply.
-    pub fn environment(&self, flags: &GlobalFlags) -> Result<Environment, Failure> {
-        let global = GlobalFlags {
-            kubeconfig: Some(self.served.kubeconfig.clone()),
-            config: Some(self.served.config.clone()),
-            read_only: flags.read_only,
-            probe: flags.probe.clone(),
-            ..GlobalFlags::default()
-        };
-        let mut environment = Environment { state_dir: self.dir.join("state"), ..Environment::new(&global)? };
-        // Protected contexts, probes and components from an explicit configuration apply to the demo too.
-        if flags.config.is_some() {
-            let config = config::load(flags.config.as_deref())?;
-            environment.config.protected = config.protected;
-            environment.config.probe = config.probe;
-            environment.config.component = config.component;
-        }
-        Ok(environment)
-    }
-
-    /// Returns the label for the console header.
-    pub fn label(&self) -> String {
-        self.label.clone()
-    }
-
-    /// Stops the cluster. Its files, including any snapshots, are kept.
-    pub async fn close(self) {
-        self.served.shutdown().await;
-    }
-}
-
-fn lock_demo_dir(state: &Path) -> Result<(PathBuf, File), Failure> {
-    let candidates = [state.join("demo"), state.join(format!("demo-{}", std::process::id()))];
-    let mut last_error = None;
-    for dir in candidates {
-        match lock_dir(&dir) {
-            Ok(file) => return Ok((dir, file)),
-            Err(failure) => last_error = Some(failure),
-        }
-    }
-    Err(last_error.unwrap_or_else(|| Failure::new(FailureKind::Local, "no usable directory for the demo")))
-}
-
 /// Creates `dir` and locks it exclusively until the returned file is dropped.
-fn lock_dir(dir: &Path) -> Result<File, Failure> {
+pub(super) fn lock_dir(dir: &Path) -> Result<File, Failure> {
     std::fs::create_dir_all(dir)
         .and_then(|()| File::create(dir.join(".lock")))
         .and_then(|file| file.try_lock().map(|()| file).map_err(std::io::Error::other))

@@ -2,7 +2,7 @@
 
 use crate::backend::Cluster;
 use crate::backend::clock::now;
-use crate::commands::headless::check;
+use crate::commands::check;
 use crate::console::pages::fetch::{Content, FetchRequest};
 use crate::console::status::phase::source_state;
 use crate::console::{Model, Msg};

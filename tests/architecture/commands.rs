@@ -27,7 +27,7 @@ const EXEMPT: [(&str, &str); 14] = [
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),
     ("crates/console/src", "kubectl debug"),
     ("src/tui", "kubectl debug"),
-    ("src/commands/headless/watch/probes.rs", "written by pitstop watch --baseline"),
+    ("src/commands/watch/probes.rs", "written by pitstop watch --baseline"),
 ];
 
 /// Literals in which a placeholder after a program name is not an argument.

@@ -399,8 +399,8 @@ fn detects_forbidden_import_in_any_form() {
         ("crates/console/src/update/keys.rs", "use super::super::view::Theme;"),
         ("crates/console/src/model/mod.rs", "mod tests { use super::super::view::Theme; }"),
         ("crates/console/src/model/mod.rs", "use crate::{msg::Msg, view::{text, theme}};"),
-        ("src/commands/headless/mod.rs", "use crate::console::model::Model;"),
-        ("src/commands/headless/mod.rs", "pub use crate::tui::Shell;"),
+        ("src/output/mod.rs", "use crate::console::model::Model;"),
+        ("src/output/mod.rs", "pub use crate::tui::Shell;"),
     ];
     for (file, line) in cases {
         let violations = violations_in(file, &format!("//! Module.\n\n{line}\n"));
@@ -420,7 +420,7 @@ fn accepts_allowed_imports() {
             "use super::super::text;\nmod tests { use super::super::theme; }",
         ),
         ("crates/console/src/model/mod.rs", "// crate::view\nconst A: &str = \"crate::view\";"),
-        ("src/commands/headless/mod.rs", "use crate::engine::Run;"),
+        ("src/output/mod.rs", "use crate::engine::Run;"),
         ("src/main.rs", "use crate::sim::World;"),
     ];
     for (file, lines) in allowed {
@@ -431,7 +431,7 @@ fn accepts_allowed_imports() {
 #[test]
 fn detects_forbidden_identifiers_only_in_code() {
     for (file, line) in [
-        ("src/commands/headless/mod.rs", "fn f(c: ratatui::style::Color) {}"),
+        ("src/output/mod.rs", "fn f(c: ratatui::style::Color) {}"),
         ("crates/console/src/update/mod.rs", "let t = std::time::SystemTime::now();"),
         ("crates/console/src/model/mod.rs", "use crossterm::event::KeyEvent;"),
         ("crates/console/src/view/mod.rs", "let t = Instant::now();"),

@@ -5,11 +5,11 @@ use crate::{is_updating, read, root};
 use clap::{Arg, Command};
 use pitstop::cli::{COMMAND_GROUPS, Cli};
 use pitstop::commands::explain::{Entry, KINDS, entries};
-use pitstop::commands::headless::text::capitalize;
 use pitstop::console::dialogs::confirm::resolve::shortcut_key;
 use pitstop::console::dialogs::palette::parse::command_help;
 use pitstop::console::input::keymap::{Binding, KeyScope, Preset, bindings};
 use pitstop::domain::Remedy;
+use pitstop::output::text::capitalize;
 use std::path::Path;
 
 fn assert_current(name: &str, body: &str) {

@@ -7,18 +7,19 @@ use crate::process::Process;
 use pitstop::backend::notifier::Notifier;
 use pitstop::cli::{Action, Cli, CliCommand, RunArgs};
 use pitstop::commands::RunFlags;
-use pitstop::commands::headless::embedding::{Embedder as _, embed};
-use pitstop::commands::headless::resolve::{self, ResolveArgs};
-use pitstop::commands::headless::run::{self, RunOptions};
-use pitstop::commands::headless::status::Painter;
-use pitstop::commands::headless::{Exit, Format, takeover};
+use pitstop::commands::resolve::{self, ResolveArgs};
+use pitstop::commands::run::{self, RunOptions};
 use pitstop::commands::runner::{Job, Runner};
+use pitstop::commands::runs::takeover;
 use pitstop::domain::{
-    ConfirmLevel, Confirmation, Failure, Kind, LockChoice, OpId, Policy, Request, RunCommand, RunId,
+    ConfirmLevel, Confirmation, Exit, Failure, Kind, LockChoice, OpId, Policy, Request, RunCommand, RunId,
     RunState, RunView,
 };
 use pitstop::engine::session::{self, Launch, Proposal};
 use pitstop::engine::{Backends, Caller, Run, journal, prepare, remote_runs};
+use pitstop::output::Format;
+use pitstop::output::embedding::{Embedder as _, embed};
+use pitstop::output::status::Painter;
 use pitstop::sim::store::resources::PODS;
 use std::ffi::OsString;
 use std::sync::Arc;

@@ -6,12 +6,15 @@
 mod pack;
 mod timing;
 
-use super::headless::{Exit, print_line, print_notice};
+use super::connect;
 use crate::backend::kube::extract::{EVENT_SOURCE, Extracted, ListSource, POD_SOURCE, SOURCES};
 use crate::backend::state_file::write_atomic;
 use crate::backend::{Cluster, clock};
+use crate::cli::GlobalFlags;
 use crate::domain::base::text::pluralize;
-use crate::domain::{Failure, FailureKind};
+use crate::domain::{Exit, Failure, FailureKind};
+use crate::output::{print_line, print_notice};
+use crate::setup::Environment;
 use crate::sim::scenario::captured::{FORMAT_VERSION, Header, Unknown};
 use pack::Packer;
 use std::path::{Path, PathBuf};
@@ -23,6 +26,14 @@ pub struct CaptureArgs {
     pub to: Option<PathBuf>,
     /// Whether to anonymize names.
     pub anonymous: bool,
+}
+
+/// Implements `pitstop capture`.
+pub(super) async fn execute(global: &GlobalFlags, args: &CaptureArgs) -> Result<Exit, Failure> {
+    let environment = Environment::new(global)?;
+    // A capture only reads, so give it a client that cannot write.
+    let cluster = connect(&environment).await?.cluster.read_only();
+    capture(&cluster, args, Some(&environment.state_dir)).await
 }
 
 /// Captures the cluster and writes it to a file or standard output.

@@ -2,14 +2,17 @@
 
 mod inventory;
 
-use super::capture;
-use super::headless::{Exit, Format, print_json, print_line, print_notice};
+use super::{capture, connect};
+use crate::backend::kube::kubeconfig_names;
 use crate::backend::probe::Prober;
 use crate::backend::{Cluster, Dialer, input_file};
+use crate::cli::{GlobalFlags, Output};
 use crate::domain::base::decode::decode;
 use crate::domain::base::text::{pluralize, sanitize};
 use crate::domain::observe::comparison::{Area, Difference, Fields, Inventory, compare};
-use crate::domain::{Failure, FailureKind, ProbeSpec, ProbeTarget};
+use crate::domain::{Exit, Failure, FailureKind, ProbeSpec, ProbeTarget};
+use crate::output::{Format, print_json, print_line, print_notice};
+use crate::setup::{Environment, options_for_context};
 use crate::sim::scenario::captured::{Capture, is_capture};
 use inventory::build_inventory;
 use serde::Serialize;
@@ -83,6 +86,31 @@ impl Side {
         }
         Ok(())
     }
+}
+
+/// Implements `pitstop compare` for two contexts or capture files.
+pub(super) async fn execute(
+    global: &GlobalFlags,
+    with: &str,
+    file: Option<&Path>,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let environment = Environment::new(global)?;
+    let a = match file {
+        Some(path) => Side::from_file(path)?,
+        None => Side::from_cluster(connect(&environment).await?.cluster.read_only()).await?,
+    };
+    let contexts = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
+    let is_file = !contexts.iter().any(|name| name == with) && Path::new(with).is_file();
+    let b = if is_file {
+        Side::from_file(Path::new(with))?
+    } else {
+        let other = Environment { kube: options_for_context(&environment.kube, with), ..environment.clone() };
+        Side::from_cluster(connect(&other).await?.cluster.read_only()).await?
+    };
+    let cli_probes = environment.probes.iter().cloned().map(ProbeSpec::new);
+    let probes: Vec<ProbeSpec> = environment.config.probes(a.name()).into_iter().chain(cli_probes).collect();
+    print_comparison(a, b, &probes, output.into()).await
 }
 
 /// Compares `a` with `b` and prints the differences. Returns `Exit::Findings` if there are any.

@@ -8,14 +8,16 @@ mod operator;
 mod sandbox;
 mod text;
 
-use super::RunFlags;
-use super::headless::{Exit, print_json, print_line, print_notice};
+use super::{RunFlags, capture, connect, sim};
 use crate::backend::clock;
-use crate::cli::{Action, Output};
+use crate::cli::{Action, GlobalFlags, Output, RehearseArgs};
 use crate::domain::base::text::sanitize;
 use crate::domain::run::rehearsal::SimulatedRun;
-use crate::domain::{Failure, FailureKind, Kind, LockChoice, Rehearsal};
-use crate::engine::{Settings, simulations};
+use crate::domain::{Exit, Failure, FailureKind, Kind, LockChoice, Rehearsal};
+use crate::engine::Settings;
+use crate::engine::simulations::{self, median_reboot_time};
+use crate::output::{print_json, print_line, print_notice};
+use crate::setup::Environment;
 use crate::sim::Scenario;
 use parking_lot::Mutex;
 use sandbox::RehearsalCluster;
@@ -44,6 +46,59 @@ pub struct Simulation {
 
 /// The node names and the result of one trial.
 type Trial = (Vec<String>, SimulatedRun);
+
+/// Implements `pitstop rehearse`, which simulates a run on a fresh capture or on a scenario.
+pub(super) async fn execute(global: &GlobalFlags, args: RehearseArgs) -> Result<Exit, Failure> {
+    let RehearseArgs { target, scenario, times, output, how, .. } = args;
+    let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
+    simulated_kind(flags.target.kind)?;
+    if flags.roll.if_needed {
+        let failure = Failure::new(FailureKind::Local, "--if-needed cannot be simulated");
+        return Err(
+            failure.with_hint("specify the nodes instead; a capture does not record which need a reboot")
+        );
+    }
+    let (scenario_name, mut real_block) = (scenario, None);
+    let mut scenario = if let Some(name) = &scenario_name {
+        sim::load_scenario(name)?
+    } else {
+        print_notice("capturing cluster state");
+        let backends = connect(&environment).await?;
+        let request = flags.to_request(&backends, crate::domain::LockChoice::Take).await?;
+        real_block = Box::pin(forecast_block(&backends, &request)).await.unwrap_or_else(|failure| {
+            print_notice(&format!("could not forecast the drain: {}", failure.to_line()));
+            None
+        });
+        capture::read_cluster(&backends.cluster.read_only(), false, Some(&environment.state_dir))
+            .await?
+            .into_capture()
+            .into_scenario()
+    };
+    let context = scenario.captured.as_ref().map(|capture| capture.header.context.clone());
+    // The name may come from an untrusted file.
+    let context = sanitize(&context.or(scenario_name).unwrap_or_default());
+    let (settings, unsimulated) = environment.simulation_settings(&context);
+    if let Some(measured) =
+        median_reboot_time(&environment.state_dir, &context).filter(|_| scenario.captured.is_some())
+    {
+        // The measured reboot time includes the kubelet's startup.
+        scenario.timings.boot.0 = measured.saturating_sub(scenario.timings.kubelet_start.0);
+    }
+    let dir = environment.state_dir.join("rehearsing").join(std::process::id().to_string());
+    // Results from a synthetic cluster do not apply to a real one, so they are not saved.
+    let keep_in = scenario.captured.is_some().then(|| environment.state_dir.clone());
+    let simulation = Simulation {
+        scenario,
+        flags,
+        settings,
+        times: times.into(),
+        dir,
+        save_dir: keep_in,
+        unsimulated,
+        real_block,
+    };
+    rehearse(simulation, output).await
+}
 
 fn simulation_error(error: impl std::fmt::Display) -> Failure {
     Failure::new(FailureKind::Local, format!("could not run the simulation: {error}"))

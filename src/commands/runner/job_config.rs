@@ -6,11 +6,11 @@
 use crate::backend::Cluster;
 use crate::backend::kube::JobKey;
 use crate::cli::GlobalFlags;
-use crate::commands::headless::print_notice;
 use crate::config::{self, Config};
 use crate::domain::run::guard::grant;
 use crate::domain::{Confirmation, Failure, FailureKind, GuardInput, Kind, Policy, Request};
 use crate::engine::RunnerIdentity;
+use crate::output::print_notice;
 use crate::setup::{Environment, kube_options, read_only_glob};
 use std::path::Path;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use super::Job;
 use crate::cli::GlobalFlags;
 use crate::commands::connect;
-use crate::commands::headless::{Exit, print_notice};
 use crate::domain::base::secret::redact;
 use crate::domain::base::text::sanitize;
-use crate::domain::{Failure, Notice};
+use crate::domain::{Exit, Failure, Notice};
 use crate::engine::session::job::watchdog::Watchdog;
+use crate::output::print_notice;
 use crate::setup::Environment;
 
 /// Fails if a notification cannot be delivered. The next inspection then repeats it.

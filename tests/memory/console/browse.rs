@@ -2,7 +2,7 @@
 
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
-use pitstop::commands::headless::check;
+use pitstop::commands::check;
 use pitstop::domain::Verdict;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::PODS;

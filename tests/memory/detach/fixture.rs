@@ -3,7 +3,7 @@
 use pitstop::backend::notifier::Notifier;
 use pitstop::cli::{Cli, CliCommand, GlobalFlags, RunArgs};
 use pitstop::commands::RunFlags;
-use pitstop::commands::detach::{Detachment, Launched, validate};
+use pitstop::commands::run::detach::{Detachment, Launched, validate};
 use pitstop::commands::runner::{Job, Runner};
 use pitstop::domain::base::failure::Failure;
 use pitstop::domain::cluster::lock::LockChoice;

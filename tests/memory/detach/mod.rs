@@ -6,7 +6,7 @@ mod resume;
 mod verification;
 
 use fixture::{Chart, IMAGE};
-use pitstop::commands::detach::Launched;
+use pitstop::commands::run::detach::Launched;
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::health::gate::{GateId, Verdict};
 use pitstop::domain::run::config::Policy;

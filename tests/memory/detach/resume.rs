@@ -2,7 +2,7 @@
 
 use super::fixture::Chart;
 use pitstop::cli::DetachFlags;
-use pitstop::commands::detach::{DetachedResume, Launched};
+use pitstop::commands::run::detach::{DetachedResume, Launched};
 use pitstop::domain::{Confirmation, Failure, Kind, Request, RunCommand, RunId, RunState};
 use pitstop::engine::{Caller, CommandSpec, prepare, remote_runs};
 use pitstop::sim::store::resources::JOBS;

@@ -2,7 +2,7 @@
 
 use super::REBOOT;
 use super::fixture::{Chart, variable};
-use pitstop::commands::detach::{Launched, verify};
+use pitstop::commands::run::detach::{Launched, verify};
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::run::window::{Window, Windows};
 use pitstop::engine::setup::health_options::HealthCheck;

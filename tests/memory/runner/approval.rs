@@ -2,8 +2,7 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, assert_cluster_is_free, reboots};
-use pitstop::commands::headless::Exit;
-use pitstop::domain::{Brake, RunChange, RunEvent};
+use pitstop::domain::{Brake, Exit, RunChange, RunEvent};
 use pitstop::sim::store::resources::{LEASES, NODES};
 use pitstop_testkit::env::TestEnv;
 use serde_json::Value;

@@ -3,8 +3,7 @@
 use super::job::TestJob;
 use super::{CLUSTER, WORKERS, assert_cluster_is_free, is_reboot_accepted, reboots, stored_runs};
 use crate::window::{align_to_minute, daily_window};
-use pitstop::commands::headless::Exit;
-use pitstop::domain::{RunChange, RunEvent};
+use pitstop::domain::{Exit, RunChange, RunEvent};
 use pitstop::engine::CommandSpec;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;

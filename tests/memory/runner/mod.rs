@@ -14,10 +14,10 @@ mod watchdog;
 mod wrap_up;
 
 use job::{TestJob, WAIT};
-use pitstop::commands::headless::Exit;
 use pitstop::domain::run::guard::grant_for;
 use pitstop::domain::{
-    Confirmation, GuardInput, LeaseRow, Outcome, Permit, PermitPurpose, Policy, RunChange, RunEvent, RunState,
+    Confirmation, Exit, GuardInput, LeaseRow, Outcome, Permit, PermitPurpose, Policy, RunChange, RunEvent,
+    RunState,
 };
 use pitstop::engine::remote_runs::{list_runs, prepare_takeover};
 use pitstop::engine::{Record, journal};

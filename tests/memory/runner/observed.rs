@@ -2,9 +2,8 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, change_of, is_reboot_accepted};
-use pitstop::commands::headless::Exit;
 use pitstop::commands::runner::observe::{Obstacle, Tracker, render_metrics};
-use pitstop::domain::{RunChange, RunEvent};
+use pitstop::domain::{Exit, RunChange, RunEvent};
 use pitstop::sim::store::resources::{NAMESPACES, POD_DISRUPTION_BUDGETS};
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;

@@ -2,8 +2,7 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, is_reboot_accepted, reboots};
-use pitstop::commands::headless::Exit;
-use pitstop::domain::{Kind, Policy, Request};
+use pitstop::domain::{Exit, Kind, Policy, Request};
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Caller, CommandSpec, prepare};
 use pitstop_testkit::env::TestEnv;

@@ -2,7 +2,7 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, reboots};
-use pitstop::commands::headless::Exit;
+use pitstop::domain::Exit;
 use pitstop::sim::store::resources::{CONFIG_MAPS, NAMESPACES};
 use pitstop_testkit::env::TestEnv;
 use serde_json::json;

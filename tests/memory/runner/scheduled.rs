@@ -7,9 +7,8 @@ use super::{
 };
 use crate::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
-use pitstop::commands::headless::Exit;
 use pitstop::domain::run::window::Windows;
-use pitstop::domain::{Kind, Request, RunChange, RunState};
+use pitstop::domain::{Exit, Kind, Request, RunChange, RunState};
 use pitstop::engine::CommandSpec;
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NAMESPACES;

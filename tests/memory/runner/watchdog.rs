@@ -5,9 +5,8 @@ use super::{
     CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, change_of, fetch_lock, is_reboot_accepted,
     reboots,
 };
-use pitstop::commands::headless::Exit;
 use pitstop::domain::run::notice::Cause;
-use pitstop::domain::{FailureKind, Notice, Policy, RunChange, RunEvent};
+use pitstop::domain::{Exit, FailureKind, Notice, Policy, RunChange, RunEvent};
 use pitstop::engine::Backends;
 use pitstop::engine::session::job::watchdog::Watchdog;
 use pitstop::sim::api::faults::RequestFilter;

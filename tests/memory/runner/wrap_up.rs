@@ -2,8 +2,7 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, WORKERS, assert_cluster_is_free, change_of, is_reboot_accepted, reboots, stored_runs};
-use pitstop::commands::headless::Exit;
-use pitstop::domain::{Change, RunChange, RunEvent, RunState};
+use pitstop::domain::{Change, Exit, RunChange, RunEvent, RunState};
 use pitstop::engine::CommandSpec;
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::NODES;

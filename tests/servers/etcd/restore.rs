@@ -3,7 +3,7 @@
 
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, run_to_completion};
-use pitstop::commands::headless::restore::{RestorePlan, RestoreRequest, plan_restore, require_quorum_lost};
+use pitstop::commands::plan::restore::{RestorePlan, RestoreRequest, plan_restore, require_quorum_lost};
 use pitstop::domain::cluster::etcd::discovery::{Discovery, Distribution, EtcdLocation};
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;

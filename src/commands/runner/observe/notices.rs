@@ -3,12 +3,11 @@
 use super::attach_hint;
 use super::tracker::{Attention, Obstacle, Tracker, active_runs};
 use crate::backend::notifier::Notifier;
-use crate::commands::headless::Exit;
-use crate::commands::headless::notifications::RunNotifier;
 use crate::domain::base::secret::redact;
 use crate::domain::base::text::{abbreviate, join, prefixed, sanitize};
 use crate::domain::run::notice::{Cause, situation};
-use crate::domain::{Notice, RunChange, RunEvent, RunId, StepKind};
+use crate::domain::{Exit, Notice, RunChange, RunEvent, RunId, StepKind};
+use crate::output::notifications::RunNotifier;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,8 +5,7 @@ use super::{
 };
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
-use pitstop::commands::headless::Exit;
-use pitstop::domain::{Outcome, RunChange, RunEvent};
+use pitstop::domain::{Exit, Outcome, RunChange, RunEvent};
 use pitstop::sim::store::resources::DEPLOYMENTS;
 use pitstop::tui::ConnectBackends;
 use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized};

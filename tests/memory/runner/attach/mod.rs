@@ -7,18 +7,19 @@ use super::{CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, reboots, sto
 use crate::handover::network::Network;
 use pitstop::backend::clock::now;
 use pitstop::backend::notifier::Notifier;
-use pitstop::commands::headless::run::RunOptions;
-use pitstop::commands::headless::status::Painter;
-use pitstop::commands::headless::{Exit, Format, pause};
+use pitstop::commands::run::RunOptions;
+use pitstop::commands::runs::pause;
 use pitstop::domain::run::guard::grant_control;
 use pitstop::domain::run::remote::{Contact, RunPosition};
 use pitstop::domain::run::roll::Brake;
 use pitstop::domain::{
-    Confirmation, Failure, Kind, OpId, Policy, Request, RunChange, RunCommand, RunEvent, RunId, RunState,
-    RunView, StepKind,
+    Confirmation, Exit, Failure, Kind, OpId, Policy, Request, RunChange, RunCommand, RunEvent, RunId,
+    RunState, RunView, StepKind,
 };
 use pitstop::engine::report::RunReport;
 use pitstop::engine::{Backends, Reservations, attach};
+use pitstop::output::Format;
+use pitstop::output::status::Painter;
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{CONFIG_MAPS, JOBS, POD_DISRUPTION_BUDGETS};
 use pitstop_testkit::User;

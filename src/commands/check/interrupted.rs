@@ -1,0 +1,102 @@
+//! Replaces the findings that an interrupted run explains with a single finding about that run.
+
+use crate::domain::health::finding::Finding;
+use crate::domain::run::resume::resume_blocker;
+use crate::domain::{ClusterState, GateId, NodeName, Offender, RunId, RunState, RunView, Stamp};
+use crate::engine::{Backends, Record, remote_runs};
+use crate::output::summary::name_nodes;
+
+/// Merges the findings of every run that still holds the lock or a cordon although its process has ended.
+pub(super) async fn merge_findings(
+    backends: &Backends,
+    cluster: &ClusterState,
+    findings: &mut Vec<Finding>,
+    now: Stamp,
+) {
+    let has_owner = cluster.lock.is_some() || cluster.nodes.values().any(|row| row.cordon.is_some());
+    if findings.is_empty() || !has_owner {
+        return;
+    }
+    // Without the in-cluster copies, a run that was resumed on another machine would appear interrupted.
+    let Ok(remote) = remote_runs::list_runs(backends).await else { return };
+    for mut record in remote_runs::merge_open_runs(&backends.settings.state_dir, remote) {
+        if record.lock.as_ref().is_some_and(|lock| lock.is_stale(now)) {
+            remote_runs::watch_holder(backends, &mut record, |text| crate::output::print_notice(&text)).await;
+        }
+        if let Some(view) = record.view.as_ref().filter(|_| record.is_unsettled()) {
+            merge_run(&record, view, cluster, findings, now);
+        }
+    }
+}
+
+fn merge_run(
+    record: &Record,
+    view: &RunView,
+    cluster: &ClusterState,
+    findings: &mut Vec<Finding>,
+    now: Stamp,
+) {
+    let ids = view.run_ids();
+    let is_own = |run: Option<&RunId>| run.is_some_and(|run| ids.contains(run));
+    let holds_lock = cluster.lock.as_ref().is_some_and(|lock| is_own(lock.run.as_ref()));
+    let cordoned = cluster
+        .nodes
+        .values()
+        .filter(|row| row.cordon.as_ref().is_some_and(|note| is_own(note.run.as_ref())));
+    let cordoned: Vec<&NodeName> = cordoned.map(|row| &row.name).collect();
+    // The run explains a node's other problems only if it may have taken the node down.
+    let is_rebooting = record.may_have_sent_request() || record.has_node_reboot_pending;
+    let is_on_node = |offender: &Offender, node: &NodeName| {
+        offender.node.as_ref() == Some(node)
+            || matches!(offender.kind.as_str(), "Node" | "EtcdMember") && offender.name == node.as_str()
+    };
+    let is_explained = |finding: &Finding| match finding.gates[..] {
+        [GateId::Locks] if finding.offender.kind == "Lease" => holds_lock,
+        _ => {
+            cordoned.iter().any(|node| is_on_node(&finding.offender, node))
+                && (is_rebooting || finding.gates == [GateId::Cordons])
+        }
+    };
+    let (explained, others): (Vec<Finding>, Vec<Finding>) =
+        std::mem::take(findings).into_iter().partition(is_explained);
+    *findings = others;
+    let Some(weight) = explained.iter().map(|finding| finding.weight).max() else { return };
+    let mut gates: Vec<GateId> = explained.iter().flat_map(|finding| finding.gates.clone()).collect();
+    gates.sort();
+    gates.dedup();
+    let effects = explained.iter().filter(|finding| finding.offender.kind != "Lease");
+    let describe_effect = |finding: &Finding| {
+        let Offender { kind, name, what, .. } = &finding.offender;
+        match finding.gates[..] {
+            [GateId::Cordons] => format!("Node {name} (cordoned)"),
+            _ if kind == "Node" => format!("Node {name} ({what})"),
+            _ => format!("{kind} {}", finding.offender.title()),
+        }
+    };
+    let consequences = effects.map(describe_effect).collect();
+    let since = record.last_activity();
+    let offender = Offender::new("Run", view.id.as_str(), describe(record, view))
+        .with_owner(record.last_header().holder.clone())
+        .since(Some(since))
+        .hint(recovery_hint(view));
+    let age_ms = u64::try_from(now.since(since).as_millis()).ok();
+    findings.insert(0, Finding { gates, weight, offender, age_ms, consequences });
+}
+
+fn describe(record: &Record, view: &RunView) -> String {
+    let ended = if record.state() == RunState::Failed { "failed" } else { "was interrupted" };
+    let step = view.current().and_then(|index| view.steps.get(index));
+    let step =
+        step.map(|step| format!(" at \"{}\"", crate::domain::run::progress::text::step_name(&step.step)));
+    let nodes =
+        if view.nodes.is_empty() { String::new() } else { format!(" of {}", name_nodes(&view.nodes)) };
+    format!("is unfinished: the {}{nodes} {ended}{}", view.operation_name(), step.unwrap_or_default())
+}
+
+fn recovery_hint(view: &RunView) -> String {
+    let undo = format!("undo it with {}", crate::cmd!("pitstop runs abort {}", view.id));
+    if resume_blocker(view).is_some() {
+        return undo;
+    }
+    format!("resume it with {}, or {undo}", crate::cmd!("pitstop runs resume {}", view.id))
+}

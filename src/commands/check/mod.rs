@@ -1,0 +1,343 @@
+//! `pitstop check`: runs every cluster-wide check. Exits 0 on success, 2 on findings and 1 if a result is unknown.
+//!
+//! A healthy cluster produces one line, which also lists the checks that do not apply. Otherwise each affected object
+//! gets a line with its kind, name and problem, followed by its owner, the duration and a hint, separated by ` | `.
+//! Checks that could not be evaluated follow on lines that start with `?`. The totals go to stderr.
+//!
+//! A finding is anything that hinders or endangers maintenance: NotReady, flapping or cordoned nodes; locks and other
+//! active tools; PDBs that allow no disruption, are broken or overlap; and unhealthy control-plane components,
+//! system-critical pods, networking, DNS or etcd.
+
+mod interrupted;
+
+use super::connect;
+use crate::cli::{GlobalFlags, Output};
+use crate::domain::base::text::pluralize;
+use crate::domain::cluster::etcd::history::EtcdHistory;
+use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess};
+use crate::domain::health::finding::{Finding, collect_findings};
+use crate::domain::health::gate::explain_hint;
+use crate::domain::health::startup::NodeReports;
+use crate::domain::{ClusterState, Exit, Failure, Gate, GateId, Liveness, Source, Stamp, Verdict};
+use crate::engine::gate::{evaluate_checks, host_access};
+use crate::engine::host_access::preview;
+use crate::engine::node_cache::diagnose_api_failure;
+use crate::engine::{Backends, DetailCache, GateInput, RebootMethod, check_version_skew, health, platform};
+use crate::output::{Format, print_json, print_line, print_notice};
+use crate::setup::Environment;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The JSON output of `pitstop check`. Field names are stable.
+#[derive(Debug, Serialize)]
+struct CheckJson<'a> {
+    context: &'a str,
+    /// `pass`, `findings` or `unknown`.
+    verdict: &'static str,
+    /// The time of the check, in milliseconds since the Unix epoch.
+    at: Stamp,
+    findings: &'a [Finding],
+    /// The assessment that the console shows, with causes before symptoms.
+    problems: &'a [Problem],
+    /// The configured safeguards and commands that may not take effect.
+    warnings: &'a [String],
+    /// Checks that could not be evaluated.
+    unknown: Vec<UnknownCheckJson<'a>>,
+    gates: &'a [Gate],
+    /// Checks that were left out because they were not requested.
+    not_checked: &'a [GateId],
+}
+
+#[derive(Debug, Serialize)]
+struct UnknownCheckJson<'a> {
+    gate: &'a GateId,
+    asks: &'a str,
+    why: &'a str,
+}
+
+/// Implements `pitstop check`.
+pub(super) async fn execute(global: &GlobalFlags, hosts: bool, output: Output) -> Result<Exit, Failure> {
+    let environment = Environment::new(global)?;
+    check(&connect(&environment).await?, hosts, output.into()).await
+}
+
+/// Evaluates the cluster-wide checks for `pitstop check` and the console's `:check`. With `with_hosts`, also logs in to
+/// the host of every Ready node that has a shell.
+pub async fn evaluate(
+    backends: &Backends,
+    with_hosts: bool,
+    watched: Option<ClusterState>,
+) -> Result<(GateInput, Vec<Gate>), Failure> {
+    // No check can run without the API server, so report one error instead of a list of unknowns.
+    if let Err(error) = backends.cluster.version().await {
+        return Err(diagnose_api_failure(backends, error.into()).await);
+    }
+    let input = GateInput::fetch_for_check(backends, watched).await;
+    if let Err(failure) = input.nodes() {
+        return Err(diagnose_api_failure(backends, failure).await);
+    }
+    let mut gates = evaluate_checks(&input);
+    gates.extend(backends.settings.service.check_defects(input.at));
+    gates.extend(check_version_skew(backends).await);
+    gates.extend(Box::pin(health::check_cluster(backends, &input.cluster)).await);
+    if with_hosts || backends.host_pods().is_some() {
+        let rows = input.cluster.nodes.values().filter(|row| row.is_ready());
+        let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
+        gates.push(host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await);
+    }
+    // If no run could start a pod, etcd stays unknown.
+    if gates.last().is_some_and(|gate| gate.verdict.allows_progress()) {
+        preview::defer_checks(backends, input.etcd_view(), &mut gates).await;
+    }
+    DetailCache::default().annotate(&backends.cluster, &mut gates).await;
+    Ok((input, gates))
+}
+
+/// Checks the whole cluster and prints the result.
+pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
+    let (input, gates) = evaluate(backends, with_hosts, None).await?;
+    let (not_checked, omitted): (&[GateId], _) = if with_hosts || backends.host_pods().is_some() {
+        (&[], "")
+    } else if input.cluster.nodes.values().all(|row| row.platform().is_some()) {
+        (&[GateId::HostAccess], "")
+    } else if backends.hosts.is_none() && backends.settings.service.reboot_method == RebootMethod::Ssh {
+        (&[GateId::HostAccess], "; SSH is disabled, so reboots need --via pod")
+    } else {
+        (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
+    };
+    let mut all_findings = collect_findings(&gates, input.clock);
+    Box::pin(interrupted::merge_findings(backends, &input.cluster, &mut all_findings, input.clock)).await;
+    let exit = exit_status(&gates);
+    let problems = Box::pin(assess_with_hosts(backends, &input, &all_findings)).await;
+    let context = backends.settings.context.as_str();
+    let warnings = &backends.settings.service.warnings;
+    if format == Format::Text {
+        for warning in warnings {
+            print_notice(&format!("warning: {warning}"));
+        }
+    }
+    match format {
+        Format::Json => {
+            let unknown = unknown_checks(&gates).map(|gate| UnknownCheckJson {
+                gate: &gate.name,
+                asks: &gate.condition,
+                why: &gate.evidence,
+            });
+            let unknown = unknown.collect();
+            print_json(&CheckJson {
+                context,
+                verdict: verdict_label(exit),
+                at: input.at,
+                findings: &all_findings,
+                problems: &problems,
+                warnings,
+                unknown,
+                gates: &gates,
+                not_checked,
+            })?;
+        }
+        Format::Text if exit == Exit::Done => {
+            print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?;
+        }
+        Format::Text => {
+            if let Some(cause) =
+                problems.first().filter(|problem| problem.is_alarm() && problem.kind < ProblemKind::Other)
+            {
+                print_notice(&format!(
+                    "first cause: {}{}",
+                    cause.text,
+                    crate::domain::base::text::prefixed("; ", cause.details.first())
+                ));
+            }
+            for finding in &all_findings {
+                print_line(&finding.line(input.clock))?;
+            }
+            for message in format_unknown_checks(&gates) {
+                print_line(&message)?;
+            }
+            let unknown_count = unknown_checks(&gates).count();
+            let unknown_suffix =
+                if unknown_count > 0 { format!("; {unknown_count} unknown") } else { String::new() };
+            print_notice(&format!("{}{unknown_suffix}{omitted}", pluralize(all_findings.len(), "finding")));
+            // Leave out the checks that failed only as a consequence of another finding.
+            let is_listed = |gate: &&Gate| {
+                gate.verdict == Verdict::Unknown
+                    || all_findings.iter().any(|finding| finding.gates.contains(&gate.name))
+            };
+            explain_hint(gates.iter().filter(is_listed)).inspect(|hint| print_notice(hint));
+        }
+    }
+    // This blocks nothing, but the node gets no traffic until a run removes the label.
+    for row in input.cluster.nodes.values().filter(|row| !row.cordoned && row.is_excluded_by_pitstop()) {
+        let (node, command) = (&row.name, crate::cmd!("pitstop uncordon {}", row.name));
+        print_notice(&format!(
+            "{node} is still excluded from load balancers; the next run returns it, or run {command}"
+        ));
+    }
+    for message in platform::describe_cluster(&input.cluster, &backends.settings.service) {
+        print_notice(&message);
+    }
+    if let Some(message) = Box::pin(health::unverified_replication(backends, &input.cluster, &[])).await {
+        print_notice(&message);
+    }
+    if let Some(message) = backends.cluster.stall_warning() {
+        print_notice(&message);
+    }
+    Ok(exit)
+}
+
+/// Assesses the cluster as the console does, including the components on the host of the first unhealthy control-plane node.
+async fn assess_with_hosts(backends: &Backends, input: &GateInput, findings: &[Finding]) -> Vec<Problem> {
+    const HOST_TIMEOUT: Duration = Duration::from_secs(5);
+    let mut cluster = input.cluster.clone();
+    cluster.etcd = input.etcd_view().cloned();
+    let etcd = if input.etcd.is_some() && input.other_store.is_none() {
+        Liveness::Live(input.clock)
+    } else {
+        Liveness::absent(String::new())
+    };
+    let sources = [(Source::Api, Liveness::Live(input.clock)), (Source::Etcd, etcd)].into();
+    let assess_with = |chains: &BTreeMap<_, _>| {
+        assess(&Observations {
+            now: input.clock,
+            cluster: &cluster,
+            sources: &sources,
+            findings,
+            etcd_history: &EtcdHistory::default(),
+            chains,
+            service: &|_| None,
+        })
+    };
+    let problems = assess_with(&BTreeMap::new());
+    let suspect = problems
+        .iter()
+        .flat_map(|problem| &problem.nodes)
+        .find(|node| cluster.hosts_control_plane_or_etcd(node));
+    let Some(row) = suspect.and_then(|node| cluster.nodes.get(node)) else { return problems };
+    let Some(hosts) = backends.ssh_hosts_of(row) else { return problems };
+    let Ok(chain) =
+        tokio::time::timeout(HOST_TIMEOUT, hosts.trace_startup(&NodeReports::new(&cluster, row))).await
+    else {
+        return problems;
+    };
+    let evidence = chain.evidence();
+    let mut problems = assess_with(&[(row.name.clone(), chain)].into());
+    if let Some(problem) =
+        problems.iter_mut().find(|problem| problem.kind == ProblemKind::ControlPlaneComponent)
+    {
+        problem.details.splice(0..0, evidence);
+    }
+    problems
+}
+
+fn unknown_checks(gates: &[Gate]) -> impl Iterator<Item = &Gate> {
+    gates.iter().filter(|gate| gate.verdict == Verdict::Unknown)
+}
+
+/// Formats the checks that could not be evaluated, one line per distinct cause.
+fn format_unknown_checks(gates: &[Gate]) -> Vec<String> {
+    let mut causes: Vec<(String, Vec<&str>)> = Vec::new();
+    for gate in unknown_checks(gates) {
+        let cause = explain_forbidden(&gate.evidence).unwrap_or_else(|| gate.evidence.clone());
+        match causes.iter_mut().find(|(existing, _)| *existing == cause) {
+            Some((_, names)) => names.push(gate.name.as_str()),
+            None => causes.push((cause, vec![gate.name.as_str()])),
+        }
+    }
+    causes
+        .into_iter()
+        .map(|(cause, names)| format!("? {cause} (could not check {})", names.join(", ")))
+        .collect()
+}
+
+/// Rewrites an RBAC denial as a message with a fix. Returns `None` for any other evidence.
+fn explain_forbidden(evidence: &str) -> Option<String> {
+    let (_, denial) = evidence.split_once(" cannot ")?;
+    let resource = denial.split_once("resource \"")?.1.split('"').next()?;
+    let (verb, fix) = match resource {
+        "pods/portforward" | "pods/exec" => ("use", "bind the pitstop-host-access Role from rbac.yaml"),
+        "services/proxy" => ("use", "enable the rule for it in rbac.yaml"),
+        _ => ("read", "bind the pitstop-viewer ClusterRole from rbac.yaml"),
+    };
+    Some(format!("no RBAC permission to {verb} {resource}; {fix}"))
+}
+
+/// Formats the summary for a healthy cluster, such as `ok: lab: 13 of 15 checks pass; not applicable: workers (there is
+/// no worker)`.
+fn format_healthy(context: &str, gates: &[Gate]) -> String {
+    let not_applicable: Vec<String> = gates
+        .iter()
+        .filter(|gate| gate.verdict == Verdict::NotApplicable)
+        .map(|gate| format!("{} ({})", gate.name, gate.evidence))
+        .collect();
+    let passed = gates.len() - not_applicable.len();
+    if not_applicable.is_empty() {
+        return format!("ok: {context}: {} passed", pluralize(passed, "check"));
+    }
+    format!(
+        "ok: {context}: {passed} of {} checks passed; not applicable: {}",
+        gates.len(),
+        not_applicable.join(", ")
+    )
+}
+
+fn exit_status(gates: &[Gate]) -> Exit {
+    let any = |expected: &Verdict| gates.iter().any(|gate| gate.verdict == *expected);
+    if any(&Verdict::Failed) {
+        Exit::Findings
+    } else if any(&Verdict::Unknown) {
+        Exit::Error
+    } else {
+        Exit::Done
+    }
+}
+
+fn verdict_label(exit: Exit) -> &'static str {
+    match exit {
+        Exit::Done => "pass",
+        Exit::Findings => "findings",
+        _ => "unknown",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_unknown_checks_by_cause() {
+        let gate = |name: &str, cause: &str| Gate::new(name, "x", Verdict::Unknown, cause, Stamp(0));
+        let gates = [gate("a", "no key"), gate("b", "no permission"), gate("c", "no key")];
+        assert_eq!(
+            format_unknown_checks(&gates),
+            ["? no key (could not check a, c)", "? no permission (could not check b)"]
+        );
+        let denial = |verb: &str| {
+            format!("x is forbidden: User \"a\" cannot {verb} resource \"leases\" in API group \"c\"")
+        };
+        let gates = [gate("a", &denial("get")), gate("b", &denial("list"))];
+        assert_eq!(
+            format_unknown_checks(&gates),
+            [
+                "? no RBAC permission to read leases; bind the pitstop-viewer ClusterRole from rbac.yaml (could not check a, b)"
+            ]
+        );
+    }
+
+    #[test]
+    fn names_the_role_that_grants_port_forwarding() {
+        let denial = "User \"a\" cannot get resource \"pods/portforward\" in API group \"\"";
+        assert!(explain_forbidden(denial).is_some_and(|fix| fix.contains("pitstop-host-access")));
+    }
+
+    #[test]
+    fn failed_check_outranks_unknown() {
+        let gate = |verdict| Gate::new("x", "x", verdict, "x", Stamp(0));
+        let exit_for =
+            |verdicts: Vec<Verdict>| exit_status(&verdicts.into_iter().map(gate).collect::<Vec<_>>());
+        assert_eq!(exit_for(vec![Verdict::Passed, Verdict::NotApplicable]), Exit::Done);
+        assert_eq!(exit_for(vec![Verdict::Passed, Verdict::Unknown]), Exit::Error);
+        assert_eq!(exit_for(vec![Verdict::Unknown, Verdict::Failed]), Exit::Findings);
+    }
+}

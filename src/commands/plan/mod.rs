@@ -1,0 +1,320 @@
+//! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps. Changes nothing.
+
+pub mod restore;
+
+use super::r#move::move_request;
+use super::run::request::{RunFlags, no_resources_found, parse_node_names};
+use super::{connect, plan, resolve, upgrade};
+use crate::cli::{Action, GlobalFlags, PlanArgs};
+use crate::domain::health::checklist::summary;
+use crate::domain::health::gate::explain_hint;
+use crate::domain::{
+    ConfirmLevel, Exit, ExpectedComponent, Failure, Gate, GateId, Kind, LockChoice, NodeName, NodeScope,
+    Plan, Policy, Request, Verdict,
+};
+use crate::engine::plan::estimate::RollEstimate;
+use crate::engine::plan::select::prepare_selected;
+use crate::engine::prepare::Readiness;
+use crate::engine::simulations::annotate_plan;
+use crate::engine::{
+    Backends, Caller, DrainForecast, Prepared, UpgradePlan, checklist, fetch_available_upgrades,
+};
+use crate::output::forecast::{self, ForecastJson};
+use crate::output::summary::Summary;
+use crate::output::text::{format_step, width, wrap_labeled};
+use crate::output::{Format, no_drain, preview, print_json, print_line};
+use crate::setup::Environment;
+use serde::Serialize;
+
+/// How a preview is printed and judged.
+#[derive(Debug, Clone, Copy)]
+pub struct PreviewOptions {
+    pub format: Format,
+    pub is_verbose: bool,
+    /// Whether the caller's own limits decide the result too.
+    pub is_strict: bool,
+}
+
+/// The JSON output of `pitstop plan`. Durations are in seconds.
+#[derive(Debug, Serialize)]
+struct PlanJson<'a> {
+    context: &'a str,
+    result: Readiness,
+    /// Why the run would be refused or stopped, in the order in which it would find out.
+    reasons: Vec<&'a Failure>,
+    /// Why this caller could not start the run now. With `--strict`, these are among the reasons.
+    limits: &'a [Failure],
+    /// The checks that could not be evaluated because of those limits.
+    not_checked: &'a [GateId],
+    /// Every check that was evaluated.
+    gates: &'a [Gate],
+    /// The run kind, such as `cordon`, `drain` or `reboot`.
+    kind: Kind,
+    nodes: &'a [NodeName],
+    /// The drain forecast, or null if the run drains nothing.
+    forecast: Option<ForecastJson>,
+    /// The estimated duration of a roll, or null for other kinds.
+    estimate: Option<&'a RollEstimate>,
+    /// The version changes and checks of an upgrade. Omitted for other kinds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<&'a UpgradePlan>,
+    /// With `--if-needed`, describes which nodes need a reboot, or when that is determined.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    selection: &'a [String],
+    /// The current component counts, or null if the run does not check components.
+    components: Option<&'a [ExpectedComponent]>,
+    confirm: Option<&'a ConfirmLevel>,
+    denied: Option<&'a Failure>,
+    plan: &'a Plan,
+}
+
+/// Implements `pitstop plan`.
+pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, Failure> {
+    let PlanArgs { target, pods, restore: restore_flags, own: kind_flags, how, output, strict, .. } = args;
+    if target.kind == Action::Upgrade && how.upgrade.to.is_none() {
+        let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
+        return upgrade::print_upgrade_targets(&offers, output.into());
+    }
+    let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
+    let (target, backends) = (&flags.target, connect(&environment).await?);
+    let options = PreviewOptions { format: output.into(), is_verbose: global.verbose, is_strict: strict };
+    let policy = environment.policy(&backends.cluster);
+    if target.kind == Action::Restore {
+        if restore_flags.require_quorum_lost {
+            return restore::require_quorum_lost(&backends).await;
+        }
+        let (nodes, config) = (parse_node_names(&target.nodes)?, global.config.clone());
+        let wanted = restore::RestoreRequest {
+            nodes,
+            from: restore_flags.from,
+            despite_quorum: restore_flags.despite_quorum,
+            config,
+        };
+        return restore::restore(&backends, &wanted, output.into()).await;
+    }
+    if target.kind == Action::Run(Kind::Resolve) {
+        return resolve::plan(&backends, &policy, &flags.to_resolve_args(None, pods)?, options).await;
+    }
+    if target.kind == Action::Run(Kind::Move) {
+        return plan(&backends, &policy, &move_request(target, &kind_flags, false)?, options).await;
+    }
+    let request = flags.to_request(&backends, LockChoice::Take).await?;
+    let request = Request { next_boot: kind_flags.next_boot, ..request };
+    if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
+        return Ok(no_resources_found());
+    }
+    plan(&backends, &policy, &request, options).await
+}
+
+/// Prints the plan. Exits 2 if the run would be refused or `--yes` would stop, and 1 if the drain forecast is inconclusive.
+///
+/// The caller's own limits are printed, but count only in a strict preview.
+pub async fn plan(
+    backends: &Backends,
+    policy: &Policy,
+    request: &Request,
+    options: PreviewOptions,
+) -> Result<Exit, Failure> {
+    if request.kind.rules().drains && !request.drain.skip {
+        backends.cluster.prefetch_pods();
+    }
+    let preparing = Box::pin(prepare_selected(backends, policy, request, &Caller::Plan));
+    let prepared = preview::while_waiting(&backends.cluster, request, options.format, preparing).await?;
+    Box::pin(print_prepared(backends, policy, prepared, Vec::new(), options)).await
+}
+
+/// Like [`plan`], for a run that is already prepared, with additional `rows` in the summary.
+pub(crate) async fn print_prepared(
+    backends: &Backends,
+    policy: &Policy,
+    mut prepared: Prepared,
+    rows: Vec<(&'static str, String)>,
+    options: PreviewOptions,
+) -> Result<Exit, Failure> {
+    let PreviewOptions { format, is_verbose, is_strict } = options;
+    let (request, denied) = (&prepared.request.clone(), prepared.refusals.first().cloned());
+    if !is_strict {
+        prepared.set_limits_aside();
+    }
+    annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
+    let result = prepared.readiness();
+    let components = match count_components(backends, request, prepared.forecast.as_ref()).await {
+        Err(_) if result == Readiness::Refused => None,
+        components => components?,
+    };
+    match format {
+        Format::Json => print_json(&PlanJson {
+            context: &policy.context,
+            result,
+            reasons: prepared.refusals.iter().chain(&prepared.stops).collect(),
+            limits: &prepared.limits,
+            not_checked: &prepared.unchecked,
+            gates: &prepared.checks,
+            upgrade: prepared.upgrade.as_ref(),
+            selection: &prepared.selection,
+            kind: request.kind,
+            nodes: &request.nodes,
+            forecast: prepared.forecast.as_ref().map(ForecastJson::new),
+            estimate: prepared.estimate.as_ref(),
+            components: components.as_deref(),
+            confirm: prepared.confirmation.as_ref(),
+            denied: denied.as_ref(),
+            plan: &prepared.plan,
+        })?,
+        Format::Text if prepared.has_nothing_to_do() => {
+            print_line(&format!("result: nothing to do\n  {}", prepared.selection.join("\n  ")))?;
+        }
+        Format::Text => {
+            let mut details = details(backends, &prepared, is_verbose);
+            details.extend(no_drain::describe_impact(backends, request).await?);
+            let mut overview = Summary::of_run(backends, &prepared);
+            overview.add(
+                "Components",
+                components
+                    .filter(|list| is_verbose || !list.iter().all(ExpectedComponent::is_complete))
+                    .map(|list| summary(&list)),
+            );
+            for (label, text) in rows {
+                overview.add(label, [text]);
+            }
+            print_plan_text(&prepared, &overview, details, is_verbose)?;
+        }
+    }
+    // The process is about to exit. Freeing 150,000 pods one by one would take a tenth of its run time.
+    std::mem::forget(prepared.forecast);
+    Ok(match result {
+        Readiness::Ready => Exit::Done,
+        Readiness::Refused | Readiness::Stops => Exit::Findings,
+        Readiness::Unknown => Exit::Error,
+    })
+}
+
+/// Returns the line that states whether the run can start.
+pub(super) fn result_label(result: Readiness, limits: &[Failure]) -> &'static str {
+    match result {
+        Readiness::Ready if !limits.is_empty() => "result: no obstacle found in the cluster",
+        Readiness::Ready => "result: ready to start",
+        Readiness::Unknown => "result: unknown; the run can start, but its drain may not finish",
+        Readiness::Refused => "result: the run would be refused",
+        Readiness::Stops => "result: --yes would stop at a drain",
+    }
+}
+
+/// Formats the result of a preview with its `reasons`, followed by the caller's `limits` that are not among them.
+pub(super) fn result_lines(label: &str, reasons: &[&Failure], limits: &[Failure]) -> Vec<String> {
+    let mut lines = vec![label.to_owned()];
+    lines.extend(reasons.iter().copied().flat_map(reason_lines));
+    let limits: Vec<&Failure> = limits.iter().filter(|limit| !reasons.contains(limit)).collect();
+    if !limits.is_empty() {
+        lines.push("you cannot start it now (--strict exits 2 for this):".to_owned());
+        lines.extend(limits.into_iter().flat_map(reason_lines));
+    }
+    lines
+}
+
+/// Formats a reason against a run, with its causes and hint.
+fn reason_lines(reason: &Failure) -> Vec<String> {
+    let mut lines = wrap_labeled("  ", &reason.message, width());
+    lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    cause: ", cause, width())));
+    lines.extend(reason.hint.iter().flat_map(|hint| wrap_labeled("    hint: ", hint, width())));
+    lines
+}
+
+/// Formats the forecast, the order of a roll and the versions of an upgrade.
+fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<String> {
+    let Prepared { plan, request, facts: input, .. } = prepared;
+    let mut lines = Vec::new();
+    match &prepared.forecast {
+        Some(drains) if prepared.estimate.is_some() => {
+            lines.extend(crate::output::roll::format_roll(plan, drains, is_verbose));
+        }
+        Some(drains) => {
+            lines.extend(
+                drains.single_node_hint().filter(|_| request.kind == Kind::Reboot && request.blocked),
+            );
+            // "verdict: will finish" must not be read as the result of the whole run
+            let is_verdict = request.kind == Kind::Drain && (prepared.refusals.is_empty() || request.blocked);
+            let label = if is_verdict { "verdict: " } else { "drain forecast: " };
+            lines.extend(forecast::format_forecast(label, drains, is_verbose));
+        }
+        None => {}
+    }
+    lines.extend(
+        prepared
+            .upgrade
+            .iter()
+            .flat_map(|upgrade| crate::output::roll::format_upgrade(upgrade, input.distribution)),
+    );
+    lines.extend(crate::output::roll::format_preconditions(backends, plan, prepared.guard_output.clone()));
+    let hosts = prepared
+        .checks
+        .iter()
+        .filter(|gate| gate.name == GateId::HostAccess && gate.verdict == Verdict::Passed);
+    lines.extend(hosts.flat_map(|gate| wrap_labeled("  later nodes    ", &gate.evidence, width())));
+    lines
+}
+
+/// Counts the checklist components, or returns `None` if the run does not check them.
+async fn count_components(
+    backends: &Backends,
+    request: &Request,
+    drain_forecast: Option<&DrainForecast>,
+) -> Result<Option<Vec<ExpectedComponent>>, Failure> {
+    if !request.kind.rules().confirms_each_step || request.nodes.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(match drain_forecast {
+        Some(drain_forecast) => checklist::count_from_state(backends, &drain_forecast.cluster).await?,
+        None => checklist::count(backends).await?,
+    }))
+}
+
+/// Prints the result, the summary, `details` and the steps, separated by blank lines.
+fn print_plan_text(
+    prepared: &Prepared,
+    summary: &Summary,
+    details: Vec<String>,
+    is_verbose: bool,
+) -> Result<(), Failure> {
+    let is_unhealthy = |gate: &Gate| {
+        matches!(gate.name, GateId::Health(_) | GateId::Alerts) && !gate.verdict.allows_progress()
+    };
+    let label = match prepared.readiness() {
+        Readiness::Stops if prepared.checks.iter().any(is_unhealthy) => {
+            "result: the run would wait for a health check, and stop if it does not pass"
+        }
+        readiness => result_label(readiness, &prepared.limits),
+    };
+    let reasons: Vec<&Failure> = prepared.refusals.iter().chain(&prepared.stops).collect();
+    let mut result = result_lines(label, &reasons, &prepared.limits);
+    if !prepared.unchecked.is_empty() {
+        result.extend(wrap_labeled("  not checked: ", &GateId::join(&prepared.unchecked), width()));
+    }
+    result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
+    // The steps around a drain are always the same, and would push its impact off the screen.
+    let is_routine =
+        prepared.forecast.is_some() && prepared.estimate.is_none() && !prepared.plan.kind.rules().cuts_power;
+    let lists_steps = is_verbose || !is_routine;
+    let steps = prepared
+        .plan
+        .steps
+        .iter()
+        .filter(|_| lists_steps)
+        .zip(1..)
+        .flat_map(|(step, number)| format_step(number, step, is_verbose));
+    let can_start = prepared.refusals.is_empty() && prepared.limits.is_empty();
+    let next = match prepared.confirmation.as_ref().filter(|_| can_start) {
+        None => "this run cannot start now; see the result above".to_owned(),
+        Some(ConfirmLevel::Key) => "to start, confirm with y or use --yes".to_owned(),
+        Some(ConfirmLevel::TypeName(name)) => format!("to start, type {name} or use --yes"),
+        Some(ConfirmLevel::TypeContext(name)) => {
+            format!("to start, type {name} or use --yes with --context {name}")
+        }
+    };
+    let more = if is_verbose { "" } else { "; for more detail, add --verbose" };
+    let next = wrap_labeled("", &format!("{next}{more}"), width());
+    let sections = [result, summary.lines(width()), details, steps.collect(), next];
+    let sections: Vec<String> =
+        sections.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")).collect();
+    print_line(&sections.join("\n\n"))
+}

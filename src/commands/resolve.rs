@@ -1,0 +1,437 @@
+//! `pitstop plan resolve` and `pitstop resolve`.
+//!
+//! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies one of
+//! them.
+
+use super::plan::{PreviewOptions, result_label, result_lines};
+use super::run::RunOptions;
+use crate::cli::flag_groups::{EVICTION, Group};
+use crate::domain::remedy::{Met, Offer, PodToMove};
+use crate::domain::run::guard::required_level;
+use crate::domain::{
+    Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, Policy, Remedy,
+    Request,
+};
+use crate::engine::prepare::Readiness;
+use crate::engine::resolve::{diagnose_ahead, diagnose_budget, preview_diagnosis, restrict_skips};
+use crate::engine::{Backends, Caller, PlanInput, prepare};
+use crate::output::text::{width, wrap_command, wrap_labeled};
+use crate::output::{Format, print_json, print_line};
+use serde::Serialize;
+
+/// The flags that the command takes.
+pub(crate) const FLAGS: &[Group] = &[EVICTION, &["remedy", "pod", "ahead"]];
+
+/// The arguments of `plan resolve` and `run resolve`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ResolveArgs {
+    /// The PDB as `NAMESPACE/NAME`. Exactly one is required.
+    pub budgets: Vec<String>,
+    /// The value of `--remedy`.
+    pub remedy: Option<Remedy>,
+    /// The values of `--pod`, each as `NAMESPACE/NAME`.
+    pub pods: Vec<String>,
+    /// The value of `--ahead`.
+    pub is_ahead: bool,
+    pub drain: DrainOptions,
+}
+
+impl ResolveArgs {
+    fn budget(&self) -> Result<BudgetKey, Failure> {
+        let [arg] = self.budgets.as_slice() else {
+            return Err(usage_error("resolve requires exactly one PDB (NAMESPACE/NAME)".to_owned()));
+        };
+        let (namespace, name) = parse_namespaced_name(arg).ok_or_else(|| {
+            usage_error(format!(
+                "invalid PDB {arg:?}: expected NAMESPACE/NAME (list PDBs with {})",
+                crate::cmd!("kubectl get pdb -A")
+            ))
+        })?;
+        Ok(BudgetKey { namespace: namespace.into(), name: name.into() })
+    }
+
+    /// Returns the pods to move: those given with `--pod`, or else those that a detached run is waiting to drain.
+    async fn targets(&self, backends: &Backends, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
+        let named = self.pod_names(budget)?;
+        Ok(if named.is_empty() {
+            crate::engine::step::resolve::remote::pods_awaiting_drain(backends, budget).await
+        } else {
+            named
+        })
+    }
+
+    /// Returns the names of the `--pod` arguments, which must be in the namespace of `budget`.
+    fn pod_names(&self, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
+        let name = |text: &String| match parse_namespaced_name(text) {
+            Some((namespace, name)) if namespace == budget.namespace => Ok(name),
+            Some(_) => Err(usage_error(format!("{text} is not in the same namespace as PDB {budget}"))),
+            None => Err(usage_error(format!("invalid pod {text:?}: expected NAMESPACE/NAME"))),
+        };
+        self.pods.iter().map(name).collect()
+    }
+}
+
+/// Diagnoses `budget` for the nodes that the rolling update in progress has not reached.
+async fn analyze_ahead(backends: &Backends, budget: &BudgetKey) -> Result<Analysis, Failure> {
+    let update = Box::pin(crate::engine::watched_updates::observe_once(backends)).await?;
+    let pending = update.nodes_ahead_of(budget);
+    if pending.is_empty() {
+        let message = format!("PDB {budget} is not expected to block a rolling update");
+        let hint =
+            format!("keep {} running to follow an update, or omit --ahead", crate::cmd!("pitstop watch"));
+        return Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
+    }
+    Box::pin(diagnose_ahead(&backends.cluster, budget, pending)).await
+}
+
+fn parse_namespaced_name(text: &str) -> Option<(String, String)> {
+    let (namespace, name) = text.split_once('/')?;
+    let is_valid = !namespace.is_empty() && !name.is_empty() && !name.contains('/');
+    is_valid.then(|| (namespace.to_owned(), name.to_owned()))
+}
+
+fn usage_error(message: String) -> Failure {
+    Failure::new(FailureKind::Local, message)
+}
+
+/// The JSON form of an offered remedy.
+#[derive(Debug, Serialize)]
+struct OfferJson<'a> {
+    /// The safety rank, where 1 is the safest. Remedies may share a rank.
+    rank: u8,
+    #[serde(flatten)]
+    offer: &'a Offer,
+    /// Whether `run resolve` would apply the remedy now.
+    may_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirm: Option<ConfirmLevel>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    denied: Option<String>,
+}
+
+/// The JSON output of `pitstop plan resolve`.
+#[derive(Debug, Serialize)]
+struct ResolveJson<'a> {
+    context: &'a str,
+    budget: &'a BudgetKey,
+    at: crate::domain::base::time::Stamp,
+    blocked: bool,
+    summary: &'a str,
+    findings: Vec<FindingJson<'a>>,
+    targets: &'a [PodToMove],
+    remedies: Vec<OfferJson<'a>>,
+    notes: &'a [String],
+    /// Whether the run would start. Present only in a dry run with `--remedy`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<Readiness>,
+    /// Why the run would be refused. Present only with `result`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reasons: Option<&'a [Failure]>,
+    /// Why this caller could not start the run now. Present only with `result`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limits: Option<&'a [Failure]>,
+}
+
+/// Why the run of one remedy would not start.
+struct Objections {
+    refusals: Vec<Failure>,
+    limits: Vec<Failure>,
+}
+
+#[derive(Debug, Serialize)]
+struct FindingJson<'a> {
+    /// The finding's code, such as `D2`.
+    code: &'static str,
+    name: &'static str,
+    #[serde(flatten)]
+    finding: &'a crate::domain::remedy::BlockFinding,
+}
+
+/// Explains why a PDB blocks evictions and lists the remedies. Returns `Exit::Findings` if it blocks any.
+pub async fn plan(
+    backends: &Backends,
+    policy: &Policy,
+    args: &ResolveArgs,
+    options: PreviewOptions,
+) -> Result<Exit, Failure> {
+    explain(backends, policy, args, options, None).await
+}
+
+/// Prints the diagnosis. In a dry run of one remedy, `objections` are printed first and determine the exit status.
+async fn explain(
+    backends: &Backends,
+    policy: &Policy,
+    args: &ResolveArgs,
+    options: PreviewOptions,
+    objections: Option<&Objections>,
+) -> Result<Exit, Failure> {
+    let refusals = objections.map(|objections| &objections.refusals[..]);
+    let limits = objections.map(|objections| &objections.limits[..]);
+    let budget = args.budget()?;
+    let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
+    let mut analysis = if args.is_ahead {
+        analyze_ahead(backends, &budget).await?
+    } else {
+        preview_diagnosis(&backends.cluster, &budget, &args.targets(backends, &budget).await?).await?
+    };
+    let input = PlanInput::fetch(backends).await?;
+    restrict_skips(&mut analysis, &input.cluster, &backends.settings);
+    let lock = crate::engine::prepare::lock_holder(
+        backends,
+        &Request::from_resolution(analysis.choose(Remedy::Wait)),
+        &[],
+    )
+    .await;
+    let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
+    let offers: Vec<OfferJson<'_>> =
+        analysis.offers.iter().map(|offer| evaluate_offer(policy, guard_input, &analysis, offer)).collect();
+    match options.format {
+        Format::Json => print_json(&ResolveJson {
+            context: &policy.context,
+            budget: &analysis.budget,
+            at: analysis.at,
+            blocked: analysis.is_blocked,
+            summary: &analysis.summary,
+            findings: analysis
+                .findings
+                .iter()
+                .map(|finding| FindingJson {
+                    code: finding.class.code(),
+                    name: finding.class.description(),
+                    finding,
+                })
+                .collect(),
+            targets: &analysis.targets,
+            remedies: offers,
+            notes: &analysis.notes,
+            result,
+            reasons: refusals,
+            limits,
+        })?,
+        Format::Text => {
+            let (reasons, limits) =
+                (Vec::from_iter(refusals.unwrap_or_default()), limits.unwrap_or_default());
+            let head = result.map(|result| result_lines(result_label(result, limits), &reasons, limits));
+            let body = format_analysis(policy, &analysis, &offers, options.is_verbose);
+            head.into_iter().flatten().chain(body).try_for_each(|line| print_line(&line))?;
+        }
+    }
+    Ok(if result.map_or(analysis.is_blocked, |result| result != Readiness::Ready) {
+        Exit::Findings
+    } else {
+        Exit::Done
+    })
+}
+
+fn evaluate_offer<'a>(
+    policy: &Policy,
+    guard_input: GuardInput<'_>,
+    analysis: &Analysis,
+    offer: &'a Offer,
+) -> OfferJson<'a> {
+    let confirm_level = offer.is_runnable().then(|| {
+        required_level(policy, &Request::from_resolution(analysis.choose(offer.remedy)), guard_input)
+    });
+    let (confirm, denied) = match confirm_level {
+        Some(Ok(level)) => (Some(level), None),
+        Some(Err(failure)) => (None, Some(failure.to_line())),
+        None => (None, offer.first_unmet().map(|condition| condition.unmet_reason().to_owned())),
+    };
+    OfferJson { rank: offer.remedy.rank(), offer, may_run: confirm.is_some(), confirm, denied }
+}
+
+fn format_analysis(
+    policy: &Policy,
+    analysis: &Analysis,
+    offers: &[OfferJson<'_>],
+    is_verbose: bool,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut add = |label: &str, text: &str| lines.extend(wrap_labeled(label, text, width()));
+    add("", &format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary));
+    for finding in &analysis.findings {
+        add("", finding.class.description());
+        finding.evidence.iter().for_each(|evidence| add("    ", evidence));
+    }
+    for target in &analysis.targets {
+        let ready = if target.is_ready { "Ready" } else { "not Ready" };
+        add("to evict: ", &format!("{} on {}, {ready}", target.pod, target.node));
+    }
+    analysis.notes.iter().for_each(|note| add("note: ", note));
+    if !offers.is_empty() {
+        lines.extend([String::new(), "remedies (safest first):".to_owned()]);
+    }
+    let (listed, folded): (Vec<_>, Vec<_>) =
+        offers.iter().partition(|it| is_verbose || it.offer.first_unmet().is_none() || it.offer.is_forbidden);
+    lines.extend(listed.into_iter().flat_map(|offer| format_offer(offer, is_verbose)));
+    if !folded.is_empty() {
+        let names = crate::domain::base::text::join(folded.iter().map(|it| it.offer.remedy), ", ");
+        lines.extend(wrap_labeled(
+            "  unavailable: ",
+            &format!("{names} (for the reasons, add --verbose)"),
+            width(),
+        ));
+    }
+    if offers.iter().any(|offer| offer.may_run) {
+        let mut command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
+        if !analysis.pending.is_empty() {
+            command += " --ahead";
+        }
+        lines.extend([String::new(), "to apply a remedy, run".to_owned()]);
+        lines.extend(wrap_command("  ", &command, width()));
+    }
+    lines
+}
+
+/// Formats a remedy. Without `is_verbose`, omits the conditions that are met, the commands of a remedy that pitstop applies,
+/// and everything but the reason for a remedy that is unavailable.
+fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
+    let (offer, width) = (evaluated.offer, width());
+    let state = match (&evaluated.confirm, &evaluated.denied) {
+        (Some(ConfirmLevel::Key), _) => "available; confirm with y".to_owned(),
+        (Some(ConfirmLevel::TypeName(name)), _) => format!("available; type {name} to confirm"),
+        (Some(ConfirmLevel::TypeContext(name)), _) => {
+            format!("available; type the context name ({name}) to confirm")
+        }
+        (None, Some(reason)) => format!("unavailable: {reason}"),
+        (None, None) => "manual".to_owned(),
+    };
+    let size = offer.surge.map(|delta| format!(" (+{delta})")).unwrap_or_default();
+    let relaxed = offer.relaxed.map(|demand| format!(" (temporarily {demand})")).unwrap_or_default();
+    let mut lines =
+        wrap_labeled(&format!("  {}: ", offer.remedy), &format!("{}{size}{relaxed}", offer.title), width);
+    lines.extend(wrap_labeled("      ", &state, width));
+    if !is_verbose && offer.first_unmet().is_some() {
+        return lines;
+    }
+    let row = |label: &str, text: &str| wrap_labeled(&format!("      {label:<9} "), text, width);
+    lines.extend(row("effect", &offer.effect));
+    for condition in offer.conditions.iter().filter(|condition| is_verbose || condition.met != Met::Yes) {
+        let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
+        lines.extend(row("requires", &format!("{} ({}){reason}", condition.what, condition.met)));
+    }
+    for command in offer.commands.iter().filter(|_| is_verbose || !evaluated.may_run) {
+        lines.extend(wrap_command("      $ ", command, width));
+    }
+    lines.extend(offer.traps.iter().flat_map(|warning| row("warning", warning)));
+    lines.extend(row("after", &offer.restores));
+    lines
+}
+
+/// Applies the remedy selected with `--remedy`, or reports on a dry run whether it would start.
+pub async fn run(
+    backends: Backends,
+    policy: &Policy,
+    args: &ResolveArgs,
+    options: &RunOptions,
+) -> Result<Exit, Failure> {
+    let budget = args.budget()?;
+    if options.is_dry_run && args.remedy.is_none() {
+        return plan(&backends, policy, args, options.preview()).await;
+    }
+    let Some(remedy) = args.remedy else {
+        let names: Vec<&str> =
+            Remedy::ALL.into_iter().filter(|one| one.is_automated()).map(Remedy::name).collect();
+        return Err(usage_error(format!("resolve requires --remedy (one of {})", names.join(", ")))
+            .with_hint(format!(
+                "run {} to list applicable remedies",
+                crate::cmd!("pitstop plan resolve {}", budget)
+            )));
+    };
+    let mut analysis = if args.is_ahead {
+        analyze_ahead(&backends, &budget).await?
+    } else {
+        diagnose_budget(&backends.cluster, &budget, &args.targets(&backends, &budget).await?).await?
+    };
+    if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
+        restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
+    }
+    let request = ensure_applicable(&analysis, remedy).map(|()| {
+        let request = Request::from_resolution(analysis.choose(remedy));
+        if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request }
+    });
+    let denial = permission_failure(&analysis, remedy);
+    if options.is_dry_run {
+        let objections = match request {
+            Ok(request) => {
+                let mut prepared = prepare(&backends, policy, &request, &Caller::Plan).await?;
+                if let Some(denial) = denial {
+                    prepared.refuse_caller(denial);
+                }
+                if !options.is_strict {
+                    prepared.set_limits_aside();
+                }
+                Objections { refusals: prepared.refusals, limits: prepared.limits }
+            }
+            Err(refusal) => Objections { refusals: vec![refusal], limits: Vec::new() },
+        };
+        return explain(&backends, policy, args, options.preview(), Some(&objections)).await;
+    }
+    let request = denial.map_or(request, Err)?;
+    let offer = analysis.offer(remedy).into_iter();
+    let rows = offer.flat_map(|offer| {
+        let warnings = offer.traps.iter().map(|warning| ("Warning", warning.clone()));
+        [("Effect", offer.effect.clone()), ("After", offer.restores.clone())].into_iter().chain(warnings)
+    });
+    super::run::run_with_rows(backends, policy, request, options, rows.collect()).await
+}
+
+/// Returns the failure for a remedy that only a missing RBAC permission makes unavailable.
+fn permission_failure(analysis: &Analysis, remedy: Remedy) -> Option<Failure> {
+    let condition = analysis.offer(remedy).filter(|offer| offer.is_forbidden)?.first_unmet()?;
+    let message = format!("missing RBAC permissions for {remedy}: {}", condition.unmet_reason());
+    let command = crate::cmd!("pitstop plan resolve {}", analysis.budget);
+    let hint = format!("run {command} to list the remedies that you can apply");
+    Some(Failure::new(FailureKind::Forbidden, message).with_hint(hint))
+}
+
+/// Fails unless `remedy` applies to the PDB and can be run from the command line now, given the permissions.
+fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure> {
+    let denied = |message: String| {
+        Err(Failure::new(FailureKind::Denied, message).with_cause(analysis.summary.clone()))
+    };
+    match analysis.offer(remedy) {
+        None if !analysis.is_blocked => {
+            denied(format!("{} is not blocking any evictions; {remedy} is not needed", analysis.budget))
+        }
+        None => denied(format!("{remedy} does not apply to {}", analysis.budget)),
+        Some(offer) => match offer.first_unmet().filter(|_| !offer.is_forbidden) {
+            Some(condition) => denied(format!("cannot apply {remedy} now: {}", condition.unmet_reason()))
+                .map_err(|failure| {
+                    failure.with_hint(match remedy {
+                        Remedy::SkipPod => {
+                            "press B in the console running the drain, or drain with --pod-selector"
+                                .to_owned()
+                        }
+                        _ => format!(
+                            "run {} to list available remedies",
+                            crate::cmd!("pitstop plan resolve {}", analysis.budget)
+                        ),
+                    })
+                }),
+            None => Ok(()),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_namespaced_budget_and_pod_names() {
+        let args = |budgets: &[&str], pods: &[&str]| ResolveArgs {
+            budgets: budgets.iter().map(|text| (*text).to_owned()).collect(),
+            pods: pods.iter().map(|text| (*text).to_owned()).collect(),
+            ..ResolveArgs::default()
+        };
+        let budget = args(&["shop/web"], &[]).budget().unwrap();
+        assert_eq!(budget.to_string(), "shop/web");
+        for bad in [&["web"][..], &["a/b/c"], &["/web"], &["shop/"], &[], &["a/b", "c/d"]] {
+            assert!(args(bad, &[]).budget().is_err(), "{bad:?}");
+        }
+        assert_eq!(args(&["shop/web"], &["shop/web-1"]).pod_names(&budget).unwrap(), ["web-1"]);
+        assert!(args(&["shop/web"], &["other/web-1"]).pod_names(&budget).is_err());
+        assert!(args(&["shop/web"], &["web-1"]).pod_names(&budget).is_err());
+    }
+}

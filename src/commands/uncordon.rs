@@ -1,0 +1,8 @@
+//! `pitstop uncordon`: marks nodes as schedulable.
+//!
+//! [`run`](super::run) executes it.
+
+use crate::cli::flag_groups::{Group, SELECTOR};
+
+/// The flags that the command takes.
+pub(crate) const FLAGS: &[Group] = &[SELECTOR];

@@ -1,0 +1,521 @@
+//! `pitstop watch`: follows a rolling update driven by any tool until it ends, without changing anything.
+//!
+//! With `-o json`, each line is an object with `event` and `at` (milliseconds since the Unix epoch). The events are:
+//!
+//! - A timeline event, named as in `Event`, with `text` and, if it concerns one, `node`.
+//! - `status`: the fields of `WatchStatus`, whenever they change.
+//! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or `end`.
+//! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being drained.
+//! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
+//! - `workload`, with `text`: the progress of a rollout in `kube-system`.
+//! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
+//! - `components`, with `text`: some components are incomplete at the end.
+//! - `account`: the last line, with the fields of `WatchReport`. Node durations are in seconds.
+
+mod probes;
+mod selection;
+
+pub use selection::NodeSelection;
+
+use super::connect;
+use crate::backend::Cluster;
+use crate::backend::clock::{self, now};
+use crate::backend::kube::observe;
+use crate::cli::{GlobalFlags, Output, StartTime};
+use crate::domain::base::time::format_duration;
+use crate::domain::cluster::workload_rollout::WorkloadRollouts;
+use crate::domain::health::checklist::{self, ComponentSpec};
+use crate::domain::health::probe::suggest_longer_interval;
+use crate::domain::observe::watched_update::{
+    ExpectedBlock, NodePhase, TimelineEntry, TimelineEvent, WatchArgs, WatchReport, WatchStatus,
+    format_hour_minute,
+};
+use crate::domain::{
+    Actor, ClusterState, Exit, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, Stamp,
+    TableKind, UpdatePace, UpdateStage, Version, WatchedUpdate,
+};
+use crate::engine::{Backends, watched_updates};
+use crate::output::text::format_time;
+use crate::output::{Format, is_stdout_closed, print_json, print_line, print_notice};
+use crate::setup::Environment;
+use crate::signals::Signals;
+use probes::Probes;
+use serde::Serialize;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+const TICK: Duration = Duration::from_secs(1);
+const ACTOR_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Shorter gaps in observation are not reported, because watches drop while control-plane nodes are replaced.
+const MIN_REPORTED_GAP: Duration = Duration::from_secs(5);
+/// How long the last node's pods may take to start before they count as missing.
+const POD_START_GRACE: Duration = Duration::from_mins(1);
+/// The minimum interval between saves of the watch state for a later process.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Implements `pitstop watch`.
+pub(super) async fn execute(
+    global: &GlobalFlags,
+    selector: Option<String>,
+    to_version: Option<String>,
+    since: Option<StartTime>,
+    baseline: Option<PathBuf>,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let selection = NodeSelection::parse(selector)?;
+    let environment = Environment::new(global)?;
+    let since = since.map(|since| match since {
+        StartTime::At(at) => at,
+        StartTime::Ago(duration) => clock::ago(duration),
+    });
+    let watch_args = crate::domain::observe::watched_update::WatchArgs { to_version, since };
+    watch(&connect(&environment).await?, watch_args, selection, baseline, output.into()).await
+}
+
+/// Prints the progress of a rolling update until it ends, a signal arrives or stdout is closed.
+pub async fn watch(
+    backends: &Backends,
+    args: WatchArgs,
+    selection: Option<NodeSelection>,
+    baseline: Option<PathBuf>,
+    format: Format,
+) -> Result<Exit, Failure> {
+    let mut signals = Signals::new()?;
+    let cancel = CancellationToken::new();
+    let _cancel_guard = cancel.clone().drop_guard();
+    let mut observations = observe(&backends.cluster, Generation(1), cancel.child_token());
+    let mut actors = spawn_actor_poller(backends.cluster.clone(), &cancel);
+    let mut inspections = tokio::task::JoinSet::new();
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let probes = Probes::start(&backends.probes, baseline)?;
+    let mut watcher = Watcher::new(backends, args, selection, probes, format);
+    loop {
+        let changed = tokio::select! {
+                    () = signals.next() => {
+                        watcher.save(true);
+                        return Ok(Exit::Interrupted);
+                    }
+                    Some(observation) = observations.recv() => {
+                        if watcher.rolling_update.would_miss_change(&watcher.cluster, &observation) {
+                            watcher.rolling_update.observe(now(), &watcher.cluster);
+                        }
+                        watcher.apply(observation)?
+                    }
+                    Some(detected) = actors.recv() => {
+                        watcher.cluster.actors = detected;
+                        true
+                    }
+                    Some(inspected) = inspections.join_next() => {
+        // After an error, the look-ahead works with what it knows until the next attempt.
+        if let Ok(Ok(inspection)) = inspected { watcher.cluster.inspection = crate::domain::Shared::from(inspection); }
+        true
+        }
+        _ = tick.tick() => true,
+                };
+        if changed && let Some(exit) = watcher.refresh()? {
+            watcher.save(true);
+            return Ok(exit);
+        }
+        if let Some(pods) = watcher.rolling_update.take_due_inspection(now(), &watcher.cluster) {
+            let (cluster, all) = (backends.cluster.clone(), watcher.cluster.pods().clone());
+            inspections.spawn(async move { cluster.inspect_for_forecast(&pods, &all).await });
+        }
+        if is_stdout_closed() {
+            watcher.save(true);
+            return Ok(Exit::Done);
+        }
+    }
+}
+
+/// Spawns a task that polls for tools that are rolling the cluster.
+fn spawn_actor_poller(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Receiver<Vec<Actor>> {
+    let (tx, rx) = mpsc::channel(1);
+    let token = cancel.child_token();
+    tokio::spawn(async move {
+        let poll = async {
+            loop {
+                // Read errors reveal nothing about a roll, so ignore them.
+                let (detected, _) = cluster.detect_rolling_updates().await;
+                if tx.send(detected).await.is_err() {
+                    return;
+                }
+                tokio::time::sleep(ACTOR_POLL_INTERVAL).await;
+            }
+        };
+        token.run_until_cancelled(poll).await;
+    });
+    rx
+}
+
+/// The observed cluster state and a record of what has been printed.
+struct Watcher {
+    cluster: ClusterState,
+    rolling_update: WatchedUpdate,
+    selection: Option<NodeSelection>,
+    rollouts: WorkloadRollouts,
+    format: Format,
+    /// Saves the timeline. This is `None` if the watch has non-default arguments.
+    writer: Option<watched_updates::UpdateWriter>,
+    /// The state saved by an earlier process, until it is adopted or discarded.
+    saved_update: Option<WatchedUpdate>,
+    /// The start time of the roll being printed and the index of its next timeline entry.
+    cursor: (Option<Stamp>, u64),
+    last_status: String,
+    /// The last message printed while no roll was in progress.
+    last_idle_message: String,
+    is_unreachable: bool,
+    probes: Option<Probes>,
+    has_suggested: bool,
+    components: Vec<ComponentSpec>,
+    /// The timeline length and the time of the last save.
+    last_save: (u64, Stamp),
+    save_failed: bool,
+}
+
+#[derive(Serialize)]
+struct WatchLine<'a, T> {
+    event: &'a str,
+    at: Stamp,
+    #[serde(flatten)]
+    rest: &'a T,
+}
+
+#[derive(Serialize)]
+struct TextJson<'a> {
+    text: &'a str,
+}
+
+impl Watcher {
+    fn new(
+        backends: &Backends,
+        args: WatchArgs,
+        selection: Option<NodeSelection>,
+        probes: Option<Probes>,
+        format: Format,
+    ) -> Self {
+        let (state_dir, context) = (backends.settings.state_dir.clone(), backends.settings.context.clone());
+        let has_default_args = !args.is_explicit() && selection.is_none();
+        let mut rolling_update = WatchedUpdate::new(args);
+        rolling_update.selector = selection.as_ref().map(|selection| selection.selector.clone());
+        let saved = if has_default_args { watched_updates::load(&state_dir, &context, now()) } else { None };
+        Self {
+            cluster: ClusterState::default(),
+            rolling_update,
+            selection,
+            rollouts: WorkloadRollouts::default(),
+            format,
+            writer: has_default_args.then(|| watched_updates::UpdateWriter::new(state_dir, context)),
+            saved_update: saved.filter(WatchedUpdate::is_rolling),
+            cursor: (None, 0),
+            last_status: String::new(),
+            last_idle_message: String::new(),
+            is_unreachable: false,
+            probes,
+            has_suggested: false,
+            components: backends.settings.components.clone(),
+            last_save: (0, Stamp(0)),
+            save_failed: false,
+        }
+    }
+
+    /// Applies an observation. Returns `true` if the roll should be re-evaluated immediately.
+    fn apply(&mut self, observation: Observation) -> Result<bool, Failure> {
+        match &observation {
+            Observation::Liveness(Liveness::Failing { report: failure, .. }) if !self.is_unreachable => {
+                self.is_unreachable = true;
+                let message = format!("API server is unreachable ({}); waiting", failure.to_line());
+                self.emit("unreachable", &message)?;
+            }
+            Observation::Liveness(Liveness::Live(_)) if std::mem::take(&mut self.is_unreachable) => {
+                self.emit("reachable", "API server is reachable again")?;
+            }
+            // Connections drop while control-plane nodes are replaced. An unreachable API server is reported above.
+            Observation::TableFailure(_, Some(failure)) if !failure.kind.is_transient() => {
+                print_notice(&failure.to_line());
+            }
+            _ => {}
+        }
+        let is_workload_change = matches!(observation, Observation::Pods(_) | Observation::Budgets(_));
+        self.rollouts.observe(&observation);
+        let is_deferred = self.rolling_update.can_defer(&self.cluster, &observation);
+        let changed = self.cluster.observe(observation) && !is_deferred;
+        Ok(changed && (!is_workload_change || !self.rolling_update.active_nodes().is_empty()))
+    }
+
+    /// Re-evaluates the roll and prints what changed. Returns the exit status once the roll has ended.
+    fn refresh(&mut self) -> Result<Option<Exit>, Failure> {
+        if !self.cluster.was_listed(TableKind::Nodes) {
+            return Ok(None);
+        }
+        if let (Some(selection), None) = (&self.selection, self.rolling_update.last_observed()) {
+            selection.require_match(&self.cluster.nodes)?;
+        }
+        if let Some(saved) = self.saved_update.take()
+            && saved.is_same_cluster(&self.cluster.nodes)
+        {
+            self.rolling_update.restore(saved);
+        }
+        let at = now();
+        if let Some(probes) = &mut self.probes {
+            probes.poll(at, self.format)?;
+        }
+        for message in self.rollouts.poll(at, self.cluster.pods()) {
+            self.emit_at(at, "workload", &message)?;
+        }
+        self.rolling_update.observe(at, &self.cluster);
+        if self.rolling_update.last_observed().is_none() {
+            return Ok(None);
+        }
+        let began = self.rolling_update.began();
+        if began != self.cursor.0 {
+            self.cursor = (began, 0);
+        }
+        if let Some(exit) = self.report_idle(at)? {
+            return Ok(Some(exit));
+        }
+        if self.rolling_update.is_recognized() {
+            let lines: Vec<TimelineEntry> =
+                self.rolling_update.timeline.since(self.cursor.1).cloned().collect();
+            self.cursor.1 = self.rolling_update.timeline.next_index();
+            for entry in &lines {
+                self.emit_entry(entry)?;
+            }
+            if lines.iter().any(|entry| entry.event == TimelineEvent::WillBlock) {
+                self.suggest_remedies(at)?;
+            }
+            self.emit_status(at)?;
+            self.suggest_longer_pause(at)?;
+        }
+        self.save(false);
+        match self.rolling_update.stage {
+            UpdateStage::Ended { at: ended, .. } if self.rolling_update.is_recognized() => {
+                let incomplete = self.incomplete_components();
+                if !incomplete.is_empty() && at.since(ended) < POD_START_GRACE {
+                    return Ok(None);
+                }
+                if let Some(probes) = &self.probes {
+                    probes.print_summary(at, self.format)?;
+                }
+                if let Some(report) = self.rolling_update.final_report() {
+                    self.emit_report(at, &report, &incomplete)?;
+                }
+                if let Some(id) =
+                    self.rolling_update.id().filter(|_| self.writer.is_some() && self.format == Format::Text)
+                {
+                    print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))?;
+                }
+                let is_complete = self.rolling_update.has_succeeded() && incomplete.is_empty();
+                Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the requested
+    /// target.
+    fn report_idle(&mut self, at: Stamp) -> Result<Option<Exit>, Failure> {
+        if self.rolling_update.is_recognized() {
+            return Ok(None);
+        }
+        let (done, total) = self.rolling_update.progress();
+        if self.rolling_update.args.is_explicit() && done == total && total > 0 {
+            let message = format!("nothing to watch: {}", self.rolling_update.describe_idle());
+            self.emit_at(at, "waiting", &message)?;
+            return Ok(Some(Exit::Done));
+        }
+        let message = format!("{}; waiting for a rolling update", self.rolling_update.describe_idle());
+        if message != self.last_idle_message {
+            self.emit_at(at, "waiting", &message)?;
+            self.last_idle_message = message;
+        }
+        Ok(None)
+    }
+
+    fn emit(&self, event: &str, message: &str) -> Result<(), Failure> {
+        self.emit_at(now(), event, message)
+    }
+
+    fn emit_at(&self, at: Stamp, event: &str, message: &str) -> Result<(), Failure> {
+        match self.format {
+            Format::Text => print_line(&format!("{} {message}", format_time(at))),
+            Format::Json => print_json(&WatchLine { event, at, rest: &TextJson { text: message } }),
+        }
+    }
+
+    fn emit_entry(&self, entry: &TimelineEntry) -> Result<(), Failure> {
+        match self.format {
+            Format::Json => print_json(entry),
+            // The final report covers this.
+            Format::Text if entry.event == TimelineEvent::Ended => Ok(()),
+            Format::Text => print_line(&format!("{} {}", format_time(entry.at), entry.text)),
+        }
+    }
+
+    fn emit_status(&mut self, at: Stamp) -> Result<(), Failure> {
+        if !self.rolling_update.is_rolling() {
+            return Ok(());
+        }
+        let status = self.rolling_update.status(at);
+        if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
+            return Ok(());
+        }
+        let key = status_key(&status, self.format);
+        if key == self.last_status {
+            return Ok(());
+        }
+        self.last_status = key;
+        match self.format {
+            Format::Json => print_json(&WatchLine { event: "status", at, rest: &status }),
+            Format::Text => print_line(&format!("{}   {}", format_time(at), self.format_status(at))),
+        }
+    }
+
+    /// Formats a one-line status, such as `4/12 (control plane 3/3, workers 1/9); ends about 14:32`.
+    fn format_status(&self, at: Stamp) -> String {
+        let (done, total) = self.rolling_update.progress();
+        let pace = match self.rolling_update.pace(at) {
+            // Omit the estimated end, which would only move with the clock.
+            UpdatePace::Stuck(stall) => {
+                return format!(
+                    "{done}/{total} ({}); {}",
+                    self.rolling_update.describe_counts(),
+                    stall.describe(at)
+                );
+            }
+            UpdatePace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
+            UpdatePace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
+            _ => String::new(),
+        };
+        let end = match self.rolling_update.estimate(at) {
+            Ok(_) if self.rolling_update.is_tentative() => "no further nodes detected".to_owned(),
+            Ok(estimate) => {
+                let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
+                let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };
+                format!("ETA {ends}Z{}{slow}", estimate.condition())
+            }
+            Err(reason) => reason,
+        };
+        let block =
+            self.rolling_update.expected_blocks().first().map(|block| format!("{}; ", block.describe(at)));
+        let block = block.unwrap_or_default();
+        format!("{done}/{total} ({}); {pace}{block}{end}", self.rolling_update.describe_counts())
+    }
+
+    fn suggest_remedies(&self, at: Stamp) -> Result<(), Failure> {
+        let Some(block) = self.rolling_update.expected_blocks().first() else { return Ok(()) };
+        let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
+        self.emit_at(at, "suggestion", &format!("to prevent the block, run {command}"))
+    }
+
+    /// Suggests a longer pause between nodes, once, if the probes are worse than before the roll.
+    fn suggest_longer_pause(&mut self, at: Stamp) -> Result<(), Failure> {
+        let is_worse = self.probes.as_ref().is_some_and(Probes::is_degraded);
+        if !is_worse || self.has_suggested || !self.rolling_update.is_rolling() {
+            return Ok(());
+        }
+        let (done, total) = self.rolling_update.progress();
+        let interval = self.rolling_update.interval(None).map(|(median, _)| median);
+        let Some(longer) =
+            interval.and_then(|interval| suggest_longer_interval(interval, total.saturating_sub(done)))
+        else {
+            return Ok(());
+        };
+        self.has_suggested = true;
+        self.emit_at(at, "suggestion", &longer.describe())
+    }
+
+    /// Describes each system component that lacks pods. With a selector, pods that are missing only on other nodes do
+    /// not count.
+    fn incomplete_components(&self) -> Vec<String> {
+        let is_system_pod = |pod: &&PodRow| {
+            pod.priority_class.starts_with("system-") || pod.key.namespace.as_str() == "kube-system"
+        };
+        let mut pods: Vec<&PodRow> = self.cluster.pods().rows().values().filter(is_system_pod).collect();
+        let mut components = checklist::count_components(&self.components, &self.cluster.nodes, &pods, &[]);
+        components.retain(|component| !component.is_complete());
+        if self.selection.is_some() {
+            let mut nodes = self.cluster.nodes.clone();
+            nodes.retain(|row| self.rolling_update.selects(row) || row.is_control_plane());
+            pods.retain(|pod| pod.node.as_ref().is_none_or(|node| nodes.contains_key(node)));
+            let selected = checklist::count_components(&self.components, &nodes, &pods, &[]);
+            components.retain(|all| selected.iter().any(|part| part.name == all.name && !part.is_complete()));
+        }
+        components.iter().map(ExpectedComponent::describe).collect()
+    }
+
+    fn emit_report(&self, at: Stamp, report: &WatchReport, incomplete: &[String]) -> Result<(), Failure> {
+        if !incomplete.is_empty() {
+            self.emit_at(at, "components", &format!("missing pods: {}", incomplete.join(", ")))?;
+        }
+        if self.format == Format::Json {
+            return print_json(&WatchLine { event: "account", at, rest: report });
+        }
+        print_line(&format!("{} rolling update ended: {}", format_time(at), report.text))?;
+        for node in &report.nodes {
+            let took = node.took.map_or_else(|| "-".to_owned(), |span| format_duration(span.0));
+            let phases =
+                node.phases.iter().map(|(phase, span)| format!("{phase} {}", format_duration(span.0)));
+            let phases = phases.collect::<Vec<_>>().join(", ");
+            let state = if node.phase == NodePhase::Done { "" } else { node.phase.label() };
+            print_line(format!("  {:<24} {took:>7} {state:<8} {phases}", node.node.as_str()).trim_end())?;
+        }
+        if let Some((median, slow)) = report.turn {
+            print_line(&format!(
+                "  time per node: median {}, p90 {}",
+                format_duration(median.0),
+                format_duration(slow.0)
+            ))?;
+        }
+        if let Some((median, _)) = report.interval {
+            print_line(&format!("  time between nodes: {}", format_duration(median.0)))?;
+        }
+        match (&report.pods_before, &report.pods) {
+            (Some(before), Some(pods)) => print_line(&format!("  pods: {}", before.describe_changes(pods))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Saves the state if the timeline has grown, at most once per `SAVE_INTERVAL` unless `force` is set.
+    fn save(&mut self, force: bool) {
+        let (end, at) = (self.rolling_update.timeline.next_index(), now());
+        let is_due = end != self.last_save.0 && (force || at.since(self.last_save.1) >= SAVE_INTERVAL);
+        if !is_due || self.rolling_update.began().is_none() {
+            return;
+        }
+        let Some(writer) = &mut self.writer else { return };
+        self.last_save = (end, at);
+        // If another process owns the saved state, this one only reads it.
+        let result = writer.save(&self.rolling_update);
+        if let Err(failure) = result
+            && !std::mem::replace(&mut self.save_failed, true)
+        {
+            print_notice(&format!("could not save the timeline: {}", failure.to_line()));
+        }
+    }
+}
+
+/// Returns a key that changes only when the status changes meaningfully, not as time passes.
+fn status_key(status: &WatchStatus, format: Format) -> String {
+    let stuck = match &status.pace {
+        UpdatePace::Stuck(stall) => stall.why.clone(),
+        UpdatePace::Blind(_) => "blind".to_owned(),
+        UpdatePace::Quiet(_) => status.unwell.join(" "),
+        _ => String::new(),
+    };
+    let ends = status.estimate.as_ref().map(|estimate| estimate.ends.0 / 60_000);
+    let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
+    key.extend(status.will_block.iter().map(ExpectedBlock::place));
+    if format == Format::Json {
+        for node in status.now.iter().chain(&status.failed) {
+            let block = node.block.as_ref().map(|block| &block.budget);
+            key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
+        }
+        key.push_str(&format!(" {:?} {:?} {:?}", status.aim, status.driver, status.surge));
+        key.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
+    }
+    key
+}
