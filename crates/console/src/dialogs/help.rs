@@ -1,6 +1,6 @@
 //! The key reference, which is generated from the keymap.
 
-use super::Dialog;
+use super::Reply;
 use crate::input::keymap::{self, Code, Hint, Key};
 use crate::input::typing;
 use crate::model::Model;
@@ -76,20 +76,20 @@ fn hint_lines<'a>(style: &FrameStyle, hint: &Hint, key_width: usize, max_width: 
 }
 
 /// Handles a key in the help. `/` starts a search, which then receives typed characters.
-pub(super) fn handle_help_key(model: &mut Model, key: Key) {
-    let Some(Dialog::Help(scroll)) = model.dialogs.last_mut() else { return };
-    let was_edited = model.searching.as_mut().is_some_and(|text| typing::edit(text, key));
-    match model.searching {
-        _ if was_edited => *scroll = 0,
-        Some(_) if key.code == Code::Esc => model.searching = None,
-        None if key.is_same_key(Key::char('/')) => model.searching = Some(String::new()),
-        _ => {
-            if scroll_or_close(scroll, key, key.code == Code::Char('?')) {
-                model.dialogs.pop();
-                model.searching = None;
-            }
-        }
+pub(super) fn on_key(scroll: &mut usize, search: &mut Option<String>, key: Key) -> Reply {
+    if let Some(text) = search
+        && typing::edit(text, key)
+    {
+        *scroll = 0;
+    } else if search.is_some() && key.code == Code::Esc {
+        *search = None;
+    } else if search.is_none() && key.is_same_key(Key::char('/')) {
+        *search = Some(String::new());
+    } else if scroll_or_close(scroll, key, key.code == Code::Char('?')) {
+        *search = None;
+        return Reply::Close;
     }
+    Reply::Stay
 }
 
 /// Applies a scroll key. Returns `true` if the key closes the dialog instead.

@@ -1,8 +1,8 @@
 //! The dialog that confirms an unknown SSH host key.
 
-use super::Dialog;
 use super::prompt::view::{WIDTH, button_line, name_field_lines, notice_lines, register_buttons};
-use super::prompt::{Prompt, YesNo, accept_confirm_key, handle_yes_no_key};
+use super::prompt::{Prompt, accept_confirm_key, handle_yes_no_key};
+use super::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
 use crate::input::typing;
 use crate::model::Model;
@@ -13,7 +13,7 @@ use crate::widgets::fact::{Fact, FactTone};
 use crate::widgets::fact_list;
 use crate::widgets::sheet::{Sheet, content_width};
 use crate::widgets::style::FrameStyle;
-use pitstop_domain::{ConfirmLevel, Failure, Level, SshPrompt, UnknownHost};
+use pitstop_domain::{ConfirmLevel, Failure, Level, SshPrompt, Stamp, UnknownHost};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use serde::{Deserialize, Serialize};
@@ -78,52 +78,43 @@ pub(crate) fn handle_trust_result(model: &mut Model, name: &str, result: Result<
     }
 }
 
-/// Handles a key in the host key dialog. The key is only trusted if it is still the one the host presents.
-pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let now = model.now;
-    let Some(Dialog::Trust(pending)) = model.dialogs.last_mut() else { return Vec::new() };
-    if key.repeat && key.code != Code::Backspace {
-        return Vec::new();
-    }
-    let is_confirmed = match &pending.level {
-        ConfirmLevel::Key => match handle_yes_no_key(&mut pending.prompt, &mut pending.notice, key, now) {
-            YesNo::Yes => true,
-            YesNo::No => {
-                model.dialogs.pop();
-                return Vec::new();
-            }
-            YesNo::Undecided => false,
-        },
-        ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => match key.code {
-            Code::Esc => {
-                model.dialogs.pop();
-                return Vec::new();
-            }
-            Code::Enter if *name == pending.prompt.typed => {
-                accept_confirm_key(&mut pending.prompt, &mut pending.notice, key, now)
+impl HostKeyDialog {
+    pub(super) fn on_key(&mut self, key: Key, now: Stamp) -> Reply {
+        if key.repeat && key.code != Code::Backspace {
+            return Reply::Stay;
+        }
+        let name = match &self.level {
+            ConfirmLevel::Key => return handle_yes_no_key(&mut self.prompt, &mut self.notice, key, now),
+            ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name,
+        };
+        match key.code {
+            Code::Esc => return Reply::Close,
+            Code::Enter if *name != self.prompt.typed => {
+                self.notice = Some(format!("Type exactly {name}, or Esc to cancel"))
             }
             Code::Enter => {
-                pending.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
-                false
+                if accept_confirm_key(&mut self.prompt, &mut self.notice, key, now) {
+                    return Reply::Act(());
+                }
             }
             _ => {
-                if typing::edit(&mut pending.prompt.typed, key) {
-                    pending.notice = None;
+                if typing::edit(&mut self.prompt.typed, key) {
+                    self.notice = None;
                 }
-                false
             }
-        },
-    };
-    if !is_confirmed {
-        return Vec::new();
+        }
+        Reply::Stay
     }
-    let host = pending.host.clone();
-    model.dialogs.pop();
-    if !model.known.ssh_prompts.contains(&SshPrompt::HostKey(host.clone())) {
+}
+
+/// Trusts the key, provided that it is still the one that the host presents.
+pub(super) fn act(model: &mut Model, (): ()) -> Vec<Effect> {
+    let Some(Dialog::HostKey(dialog)) = model.dialogs.pop() else { return Vec::new() };
+    if !model.known.ssh_prompts.contains(&SshPrompt::HostKey(dialog.host.clone())) {
         flash(model, Level::Warn, "the host key has changed; verify it again");
         return Vec::new();
     }
-    vec![Effect::Trust(host)]
+    vec![Effect::Trust(dialog.host)]
 }
 
 /// Draws the prompt to trust an unknown host key.

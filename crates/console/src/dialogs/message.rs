@@ -1,6 +1,7 @@
 //! A message that the user must dismiss.
 
-use super::Dialog;
+use super::{Dialog, Reply};
+use crate::input::keymap::{Code, Key};
 use crate::model::Model;
 use crate::widgets::cell::Tone;
 use crate::widgets::sheet::{Sheet, content_width};
@@ -17,6 +18,11 @@ pub struct Message {
     pub level: Level,
     pub title: String,
     pub lines: Vec<String>,
+}
+
+pub(super) fn on_key(key: Key) -> Reply {
+    let is_dismissed = matches!(key.code, Code::Esc | Code::Enter | Code::Char('q')) && !key.repeat;
+    if is_dismissed { Reply::Close } else { Reply::Stay }
 }
 
 /// Shows and logs the reason an action was denied.

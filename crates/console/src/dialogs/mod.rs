@@ -1,4 +1,6 @@
-//! The state of the dialogs shown above the panes. `update` changes it and the view renders it.
+//! The dialogs shown above the panes, with one module for each dialog's state, keys and drawing.
+//!
+//! A dialog's `on_key` changes only its own state and returns a [`Reply`]. Its `act` then performs what concerns the model.
 //!
 //! Only the dialog for a run's next action and the notice of a handover open without a key press. A dialog that can make
 //! changes accepts confirmation only after an arming delay, which restarts when its text changes. It starts with Cancel
@@ -17,30 +19,29 @@ pub mod pod_list;
 pub mod prompt;
 pub mod quit;
 pub(crate) mod remedies;
+mod reply;
 pub mod step;
 pub mod text_input;
 
-use crate::input::keymap::{Code, Key};
+use crate::input::keymap::Key;
 use crate::model::Model;
 use crate::pages;
-use crate::pages::keys::{handle_lock_page_key, is_lock_page_key, is_unfinished_page_key};
-use crate::pages::state::{Page, Subject};
-use crate::panes::layout::is_large_enough;
+use crate::pages::state::Page;
+use crate::panes::layout::{is_large_enough, page_height};
 use crate::update::msg::Effect;
 use crate::widgets::style::FrameStyle;
 use confirm::ConfirmDialog;
-use confirm::keys::handle_confirm_key;
 use container_log::LogViewer;
-use help::handle_help_key;
 use message::Message;
 use palette::PaletteDialog;
 use pitstop_domain::{ConfirmLevel, Stamp};
 use pod_list::PodBrowser;
-use prompt::{Prompt, YesNo, handle_yes_no_key};
-use quit::{QuitDialog, quit_now};
+use prompt::Prompt;
+use quit::QuitDialog;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use remedies::RemedyMenu;
+use reply::{Reply, no_action};
 use serde::{Deserialize, Serialize};
 use step::StepDialog;
 
@@ -51,19 +52,23 @@ pub enum Dialog {
     Confirm(Box<ConfirmDialog>),
     #[serde(rename = "ask")]
     Step(Box<StepDialog>),
-    Entry(Box<text_input::InputDialog>),
+    #[serde(rename = "entry")]
+    TextInput(Box<text_input::InputDialog>),
     Help(usize),
     Palette(PaletteDialog),
     Page(Page),
     #[serde(rename = "ways")]
     Remedies(RemedyMenu),
     DeadNode(dead_node::NodeMenu),
-    Pods(Box<PodBrowser>),
-    Tail(Box<LogViewer>),
+    #[serde(rename = "pods")]
+    PodList(Box<PodBrowser>),
+    #[serde(rename = "tail")]
+    ContainerLog(Box<LogViewer>),
     Message(Message),
     Quit(QuitDialog),
     Passphrase(passphrase::PassphraseDialog),
-    Trust(Box<host_key::HostKeyDialog>),
+    #[serde(rename = "trust")]
+    HostKey(Box<host_key::HostKeyDialog>),
 }
 
 impl Dialog {
@@ -72,17 +77,17 @@ impl Dialog {
         match self {
             Self::Confirm(confirm) => Some(&confirm.prompt),
             Self::Step(step) => Some(&step.prompt),
-            Self::Entry(entry) => Some(&entry.prompt),
+            Self::TextInput(entry) => Some(&entry.prompt),
             Self::Quit(quit) => Some(&quit.prompt),
-            Self::Trust(trust) => Some(&trust.prompt),
+            Self::HostKey(trust) => Some(&trust.prompt),
             Self::Passphrase(_)
             | Self::Help(_)
             | Self::Palette(_)
             | Self::Page(_)
             | Self::Remedies(_)
             | Self::DeadNode(_)
-            | Self::Pods(_)
-            | Self::Tail(_)
+            | Self::PodList(_)
+            | Self::ContainerLog(_)
             | Self::Message(_) => None,
         }
     }
@@ -92,17 +97,17 @@ impl Dialog {
         match self {
             Self::Confirm(confirm) => Some(&mut confirm.prompt),
             Self::Step(step) => Some(&mut step.prompt),
-            Self::Entry(entry) => Some(&mut entry.prompt),
+            Self::TextInput(entry) => Some(&mut entry.prompt),
             Self::Quit(quit) => Some(&mut quit.prompt),
-            Self::Trust(trust) => Some(&mut trust.prompt),
+            Self::HostKey(trust) => Some(&mut trust.prompt),
             Self::Passphrase(_)
             | Self::Help(_)
             | Self::Palette(_)
             | Self::Page(_)
             | Self::Remedies(_)
             | Self::DeadNode(_)
-            | Self::Pods(_)
-            | Self::Tail(_)
+            | Self::PodList(_)
+            | Self::ContainerLog(_)
             | Self::Message(_) => None,
         }
     }
@@ -111,12 +116,17 @@ impl Dialog {
     pub fn accepts_text(&self) -> bool {
         match self {
             Self::Confirm(confirm) => confirm.confirmation_name().is_some(),
-            Self::Trust(trust) => trust.level != ConfirmLevel::Key,
-            Self::Entry(_) | Self::Palette(_) | Self::Passphrase(_) => true,
-            Self::Pods(browser) => browser.is_typing,
-            Self::Tail(tail) => tail.is_typing,
+            Self::HostKey(trust) => trust.level != ConfirmLevel::Key,
+            Self::TextInput(_) | Self::Palette(_) | Self::Passphrase(_) => true,
+            Self::PodList(browser) => browser.is_typing,
+            Self::ContainerLog(tail) => tail.is_typing,
             _ => false,
         }
+    }
+
+    /// Returns whether the arrow keys select options instead of scrolling.
+    pub fn has_options(&self) -> bool {
+        matches!(self, Self::Confirm(_) | Self::TextInput(_))
     }
 
     /// Returns whether the dialog needs confirmation but its arming delay has not passed yet.
@@ -128,51 +138,48 @@ impl Dialog {
 /// Passes a key to the topmost dialog.
 pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     let now = model.now;
-    if scroll_prompt(model, key) {
-        return Vec::new();
+    let page_height = page_height(model);
+    let Some(dialog) = model.dialogs.last_mut() else { return Vec::new() };
+    match dialog {
+        Dialog::Confirm(dialog) => dialog.on_key(key, now).apply(model, confirm::keys::act),
+        Dialog::Step(dialog) => dialog.on_key(key, now, model.setup.preset).apply(model, step::keys::act),
+        Dialog::TextInput(dialog) => dialog.on_key(key).apply(model, text_input::keys::act),
+        Dialog::Help(scroll) => help::on_key(scroll, &mut model.searching, key).apply(model, no_action),
+        Dialog::Palette(_) => palette::keys::handle_key(model, key),
+        Dialog::Page(_) => pages::keys::handle_key(model, key),
+        Dialog::Remedies(menu) => {
+            menu.on_key(key, model.analyses.get(&menu.budget)).apply(model, remedies::keys::act)
+        }
+        Dialog::DeadNode(menu) => menu.on_key(key).apply(model, dead_node::keys::act),
+        Dialog::PodList(list) => {
+            list.on_key(key, page_height, model.known.cluster.pods()).apply(model, pod_list::keys::act)
+        }
+        Dialog::ContainerLog(viewer) => {
+            viewer.on_key(key, page_height, &model.tail).apply(model, container_log::keys::act)
+        }
+        Dialog::Message(_) => message::on_key(key).apply(model, no_action),
+        Dialog::Quit(dialog) => dialog.on_key(key, now).apply(model, quit::act),
+        Dialog::Passphrase(dialog) => dialog.on_key(key).apply(model, passphrase::act),
+        Dialog::HostKey(dialog) => dialog.on_key(key, now).apply(model, host_key::act),
     }
-    match model.dialogs.last_mut() {
-        None => Vec::new(),
-        Some(Dialog::Confirm(_)) => handle_confirm_key(model, key),
-        Some(Dialog::Step(_)) => step::keys::handle_key(model, key),
-        Some(Dialog::DeadNode(_)) => dead_node::keys::handle_key(model, key),
-        Some(Dialog::Quit(dialog)) => {
-            match handle_yes_no_key(&mut dialog.prompt, &mut dialog.notice, key, now) {
-                YesNo::Yes => quit_now(model),
-                answer => close_on_no(model, &answer),
-            }
+}
+
+/// Appends pasted text to the text field of the topmost dialog. A paste never confirms.
+pub(crate) fn handle_paste(model: &mut Model, text: &str) {
+    let Some(dialog) = model.dialogs.last_mut() else { return };
+    match dialog {
+        Dialog::Page(_) => pages::keys::handle_paste(model, text),
+        _ if !dialog.accepts_text() => {}
+        Dialog::Confirm(dialog) => dialog.on_paste(text),
+        Dialog::TextInput(dialog) => dialog.prompt.typed.push_str(text),
+        Dialog::HostKey(dialog) => dialog.prompt.typed.push_str(text),
+        Dialog::Palette(palette) => palette.text.push_str(text),
+        Dialog::ContainerLog(viewer) => viewer.filter.push_str(text),
+        Dialog::PodList(list) => {
+            list.list.query.filter.push_str(text);
+            pod_list::refresh(model);
         }
-        Some(Dialog::Entry(_)) => text_input::keys::handle_key(model, key),
-        Some(Dialog::Palette(_)) => palette::keys::handle_key(model, key),
-        Some(Dialog::Passphrase(_)) => passphrase::handle_key(model, key),
-        Some(Dialog::Trust(_)) => host_key::handle_key(model, key),
-        Some(Dialog::Help(_)) => {
-            handle_help_key(model, key);
-            Vec::new()
-        }
-        Some(Dialog::Remedies(_)) => remedies::keys::handle_key(model, key),
-        Some(Dialog::Pods(_)) => pod_list::keys::handle_list_key(model, key),
-        Some(Dialog::Tail(_)) => container_log::keys::handle_key(model, key),
-        Some(Dialog::Page(Page { subject: Subject::Unfinished, .. })) if is_unfinished_page_key(key) => {
-            match key.code {
-                Code::Tab => {
-                    model.unfinished_at = (model.unfinished_at + 1) % model.known.unfinished.len().max(1);
-                }
-                Code::Char('N') => confirm::open_takeover(model, false),
-                _ => confirm::open_takeover(model, true),
-            }
-            Vec::new()
-        }
-        Some(Dialog::Page(Page { subject: Subject::Lock, .. })) if is_lock_page_key(key) => {
-            handle_lock_page_key(model, key)
-        }
-        Some(Dialog::Page(_)) => pages::keys::handle_key(model, key),
-        Some(Dialog::Message(_)) => {
-            if matches!(key.code, Code::Esc | Code::Enter | Code::Char('q')) && !key.repeat {
-                model.dialogs.pop();
-            }
-            Vec::new()
-        }
+        _ => {}
     }
 }
 
@@ -191,58 +198,23 @@ pub(crate) fn handle_resize(model: &mut Model, size: (u16, u16)) {
     }
 }
 
-/// Scrolls the text of the topmost prompt. Returns `true` if the key was consumed.
-fn scroll_prompt(model: &mut Model, key: Key) -> bool {
-    // Arrows, `j` and `k` also scroll, unless the dialog needs them for typing or choosing.
-    let scrolls_by_line = match model.dialogs.last() {
-        Some(Dialog::Confirm(confirm)) => {
-            confirm.level == ConfirmLevel::Key
-                && confirm.choices.is_empty()
-                && confirm.prompt.typed.is_empty()
-        }
-        Some(Dialog::Step(_)) => !key.ctrl,
-        _ => false,
-    };
-    let scroll = match model.dialogs.last_mut() {
-        Some(Dialog::Confirm(confirm)) => &mut confirm.scroll,
-        Some(Dialog::Step(dialog)) => &mut dialog.scroll,
-        Some(Dialog::Entry(entry)) => &mut entry.scroll,
-        _ => return false,
-    };
-    match key.code {
-        Code::Down | Code::Char('j') if scrolls_by_line => *scroll = scroll.saturating_add(1),
-        Code::Up | Code::Char('k') if scrolls_by_line => *scroll = scroll.saturating_sub(1),
-        Code::PageDown => *scroll = scroll.saturating_add(4),
-        Code::PageUp => *scroll = scroll.saturating_sub(4),
-        _ => return false,
-    }
-    true
-}
-
-fn close_on_no(model: &mut Model, answer: &YesNo) -> Vec<Effect> {
-    if matches!(answer, YesNo::No) {
-        model.dialogs.pop();
-    }
-    Vec::new()
-}
-
 /// Draws the topmost dialog, if any.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let Some(dialog) = model.dialog() else { return };
     match dialog {
-        Dialog::Confirm(confirm) => confirm::view::draw_confirm(style, model, buf, area, confirm),
-        Dialog::Step(question) => step::view::draw(style, model, buf, area, question),
-        Dialog::Entry(entry) => text_input::view::draw(style, model, buf, area, entry),
+        Dialog::Confirm(confirm) => confirm::view::draw(style, model, buf, area, confirm),
+        Dialog::Step(step) => step::view::draw(style, model, buf, area, step),
+        Dialog::TextInput(entry) => text_input::view::draw(style, model, buf, area, entry),
         Dialog::Quit(quit) => quit::draw(style, model, buf, area, quit),
         Dialog::Help(scroll) => help::draw(style, model, buf, area, *scroll),
         Dialog::Palette(palette) => palette::view::draw(style, model, buf, area, palette),
-        Dialog::Page(page) => pages::view::draw_page(style, model, buf, area, page),
-        Dialog::Passphrase(asked) => passphrase::draw(style, buf, area, asked),
-        Dialog::Trust(asked) => host_key::draw(style, model, buf, area, asked),
+        Dialog::Page(page) => pages::view::draw(style, model, buf, area, page),
+        Dialog::Passphrase(dialog) => passphrase::draw(style, buf, area, dialog),
+        Dialog::HostKey(dialog) => host_key::draw(style, model, buf, area, dialog),
         Dialog::Remedies(shown) => remedies::view::draw(style, model, buf, area, shown),
         Dialog::DeadNode(menu) => dead_node::view::draw(style, model, buf, area, menu),
-        Dialog::Pods(browse) => pod_list::view::draw(style, model, buf, area, browse),
-        Dialog::Tail(viewer) => container_log::view::draw(style, model, buf, area, viewer),
+        Dialog::PodList(browse) => pod_list::view::draw(style, model, buf, area, browse),
+        Dialog::ContainerLog(viewer) => container_log::view::draw(style, model, buf, area, viewer),
         Dialog::Message(message) => message::draw(style, buf, area, message),
     }
 }

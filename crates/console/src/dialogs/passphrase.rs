@@ -2,8 +2,8 @@
 //!
 //! The passphrase itself never reaches this module. The shell keeps it and reports only that something was typed.
 
-use super::Dialog;
 use super::prompt::view::{WIDTH, button_line, notice_lines, register_buttons};
+use super::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
 use crate::model::Model;
 use crate::update::msg::Effect;
@@ -42,23 +42,28 @@ pub(crate) fn set_passphrase_length(model: &mut Model, dots: u8) -> Vec<Effect> 
     Vec::new()
 }
 
-/// Handles Enter and Esc in the passphrase dialog.
-pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let Some(Dialog::Passphrase(pending)) = model.dialogs.last_mut() else { return Vec::new() };
-    match key.code {
-        Code::Esc => drop(model.dialogs.pop()),
-        Code::Enter if pending.is_opening || key.repeat => {}
-        Code::Enter if pending.dots == 0 => {
-            pending.notice = Some("Type the passphrase, or Esc to cancel".to_owned());
+impl PassphraseDialog {
+    /// Handles Enter and Esc. The action is the path of the key to unlock.
+    pub(super) fn on_key(&mut self, key: Key) -> Reply<String> {
+        match key.code {
+            Code::Esc => return Reply::Close,
+            Code::Enter if self.is_opening || key.repeat => {}
+            Code::Enter if self.dots == 0 => {
+                self.notice = Some("Type the passphrase, or Esc to cancel".to_owned());
+            }
+            Code::Enter => {
+                self.is_opening = true;
+                self.dots = 0;
+                return Reply::Act(self.path.clone());
+            }
+            _ => {}
         }
-        Code::Enter => {
-            pending.is_opening = true;
-            pending.dots = 0;
-            return vec![Effect::Unlock(pending.path.clone())];
-        }
-        _ => {}
+        Reply::Stay
     }
-    Vec::new()
+}
+
+pub(super) fn act(_: &mut Model, path: String) -> Vec<Effect> {
+    vec![Effect::Unlock(path)]
 }
 
 /// Closes the passphrase dialog and retries failed probes if the key was unlocked, or shows the error.

@@ -1,8 +1,9 @@
 //! The dialog that confirms quitting while runs are active.
 
-use super::Dialog;
-use super::prompt::Prompt;
 use super::prompt::view::{WIDTH, button_line, draw_prompt, notice_lines, register_buttons};
+use super::prompt::{Prompt, handle_yes_no_key};
+use super::{Dialog, Reply};
+use crate::input::keymap::Key;
 use crate::model::Model;
 use crate::update::flash;
 use crate::update::msg::Effect;
@@ -11,8 +12,8 @@ use crate::widgets::fact::FactTone::Attention;
 use crate::widgets::labels;
 use crate::widgets::sheet::content_width;
 use crate::widgets::style::FrameStyle;
-use pitstop_domain::Level;
 use pitstop_domain::run::undo::summarize_changes;
+use pitstop_domain::{Level, Stamp};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,16 @@ use serde::{Deserialize, Serialize};
 pub struct QuitDialog {
     pub prompt: Prompt,
     pub notice: Option<String>,
+}
+
+impl QuitDialog {
+    pub(super) fn on_key(&mut self, key: Key, now: Stamp) -> Reply {
+        handle_yes_no_key(&mut self.prompt, &mut self.notice, key, now)
+    }
+}
+
+pub(super) fn act(model: &mut Model, (): ()) -> Vec<Effect> {
+    quit_now(model)
 }
 
 /// Quits, or prompts first if a run is active.

@@ -18,6 +18,17 @@ pub(crate) fn edit(line: &mut String, key: Key) -> bool {
     true
 }
 
+/// Like [`edit`], for the filter of a dialog. Enter and Tab end the typing, and Esc also clears the filter.
+pub(crate) fn edit_filter(filter: &mut String, is_typing: &mut bool, key: Key) -> bool {
+    if key.code == Code::Esc {
+        filter.clear();
+    }
+    if matches!(key.code, Code::Esc | Code::Enter | Code::Tab) {
+        *is_typing = false;
+    }
+    edit(filter, key)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

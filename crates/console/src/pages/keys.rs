@@ -3,14 +3,13 @@
 use super::fetch::Content;
 use super::state::{Page, Subject};
 use super::{Search, close, history, open, open_object};
-use crate::dialogs::{Dialog, confirm, container_log};
+use crate::dialogs::{Dialog, confirm};
 use crate::input::keymap::{Code, Command, Key};
 use crate::input::{scroll, typing};
 use crate::model::Model;
 use crate::pages;
 use crate::update::msg::Effect;
 use crate::update::{flash, pods};
-use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{Kind, Level, LockChoice};
 
 /// The number of rows kept visible above the current search match.
@@ -63,23 +62,8 @@ pub(crate) fn handle_paste(model: &mut Model, text: &str) {
     }
 }
 
-/// Handles the keys that take precedence over a dialog's own: searching a page, and looking at objects in the remedy menu.
-/// Returns `None` for any other key.
-pub(crate) fn intercept_key(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
-    if let Some(Dialog::Remedies(menu)) = model.dialog() {
-        let pod = crate::status::cause::unhealthy_pod(model, &menu.budget).map(|pod| pod.key.clone());
-        let object = ObjectRef::Budget(menu.budget.clone());
-        match (key.code, pod) {
-            _ if key.ctrl => {}
-            (Code::Char('l'), Some(pod)) => return Some(container_log::open_log(model, pod)),
-            (Code::Char('v'), Some(pod)) => return Some(pods::open_cause(model, pod)),
-            (Code::Char('d'), Some(pod)) => return Some(pods::open_page(model, pod)),
-            (Code::Char('l' | 'v'), None) => flash(model, Level::Info, "all pods of this PDB are Ready"),
-            _ => {}
-        }
-        return object_command(key).map(|command| open_object(model, command, Some(object)));
-    }
-    let Some(Dialog::Page(_)) = model.dialog() else { return None };
+/// Starts, edits or steps through a search. Returns whether the key was consumed.
+fn handle_search_key(model: &mut Model, key: Key) -> bool {
     let search = &mut model.page.search;
     let is_active = search.is_typing || !search.text.is_empty();
     match key.code {
@@ -93,9 +77,9 @@ pub(crate) fn intercept_key(model: &mut Model, key: Key) -> Option<Vec<Effect>> 
         Code::Char('/') => *search = Search { is_typing: true, ..Search::default() },
         Code::Char('n') if is_active => go_to_match(model, 1),
         Code::Char('N') if is_active => go_to_match(model, -1),
-        _ => return None,
+        _ => return false,
     }
-    Some(Vec::new())
+    true
 }
 
 /// Returns the command for `d` or `y`.
@@ -111,7 +95,18 @@ pub(crate) fn object_command(key: Key) -> Option<Command> {
 /// Handles a key in the topmost page.
 pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     let Some(Dialog::Page(Page { subject, .. })) = model.dialog() else { return Vec::new() };
-    let (subject, height) = (subject.clone(), pages::body_height(model.size.1));
+    let subject = subject.clone();
+    if handle_search_key(model, key) {
+        return Vec::new();
+    }
+    if subject == Subject::Lock && is_lock_page_key(key) {
+        return handle_lock_page_key(model, key);
+    }
+    if subject == Subject::Unfinished && is_unfinished_page_key(key) {
+        handle_unfinished_page_key(model, key);
+        return Vec::new();
+    }
+    let height = super::body_height(model.size.1);
     let page_size = isize::try_from(height).unwrap_or(1);
     let delta =
         if key.code == Code::Char(' ') { Some(page_size) } else { scroll::scroll_delta(key, page_size) };
@@ -199,18 +194,26 @@ fn copy(model: &mut Model, subject: &Subject) -> Vec<Effect> {
 }
 
 /// Returns `true` for the keys of the unfinished runs page: Tab (next), `N` (resume) and `X` (undo).
-pub(crate) fn is_unfinished_page_key(key: Key) -> bool {
+fn is_unfinished_page_key(key: Key) -> bool {
     !key.ctrl && !key.repeat && matches!(key.code, Code::Tab | Code::Char('N' | 'X'))
 }
 
+fn handle_unfinished_page_key(model: &mut Model, key: Key) {
+    if key.code == Code::Tab {
+        model.unfinished_at = (model.unfinished_at + 1) % model.known.unfinished.len().max(1);
+    } else {
+        confirm::open_takeover(model, key.code == Code::Char('X'));
+    }
+}
+
 /// Returns `true` for the keys of the lock page: `N` (resume), `X` (abort), `A` (adopt) and `C` (clear).
-pub(crate) fn is_lock_page_key(key: Key) -> bool {
+fn is_lock_page_key(key: Key) -> bool {
     !key.ctrl && matches!(key.code, Code::Char('N' | 'X' | 'A' | 'C'))
 }
 
 /// Toggles adopting an abandoned lock for the next run, or prompts to clear it. A lock that is still being renewed is
 /// left alone.
-pub(crate) fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
+fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
     if let Code::Char(letter @ ('N' | 'X')) = key.code {
         let run = crate::status::handover::run_behind_lock(model).map(|run| &run.run);
         if let Some(index) = model.known.unfinished.iter().position(|entry| Some(&entry.run) == run) {

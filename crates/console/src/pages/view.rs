@@ -21,7 +21,7 @@ use ratatui::text::{Line, Span};
 use std::ops::Range;
 
 /// Draws a page from the current state of the model.
-pub fn draw_page(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dialog: &Page) {
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dialog: &Page) {
     let subject = &dialog.subject;
     let rows = pages::rows(model, subject, pages::text_width(subject, area.width));
     let width = pages::frame_width(subject, area.width);

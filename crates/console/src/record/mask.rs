@@ -36,10 +36,10 @@ fn focused_field(model: &Model) -> Option<InputField<'_>> {
             Some(InputField::ConfirmName(confirm, confirm.confirmation_name()?))
         }
         Some(Dialog::Palette(palette)) => Some(InputField::CommandLine(&palette.text)),
-        Some(Dialog::Entry(entry)) => Some(InputField::FreeText(entry.purpose == InputPurpose::Settle)),
+        Some(Dialog::TextInput(entry)) => Some(InputField::FreeText(entry.purpose == InputPurpose::Settle)),
         Some(Dialog::Help(_)) if model.searching.is_some() => Some(InputField::FreeText(false)),
         Some(Dialog::Page(_)) if model.page.search.is_typing => Some(InputField::FreeText(false)),
-        Some(dialog @ (Dialog::Pods(_) | Dialog::Tail(_))) if dialog.accepts_text() => {
+        Some(dialog @ (Dialog::PodList(_) | Dialog::ContainerLog(_))) if dialog.accepts_text() => {
             Some(InputField::FreeText(false))
         }
         Some(_) => None,
@@ -144,7 +144,7 @@ fn mask_paste(model: &Model, text: &str) -> String {
 pub(super) fn submitted_free_text(model: &Model, msg: &Msg) -> Option<String> {
     let Msg::Key(Key { code: Code::Enter, .. }, _) = msg else { return None };
     match model.dialog() {
-        Some(Dialog::Entry(entry)) if entry.purpose != InputPurpose::Settle => {
+        Some(Dialog::TextInput(entry)) if entry.purpose != InputPurpose::Settle => {
             Some(entry.prompt.typed.trim().to_owned())
         }
         _ => None,
@@ -172,11 +172,11 @@ pub(super) fn mask_model(model: &mut Model) {
                     confirm.prompt.typed = mask_text(&confirm.prompt.typed);
                 }
             }
-            Dialog::Entry(entry) if entry.purpose != InputPurpose::Settle => {
+            Dialog::TextInput(entry) if entry.purpose != InputPurpose::Settle => {
                 entry.prompt.typed = mask_text(&entry.prompt.typed);
             }
-            Dialog::Pods(browse) => browse.list.query.filter = mask_text(&browse.list.query.filter),
-            Dialog::Tail(tail) => tail.filter = mask_text(&tail.filter),
+            Dialog::PodList(browse) => browse.list.query.filter = mask_text(&browse.list.query.filter),
+            Dialog::ContainerLog(tail) => tail.filter = mask_text(&tail.filter),
             Dialog::Palette(palette) if !is_known_command(model, &palette.text) => {
                 palette.text = mask_text(&palette.text);
             }

@@ -76,7 +76,7 @@ pub(super) fn route(model: &mut Model, effect: Effect) -> Option<Effect> {
             Some((named, typed)) if named == op => Confirmation::Typed(typed),
             _ => {
                 let dialog = context_dialog(model, op, &context, position, command.clone());
-                model.dialogs.push(Dialog::Entry(Box::new(dialog)));
+                model.dialogs.push(Dialog::TextInput(Box::new(dialog)));
                 return None;
             }
         },
@@ -107,22 +107,7 @@ fn context_dialog(
     }
 }
 
-/// Sends the command behind the topmost dialog if the name of the context has been typed into it.
-pub(crate) fn submit_context(model: &mut Model) -> Vec<Effect> {
-    let (context, now) = (model.setup.policy.context.clone(), model.now);
-    let Some(Dialog::Entry(entry)) = model.dialogs.last_mut() else { return Vec::new() };
-    let InputPurpose::Context { position, command } = entry.purpose.clone() else { return Vec::new() };
-    if entry.prompt.typed != context || !entry.prompt.is_armed(now) {
-        entry.notice = Some(format!("Type exactly {context}, or Esc to cancel"));
-        return Vec::new();
-    }
-    let (op, typed) = (entry.op, entry.prompt.typed.clone());
-    model.dialogs.pop();
-    model.named_context = Some((op, typed.clone()));
-    send(model, op, position, command, Confirmation::Typed(typed)).into_iter().collect()
-}
-
-fn send(
+pub(crate) fn send(
     model: &mut Model,
     op: OpId,
     position: RunPosition,

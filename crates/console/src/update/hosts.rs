@@ -155,6 +155,6 @@ pub fn prompt_dialog(model: &Model, question: &SshPrompt) -> Dialog {
             is_opening: false,
             notice: None,
         }),
-        SshPrompt::HostKey(host) => Dialog::Trust(Box::new(host_key_dialog(model, host))),
+        SshPrompt::HostKey(host) => Dialog::HostKey(Box::new(host_key_dialog(model, host))),
     }
 }

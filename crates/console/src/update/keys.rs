@@ -14,14 +14,14 @@ use crate::panes::layout::is_large_enough;
 use crate::panes::{self, navigation};
 use crate::status::alarm;
 use pitstop_domain::cluster::detail::ObjectRef;
-use pitstop_domain::{ConfirmLevel, Kind, Level, NodeName, NodeScope, OpId, RunView, Source};
+use pitstop_domain::{Kind, Level, NodeName, NodeScope, OpId, RunView, Source};
 use std::time::Duration;
 
 /// Characters that follow each other within this time count as one word.
 const TYPING_BURST_GAP: Duration = Duration::from_millis(300);
 
 /// Handles a key press.
-pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
+pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     model.flash = None;
     if !is_large_enough(model.size) {
         return handle_key_when_too_small(model, key);
@@ -37,7 +37,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         return vec![Effect::Record];
     }
     if !model.dialogs.is_empty() {
-        return pages::keys::intercept_key(model, key).unwrap_or_else(|| dialogs::handle_key(model, key));
+        return dialogs::handle_key(model, key);
     }
     if swallow_after_cancel(model, key) {
         return Vec::new();
@@ -107,23 +107,12 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
         return Vec::new();
     }
     let line = pitstop_domain::base::text::sanitize(text);
-    match model.dialogs.last_mut() {
-        Some(Dialog::Palette(palette)) => palette.text.push_str(line.trim()),
-        Some(Dialog::Confirm(confirm)) if confirm.confirmation_name().is_some() => {
-            confirm.prompt.typed.push_str(line.trim());
-            confirm.notice = None;
-        }
-        Some(Dialog::Trust(trust)) if trust.level != ConfirmLevel::Key => {
-            trust.prompt.typed.push_str(line.trim());
-        }
-        Some(Dialog::Entry(entry)) => entry.prompt.typed.push_str(line.trim()),
-        Some(Dialog::Page(_)) => pages::keys::handle_paste(model, line.trim()),
-        Some(_) => pod_list::keys::handle_paste(model, line.trim()),
-        None => {
-            if let Some(filter) = model.editing.and_then(|pane| navigation::filter_mut(model, pane)) {
-                filter.push_str(line.trim());
-            }
-        }
+    if !model.dialogs.is_empty() {
+        dialogs::handle_paste(model, line.trim());
+    } else if let Some(pane) = model.editing
+        && let Some(filter) = navigation::filter_mut(model, pane)
+    {
+        filter.push_str(line.trim());
     }
     Vec::new()
 }

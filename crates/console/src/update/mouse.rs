@@ -5,7 +5,7 @@
 
 use super::keys;
 use super::msg::Effect;
-use crate::dialogs::{Dialog, pod_list, remedies};
+use crate::dialogs::{Dialog, confirm, pod_list, remedies};
 use crate::input::keymap::{Code, Command, Key};
 use crate::input::mouse::{Gesture, MouseTarget};
 use crate::model::Model;
@@ -49,12 +49,7 @@ fn handle_click(model: &mut Model, target: MouseTarget) -> Vec<Effect> {
             }
         }
         MouseTarget::Key(key) => return keys::handle_key(model, key),
-        MouseTarget::Choice(index) => {
-            if let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() {
-                confirm.at = Some(index);
-                return keys::handle_key(model, Key::char(' '));
-            }
-        }
+        MouseTarget::Choice(index) => return confirm::keys::handle_click(model, index),
         MouseTarget::Item(index) if matches!(model.dialog(), Some(Dialog::Page(_))) => {
             crate::pages::keys::handle_click(model, index, is_double);
         }
@@ -69,7 +64,7 @@ fn handle_click(model: &mut Model, target: MouseTarget) -> Vec<Effect> {
 fn handle_wheel(model: &mut Model, target: MouseTarget, delta: isize) -> Vec<Effect> {
     if !model.dialogs.is_empty() {
         let code = if delta < 0 { Code::Up } else { Code::Down };
-        let has_choices = matches!(model.dialog(), Some(Dialog::Confirm(_) | Dialog::Entry(_)));
+        let has_choices = model.dialog().is_some_and(Dialog::has_options);
         let page = if delta < 0 { Code::PageUp } else { Code::PageDown };
         // In these dialogs the arrow keys select options, so scroll by page.
         return keys::handle_key(model, Key::new(if has_choices { page } else { code }));

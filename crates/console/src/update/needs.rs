@@ -2,8 +2,8 @@
 
 use super::msg::Effect;
 use super::{feeds, flash};
+use crate::dialogs::confirm;
 use crate::dialogs::confirm::content::{build, build_request};
-use crate::dialogs::{Dialog, message};
 use crate::model::{Model, Pane};
 use crate::panes;
 use crate::status::needs;
@@ -38,10 +38,7 @@ pub(super) fn open_roll_confirm(model: &mut Model) {
 }
 
 fn open_confirm(model: &mut Model, request: Request) {
-    match build(model, request) {
-        Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
-        Err(failure) => message::show_denial(model, &failure),
-    }
+    confirm::show(model, build(model, request));
 }
 
 /// Stores a result that was read over SSH, and logs it unless the host needs nothing.

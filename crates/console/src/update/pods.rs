@@ -3,8 +3,7 @@
 use super::flash;
 use super::msg::Effect;
 use crate::dialogs::container_log::{LogUpdate, open_log, start_stream};
-use crate::dialogs::pod_list::modify_list;
-use crate::dialogs::{Dialog, remedies};
+use crate::dialogs::{Dialog, pod_list, remedies};
 use crate::input::keymap::{Code, Key};
 use crate::model::{Inspected, Model};
 use crate::pages;
@@ -17,9 +16,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Refreshes the open pod list, or refetches the open pod if its details are stale.
 pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
-    if matches!(model.dialog(), Some(Dialog::Pods(_))) {
-        modify_list(model, |_| {});
-    }
+    pod_list::refresh(model);
     let Some(Dialog::Page(Page { subject: Subject::Pod(pod), .. })) = model.dialog() else {
         return Vec::new();
     };
@@ -48,7 +45,7 @@ pub(super) fn handle_details(
         return Vec::new();
     };
     cached.found = Some(result.clone());
-    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    let Some(Dialog::ContainerLog(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
     if viewer.pod != *pod || viewer.container.is_some() {
         return Vec::new();
     }

@@ -1,119 +1,169 @@
 //! The keys of the dialog that confirms a run.
 
 use super::content::with_option_toggled;
-use super::{Choice, ConfirmDialog, Toggle, bulk, rehearsal, submit};
-use crate::dialogs::prompt::accept_confirm_key;
-use crate::dialogs::{Dialog, message};
+use super::{ConfirmDialog, Toggle, bulk, rehearsal, submit};
+use crate::dialogs::prompt::{accept_confirm_key, scroll_text};
+use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
 use crate::input::typing;
 use crate::model::Model;
 use crate::update::msg::Effect;
-use pitstop_domain::ConfirmLevel;
+use pitstop_domain::{ConfirmLevel, Stamp};
 
-pub(crate) fn handle_confirm_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
-    if key.repeat && key.code != Code::Backspace {
-        return Vec::new();
+pub(crate) enum Action {
+    Submit,
+    Toggle(Vec<Toggle>),
+    /// Runs `pitstop rehearse` with these arguments.
+    Simulate(Vec<String>),
+    /// A letter has cancelled the dialog. It may be the start of a word, whose other letters must not act as commands.
+    CancelByLetter,
+}
+
+impl ConfirmDialog {
+    pub(crate) fn on_key(&mut self, key: Key, now: Stamp) -> Reply<Action> {
+        let by_line = self.awaits_single_key() && self.choices.is_empty();
+        if scroll_text(&mut self.scroll, key, by_line) {
+            return Reply::Stay;
+        }
+        if key.repeat && key.code != Code::Backspace {
+            return Reply::Stay;
+        }
+        match key.code {
+            Code::Esc => return Reply::Close,
+            Code::Enter => return self.on_enter(key, now),
+            Code::Char(' ') => return Reply::Act(Action::Toggle(self.options_to_toggle())),
+            Code::Char(letter) if !key.ctrl && self.is_shortcut(letter) => {
+                return self.on_shortcut(letter, key, now);
+            }
+            Code::Tab | Code::Down => self.select_next_option(),
+            Code::BackTab | Code::Up => self.at = previous_choice(self.at, self.choices.len()),
+            _ => self.edit(key),
+        }
+        Reply::Stay
     }
-    match key.code {
-        Code::Esc => {
-            model.dialogs.pop();
+
+    pub(crate) fn on_paste(&mut self, text: &str) {
+        self.prompt.typed.push_str(text);
+        self.notice = None;
+    }
+
+    fn awaits_single_key(&self) -> bool {
+        self.level == ConfirmLevel::Key && self.prompt.typed.is_empty()
+    }
+
+    /// The name is always accepted, so its first letter is no shortcut. If that letter is `y`, Enter must follow it.
+    fn is_shortcut(&self, letter: char) -> bool {
+        self.prompt.typed.is_empty() && self.confirmation_name().is_none_or(|name| !name.starts_with(letter))
+    }
+
+    fn on_shortcut(&mut self, letter: char, key: Key, now: Stamp) -> Reply<Action> {
+        if letter == 'r'
+            && self.earlier.is_none()
+            && let Some(args) = rehearsal::rehearse_args(&self.request)
+        {
+            return Reply::Act(Action::Simulate(args));
         }
-        Code::Tab | Code::Down => {
-            // The first arrow press jumps to the first required option.
-            let needed = confirm.choices.iter().position(|choice| choice.is_needed);
-            let needed = needed.filter(|_| confirm.at.is_none());
-            confirm.at = needed.or_else(|| next_choice(confirm.at, confirm.choices.len()));
+        if !self.awaits_single_key() {
+            self.edit(key);
+            return Reply::Stay;
         }
-        Code::BackTab | Code::Up => confirm.at = previous_choice(confirm.at, confirm.choices.len()),
-        Code::Char(' ') => {
-            // If no option is selected, Space toggles all required options, or the only one.
-            let is_only = confirm.choices.len() == 1;
-            let is_target = |(index, choice): &(usize, &Choice)| {
-                confirm.at.map_or(choice.is_needed || is_only, |selected| selected == *index)
+        match letter {
+            'y' => self.submit_if_armed(key, now),
+            'n' | 'q' => Reply::Act(Action::CancelByLetter),
+            _ => {
+                self.notice = Some("Press y to confirm, Esc to cancel".to_owned());
+                Reply::Stay
+            }
+        }
+    }
+
+    /// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and otherwise shows a hint.
+    fn on_enter(&mut self, key: Key, now: Stamp) -> Reply<Action> {
+        let name = self.confirmation_name().unwrap_or_default();
+        let typed = self.prompt.typed.as_str();
+        let is_key_enough = self.level == ConfirmLevel::Key;
+        if (is_key_enough && typed == "y") || (!name.is_empty() && typed == name) {
+            return self.submit_if_armed(key, now);
+        }
+        let is_no = is_key_enough && matches!(typed, "" | "n" | "no");
+        if is_no && self.at.is_none() {
+            return Reply::Close;
+        }
+        self.notice = Some(if is_no {
+            "Press y to confirm, Space to toggle the option".to_owned()
+        } else if typed.is_empty() {
+            format!("Type {name}, or Esc to cancel")
+        } else {
+            format!("Type exactly {name}, or Esc to cancel")
+        });
+        Reply::Stay
+    }
+
+    fn submit_if_armed(&mut self, key: Key, now: Stamp) -> Reply<Action> {
+        if accept_confirm_key(&mut self.prompt, &mut self.notice, key, now) {
+            Reply::Act(Action::Submit)
+        } else {
+            Reply::Stay
+        }
+    }
+
+    fn edit(&mut self, key: Key) {
+        if typing::edit(&mut self.prompt.typed, key) {
+            self.notice = None;
+        }
+    }
+
+    /// The first press jumps to the first required option.
+    fn select_next_option(&mut self) {
+        let required = self.choices.iter().position(|choice| choice.is_needed);
+        self.at = if self.at.is_none() && required.is_some() {
+            required
+        } else {
+            next_choice(self.at, self.choices.len())
+        };
+    }
+
+    /// Returns the selected option. Without a selection, returns all required options, or the only one.
+    fn options_to_toggle(&self) -> Vec<Toggle> {
+        let mut toggles = Vec::new();
+        for (index, choice) in self.choices.iter().enumerate() {
+            let is_target = match self.at {
+                Some(selected) => selected == index,
+                None => choice.is_needed || self.choices.len() == 1,
             };
-            let targets = confirm.choices.iter().enumerate().filter(is_target);
-            let toggles: Vec<Toggle> = targets.map(|(_, choice)| choice.toggle).collect();
+            if is_target {
+                toggles.push(choice.toggle);
+            }
+        }
+        toggles
+    }
+}
+
+pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
+    match action {
+        Action::Submit => return submit::submit(model),
+        Action::Simulate(args) => {
+            model.simulation = Some((args.clone(), None));
+            return vec![Effect::Rehearse(args)];
+        }
+        Action::Toggle(toggles) => {
             for toggle in toggles {
                 toggle_option(model, toggle);
             }
         }
-        Code::Enter => return handle_confirm_enter(model),
-        _ => return handle_confirm_char(model, key),
-    }
-    Vec::new()
-}
-
-/// Handles a character in a confirmation dialog. `y` confirms if a key is enough. Other characters spell the name,
-/// which is always accepted.
-fn handle_confirm_char(model: &mut Model, key: Key) -> Vec<Effect> {
-    let now = model.now;
-    let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
-    let is_first = confirm.level == ConfirmLevel::Key && confirm.prompt.typed.is_empty() && !key.ctrl;
-    let begins_name = |ch: char| confirm.confirmation_name().is_some_and(|name| name.starts_with(ch));
-    let is_blank = confirm.prompt.typed.is_empty() && !key.ctrl && confirm.earlier.is_none();
-    if key.code == Code::Char('r')
-        && is_blank
-        && !begins_name('r')
-        && let Some(args) = rehearsal::rehearse_args(&confirm.request)
-    {
-        model.simulation = Some((args.clone(), None));
-        return vec![Effect::Rehearse(args)];
-    }
-    match key.code {
-        // If the name itself starts with `y`, the key must be followed by Enter.
-        Code::Char('y') if is_first && !begins_name('y') => {
-            let ConfirmDialog { prompt, notice, .. } = &mut **confirm;
-            if accept_confirm_key(prompt, notice, key, now) {
-                return submit::submit(model);
-            }
-        }
-        Code::Char(ch) if is_first && !begins_name(ch) => {
-            if matches!(ch, 'n' | 'q') {
-                model.dialogs.pop();
-                model.cancelled_at = Some(now);
-            } else {
-                confirm.notice = Some("Press y to confirm, Esc to cancel".to_owned());
-            }
-        }
-        _ => {
-            if typing::edit(&mut confirm.prompt.typed, key) {
-                confirm.notice = None;
-            }
-        }
-    }
-    Vec::new()
-}
-
-/// Handles Enter in a confirmation dialog.
-///
-/// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and otherwise shows a
-/// hint.
-fn handle_confirm_enter(model: &mut Model) -> Vec<Effect> {
-    let now = model.now;
-    let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
-    let name = confirm.confirmation_name().unwrap_or_default().to_owned();
-    let ConfirmDialog { level, prompt, notice, at, .. } = &mut **confirm;
-    let is_yes = *level == ConfirmLevel::Key && prompt.typed == "y";
-    if is_yes || !name.is_empty() && prompt.typed == name {
-        return if accept_confirm_key(prompt, notice, Key::new(Code::Enter), now) {
-            submit::submit(model)
-        } else {
-            Vec::new()
-        };
-    }
-    let is_no = *level == ConfirmLevel::Key && matches!(prompt.typed.as_str(), "" | "n" | "no");
-    match (is_no, at, prompt.typed.is_empty()) {
-        (true, None, _) => {
+        Action::CancelByLetter => {
             model.dialogs.pop();
+            model.cancelled_at = Some(model.now);
         }
-        (true, Some(_), _) => {
-            *notice = Some("Press y to confirm, Space to toggle the option".to_owned());
-        }
-        (false, _, true) => *notice = Some(format!("Type {name}, or Esc to cancel")),
-        (false, _, false) => *notice = Some(format!("Type exactly {name}, or Esc to cancel")),
     }
     Vec::new()
+}
+
+/// Toggles the clicked option.
+pub(crate) fn handle_click(model: &mut Model, index: usize) -> Vec<Effect> {
+    let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
+    confirm.at = Some(index);
+    crate::update::keys::handle_key(model, Key::char(' '))
 }
 
 fn next_choice(selected: Option<usize>, len: usize) -> Option<usize> {
@@ -140,8 +190,5 @@ fn toggle_option(model: &mut Model, toggle: Toggle) {
     } else {
         with_option_toggled(model, &confirm, toggle)
     };
-    match rebuilt {
-        Ok(rebuilt) => model.dialogs.push(Dialog::Confirm(Box::new(rebuilt))),
-        Err(report) => message::show_denial(model, &report),
-    }
+    super::show(model, rebuilt);
 }

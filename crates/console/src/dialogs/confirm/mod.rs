@@ -24,7 +24,8 @@ use crate::widgets::fact::Fact;
 use content::{build, build_request};
 use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{
-    ConfirmLevel, Confirmation, Level, NodeName, NodeScope, Request, RollAction, RunId, Upgrade, Version,
+    ConfirmLevel, Confirmation, Failure, Level, NodeName, NodeScope, Request, RollAction, RunId, Upgrade,
+    Version,
 };
 use serde::{Deserialize, Serialize};
 
@@ -171,8 +172,7 @@ pub(crate) fn open(model: &mut Model, kind: Kind, on: Option<NodeName>) {
             let verb = if nodes.len() == 1 { "is" } else { "are" };
             flash(model, Level::Info, format!("{} {verb} already schedulable", nodes.join(", ")));
         }
-        Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
-        Err(failure) => show_denial(model, &failure),
+        built => show(model, built),
     }
 }
 
@@ -183,10 +183,7 @@ pub(super) fn open_upgrade(model: &mut Model, to: Version) {
     if let Some(roll) = &mut request.roll {
         roll.action = RollAction::Upgrade(Upgrade { to, reboots: false });
     }
-    match build(model, request) {
-        Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
-        Err(failure) => show_denial(model, &failure),
-    }
+    show(model, build(model, request));
 }
 
 /// Chooses the kind of run for the selected nodes. Draining or rebooting several nodes becomes a roll.
@@ -210,7 +207,12 @@ fn resolve_action(
 /// Opens the dialog to resume the selected unfinished run, or to undo it if `aborts` is set.
 pub(crate) fn open_takeover(model: &mut Model, aborts: bool) {
     let Some(unfinished) = model.known.unfinished.get(model.unfinished_at).cloned() else { return };
-    match resume::build(model, &unfinished, aborts) {
+    show(model, resume::build(model, &unfinished, aborts));
+}
+
+/// Opens the dialog that was built, or shows why the request is denied.
+pub(crate) fn show(model: &mut Model, built: Result<ConfirmDialog, Failure>) {
+    match built {
         Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
         Err(failure) => show_denial(model, &failure),
     }

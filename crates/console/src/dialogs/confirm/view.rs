@@ -54,13 +54,7 @@ fn is_irreversible(model: &Model, confirm: &ConfirmDialog) -> bool {
 }
 
 /// Draws the dialog that confirms the start of a run.
-pub fn draw_confirm(
-    style: &FrameStyle,
-    model: &Model,
-    buf: &mut Buffer,
-    area: Rect,
-    confirm: &ConfirmDialog,
-) {
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, confirm: &ConfirmDialog) {
     let max_width = content_width(area, WIDTH);
     let armed = confirm.prompt.is_armed(model.now);
     let is_compact = area.height < COMPACT_HEIGHT;

@@ -1,79 +1,89 @@
 //! The keys of the container log viewer.
 
-use super::start_stream;
-use crate::dialogs::Dialog;
+use super::{LogTail, LogViewer, start_stream};
+use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
 use crate::input::scroll::scroll_delta;
 use crate::input::typing;
 use crate::model::Model;
 use crate::pages::state::{Page, Subject};
-use crate::panes::layout::page_height;
 use crate::update::flash;
 use crate::update::msg::Effect;
 use crate::update::pods::open_page;
-use pitstop_domain::Level;
+use pitstop_domain::{Level, PodKey};
 
-/// Handles a key in the log viewer.
-pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let page = page_height(model);
-    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
-    if viewer.is_typing {
-        match key.code {
-            _ if typing::edit(&mut viewer.filter, key) => viewer.last = None,
-            Code::Esc => {
-                viewer.filter.clear();
-                viewer.is_typing = false;
+pub(crate) enum Action {
+    /// Closes the viewer and its stream.
+    Close,
+    Reload,
+    NextContainer,
+    Describe(PodKey),
+    Copy(String),
+}
+
+impl LogViewer {
+    pub(crate) fn on_key(&mut self, key: Key, page_height: isize, tail: &LogTail) -> Reply<Action> {
+        if self.is_typing {
+            if typing::edit_filter(&mut self.filter, &mut self.is_typing, key) {
+                self.last = None;
             }
-            Code::Enter | Code::Tab => viewer.is_typing = false,
+            return Reply::Stay;
+        }
+        if let Some(delta) = scroll_delta(key, page_height) {
+            self.scroll(tail, delta);
+            return Reply::Stay;
+        }
+        match key.code {
+            Code::Esc if !self.filter.is_empty() => self.filter.clear(),
+            Code::Esc | Code::Char('q') => return Reply::Act(Action::Close),
+            Code::Char('/') => self.is_typing = true,
+            Code::Char('f') => self.last = None,
+            Code::Char('p') if !key.repeat => {
+                self.previous ^= true;
+                return Reply::Act(Action::Reload);
+            }
+            Code::Char('r') if !key.repeat => return Reply::Act(Action::Reload),
+            Code::Char('d') if !key.repeat => return Reply::Act(Action::Describe(self.pod.clone())),
+            Code::Char('c') if !key.repeat => return Reply::Act(Action::NextContainer),
+            Code::Char('y') => {
+                let lines: Vec<&str> = tail.visible(&self.filter).into_iter().map(|(_, line)| line).collect();
+                return Reply::Act(Action::Copy(lines.join("\n")));
+            }
             _ => {}
         }
-        return Vec::new();
+        Reply::Stay
     }
-    if let Some(delta) = scroll_delta(key, page) {
-        viewer.scroll(&model.tail, delta);
-        return Vec::new();
-    }
-    match key.code {
-        Code::Esc if !viewer.filter.is_empty() => viewer.filter.clear(),
-        Code::Esc | Code::Char('q') => {
-            model.dialogs.pop();
-            model.tail.restart();
-            return vec![Effect::CloseLog];
-        }
-        Code::Char('/') => viewer.is_typing = true,
-        Code::Char('f') => viewer.last = None,
-        Code::Char('p') if !key.repeat => {
-            viewer.previous ^= true;
-            return start_stream(model);
-        }
-        Code::Char('r') if !key.repeat => return start_stream(model),
-        Code::Char('d') if !key.repeat => {
-            let pod = viewer.pod.clone();
-            model.dialogs.pop();
-            model.tail.restart();
-            let mut effects = vec![Effect::CloseLog];
+}
+
+pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
+    match action {
+        Action::Close => close(model),
+        Action::Reload => start_stream(model),
+        Action::NextContainer => next_container(model),
+        Action::Describe(pod) => {
+            let mut effects = close(model);
             // The log may have been opened from that page.
-            if !matches!(model.dialog(), Some(Dialog::Page(Page { subject: Subject::Pod(open), .. })) if *open == pod)
-            {
+            let is_open = matches!(model.dialog(), Some(Dialog::Page(Page { subject: Subject::Pod(open), .. })) if *open == pod);
+            if !is_open {
                 effects.extend(open_page(model, pod));
             }
-            return effects;
+            effects
         }
-        Code::Char('c') if !key.repeat => return next_container(model),
-        Code::Char('y') => {
-            let lines: Vec<&str> =
-                model.tail.visible(&viewer.filter).into_iter().map(|(_, line)| line).collect();
-            let text = lines.join("\n");
+        Action::Copy(text) => {
             flash(model, Level::Info, "log copied");
-            return vec![Effect::Copy(text)];
+            vec![Effect::Copy(text)]
         }
-        _ => {}
     }
-    Vec::new()
+}
+
+fn close(model: &mut Model) -> Vec<Effect> {
+    model.dialogs.pop();
+    model.tail.restart();
+    vec![Effect::CloseLog]
 }
 
 fn next_container(model: &mut Model) -> Vec<Effect> {
-    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    let Some(Dialog::ContainerLog(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
     let cached = model.inspected.as_ref().filter(|cached| cached.pod == viewer.pod);
     let detail = cached.and_then(|cached| cached.found.as_ref()?.as_ref().ok());
     let current = viewer.container.clone().unwrap_or_default();

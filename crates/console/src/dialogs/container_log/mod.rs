@@ -124,13 +124,13 @@ pub(crate) fn open_log(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     let detail = cached.and_then(|cached| cached.found.as_ref()?.as_ref().ok());
     let container = detail.map(|detail| detail.main.clone());
     let is_known = container.is_some();
-    model.dialogs.push(Dialog::Tail(Box::new(LogViewer::new(pod.clone(), container))));
+    model.dialogs.push(Dialog::ContainerLog(Box::new(LogViewer::new(pod.clone(), container))));
     if is_known { start_stream(model) } else { vec![inspect(model, &pod)] }
 }
 
 pub(crate) fn start_stream(model: &mut Model) -> Vec<Effect> {
     let stream_id = model.tail.restart();
-    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    let Some(Dialog::ContainerLog(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
     viewer.last = None;
     let Some(container) = viewer.container.clone() else { return Vec::new() };
     vec![Effect::ReadLog {

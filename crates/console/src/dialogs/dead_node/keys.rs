@@ -1,8 +1,8 @@
 //! The keys of the menu for a node that is down.
 
-use super::NodeRemedy;
+use super::{ENTRIES, NodeMenu, NodeRemedy};
 use crate::dialogs::pod_list::{self, BrowseScope};
-use crate::dialogs::{Dialog, confirm, dead_node, message, remedies};
+use crate::dialogs::{Reply, confirm, dead_node, message, remedies};
 use crate::input::keymap::{Code, Key};
 use crate::model::Model;
 use crate::update::flash;
@@ -12,32 +12,44 @@ use pitstop_domain::base::ids::{BudgetKey, NodeName};
 use pitstop_domain::base::log::Level;
 use pitstop_domain::remedy::Remedy;
 
-/// Handles a key in the menu.
-pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let Some(Dialog::DeadNode(menu)) = model.dialog().cloned() else { return Vec::new() };
-    let entries = dead_node::entries(model, &menu.node);
-    let (at, is_chosen) = match key.code {
-        _ if key.ctrl => return Vec::new(),
-        Code::Esc | Code::Char('q') => {
-            model.dialogs.pop();
-            return Vec::new();
+/// The entry that the user has chosen.
+pub(crate) struct Action {
+    node: NodeName,
+    index: usize,
+}
+
+impl NodeMenu {
+    pub(crate) fn on_key(&mut self, key: Key) -> Reply<Action> {
+        if key.ctrl {
+            return Reply::Stay;
         }
-        Code::Down | Code::Char('j') => (menu.at + 1, false),
-        Code::Up | Code::Char('k') => (menu.at.saturating_sub(1), false),
-        Code::Enter => (menu.at, !key.repeat),
-        Code::Char(digit @ '1'..='9') => (digit as usize - '1' as usize, !key.repeat),
-        _ => return Vec::new(),
-    };
-    let Some(entry) = entries.get(at) else { return Vec::new() };
-    if let Some(Dialog::DeadNode(menu)) = model.dialogs.last_mut() {
-        menu.at = at;
+        let index = match key.code {
+            Code::Esc | Code::Char('q') => return Reply::Close,
+            Code::Down | Code::Char('j') => self.at + 1,
+            Code::Up | Code::Char('k') => self.at.saturating_sub(1),
+            Code::Enter => self.at,
+            Code::Char(digit @ '1'..='9') => digit as usize - '1' as usize,
+            _ => return Reply::Stay,
+        };
+        if index >= ENTRIES {
+            return Reply::Stay;
+        }
+        self.at = index;
+        let is_chosen = matches!(key.code, Code::Enter | Code::Char('1'..='9')) && !key.repeat;
+        if is_chosen { Reply::Act(Action { node: self.node.clone(), index }) } else { Reply::Stay }
     }
-    match (&entry.unavailable, entry.remedy) {
-        _ if !is_chosen => {}
-        (Some(reason), _) => flash(model, Level::Warn, format!("{} is unavailable: {reason}", entry.name)),
-        (None, NodeRemedy::ListPods) => pod_list::open_list(model, BrowseScope::Node(menu.node)),
-        (None, NodeRemedy::Run(kind)) => confirm::open(model, kind, Some(menu.node)),
-        (None, NodeRemedy::OutOfService) => choose_out_of_service(model, &menu.node),
+}
+
+pub(crate) fn act(model: &mut Model, Action { node, index }: Action) -> Vec<Effect> {
+    let entry = &dead_node::entries(model, &node)[index];
+    if let Some(reason) = &entry.unavailable {
+        flash(model, Level::Warn, format!("{} is unavailable: {reason}", entry.name));
+        return Vec::new();
+    }
+    match entry.remedy {
+        NodeRemedy::ListPods => pod_list::open_list(model, BrowseScope::Node(node)),
+        NodeRemedy::Run(kind) => confirm::open(model, kind, Some(node)),
+        NodeRemedy::OutOfService => choose_out_of_service(model, &node),
     }
     Vec::new()
 }

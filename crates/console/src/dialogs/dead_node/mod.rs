@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 /// The number of a dead node's PDBs that are diagnosed to find one through which it can be marked out of service.
 const MAX_DIAGNOSES: usize = 3;
+const ENTRIES: usize = 5;
 
 /// The open menu. Its entries are computed at render time, so they stay current.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +112,7 @@ pub fn facts(model: &Model, node: &NodeName) -> Vec<Fact> {
 }
 
 /// Returns the entries, least destructive first. Each keeps its position, which is also its shortcut.
-pub fn entries(model: &Model, node: &NodeName) -> [MenuEntry; 5] {
+pub fn entries(model: &Model, node: &NodeName) -> [MenuEntry; ENTRIES] {
     let unless = |is_possible: bool, reason: &str| (!is_possible).then(|| reason.to_owned());
     let entry =
         |remedy, name, effect, risk, unavailable| MenuEntry { remedy, name, effect, risk, unavailable };

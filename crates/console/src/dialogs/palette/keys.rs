@@ -1,8 +1,8 @@
 //! Handles keys in the command line and executes the entered commands.
 
 use super::PaletteDialog;
-use super::parse::{PaletteAction, parse, suggestions};
-use crate::dialogs::{Dialog, confirm, pod_list, remedies};
+use super::parse::{PaletteAction, PaletteSuggestion, parse, suggestions};
+use crate::dialogs::{Dialog, Reply, confirm, pod_list, remedies};
 use crate::input::keymap::{Code, Key};
 use crate::input::typing;
 use crate::model::{Model, Pane, Theme};
@@ -17,52 +17,40 @@ pub const PAGE_SIZE: usize = 8;
 
 /// Edits, completes or submits the command line.
 pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let candidates = match model.dialogs.last() {
-        Some(Dialog::Palette(palette)) => suggestions(model, &palette.text),
-        _ => Vec::new(),
-    };
+    let Some(Dialog::Palette(palette)) = model.dialog() else { return Vec::new() };
+    let candidates = suggestions(model, &palette.text);
     let Some(Dialog::Palette(palette)) = model.dialogs.last_mut() else { return Vec::new() };
-    palette.notice = None;
-    match key.code {
-        Code::Esc => {
-            model.dialogs.pop();
-        }
-        Code::Enter if key.repeat => {}
-        Code::Enter => return submit(model),
-        Code::Tab | Code::Right => {
-            let selected = palette.at.unwrap_or(0);
-            if let Some(suggestion) = candidates.get(selected) {
-                palette.text.clone_from(&suggestion.text);
-                palette.at = None;
+    palette.on_key(key, &candidates).apply(model, |model, ()| submit(model))
+}
+
+impl PaletteDialog {
+    fn on_key(&mut self, key: Key, candidates: &[PaletteSuggestion]) -> Reply {
+        self.notice = None;
+        let last = candidates.len().saturating_sub(1);
+        match key.code {
+            Code::Esc => return Reply::Close,
+            Code::Backspace if self.text.is_empty() => return Reply::Close,
+            Code::Enter if key.repeat => {}
+            Code::Enter => return Reply::Act(()),
+            Code::Tab | Code::Right => {
+                if let Some(suggestion) = candidates.get(self.at.unwrap_or(0)) {
+                    self.text.clone_from(&suggestion.text);
+                    self.at = None;
+                }
+            }
+            Code::Down => self.at = Some(self.at.map_or(0, |index| index + 1).min(last)),
+            Code::PageDown => self.at = Some((self.at.unwrap_or(0) + PAGE_SIZE).min(last)),
+            // Moving past the first suggestion returns to the typed text.
+            Code::Up => self.at = self.at.unwrap_or(0).checked_sub(1),
+            Code::PageUp => self.at = self.at.unwrap_or(0).checked_sub(PAGE_SIZE),
+            _ => {
+                if typing::edit(&mut self.text, key) {
+                    self.at = None;
+                }
             }
         }
-        Code::Down => {
-            palette.at =
-                Some(palette.at.map_or(0, |index| index + 1).min(candidates.len().saturating_sub(1)));
-        }
-        Code::PageDown => {
-            palette.at = Some(
-                palette
-                    .at
-                    .map_or(PAGE_SIZE, |index| index + PAGE_SIZE)
-                    .min(candidates.len().saturating_sub(1)),
-            );
-        }
-        Code::Up => palette.at = palette.at.and_then(|index| index.checked_sub(1)),
-        Code::PageUp => palette.at = palette.at.and_then(|index| index.checked_sub(PAGE_SIZE)),
-        Code::Backspace => {
-            palette.at = None;
-            if palette.text.pop().is_none() {
-                model.dialogs.pop();
-            }
-        }
-        _ => {
-            if typing::edit(&mut palette.text, key) {
-                palette.at = None;
-            }
-        }
+        Reply::Stay
     }
-    Vec::new()
 }
 
 /// Runs the selected suggestion, or else the typed line. Commands that make changes still open their own confirmation

@@ -131,7 +131,7 @@ impl PodBrowser {
 /// Opens the list of the pods in `scope`.
 pub(crate) fn open_list(model: &mut Model, scope: BrowseScope) {
     let browse = PodBrowser::new(model, scope);
-    model.dialogs.push(Dialog::Pods(Box::new(browse)));
+    model.dialogs.push(Dialog::PodList(Box::new(browse)));
 }
 
 /// Opens the list of pods that the open run has evicted.
@@ -141,9 +141,11 @@ pub(crate) fn open_evicted(model: &mut Model) {
     }
 }
 
-pub(crate) fn modify_list(model: &mut Model, apply: impl FnOnce(&mut PodBrowser)) {
-    let Some(Dialog::Pods(mut browse)) = model.dialogs.pop() else { return };
-    apply(&mut browse);
-    browse.refresh(model);
-    model.dialogs.push(Dialog::Pods(browse));
+/// Lists, filters and sorts the pods again if the list is the topmost dialog.
+pub(crate) fn refresh(model: &mut Model) {
+    let Some(mut dialog) = model.dialogs.pop() else { return };
+    if let Dialog::PodList(list) = &mut dialog {
+        list.refresh(model);
+    }
+    model.dialogs.push(dialog);
 }

@@ -2,6 +2,7 @@
 
 pub mod view;
 
+use super::Reply;
 use crate::input::keymap::{Code, Key};
 use pitstop_domain::Stamp;
 use serde::{Deserialize, Serialize};
@@ -36,30 +37,20 @@ impl Prompt {
     }
 }
 
-/// The effect of a key on a yes/no prompt.
-pub(super) enum YesNo {
-    Yes,
-    No,
-    Undecided,
-}
-
 /// Interprets a key in a prompt that is confirmed with `y`.
 pub(super) fn handle_yes_no_key(
     prompt: &mut Prompt,
     notice: &mut Option<String>,
     key: Key,
     now: Stamp,
-) -> YesNo {
+) -> Reply {
+    if key.ctrl {
+        return Reply::Stay;
+    }
     match key.code {
-        Code::Esc | Code::Enter | Code::Char('n' | 'q') if !key.ctrl => YesNo::No,
-        Code::Char('y') if !key.ctrl => {
-            if accept_confirm_key(prompt, notice, key, now) {
-                YesNo::Yes
-            } else {
-                YesNo::Undecided
-            }
-        }
-        _ => YesNo::Undecided,
+        Code::Esc | Code::Enter | Code::Char('n' | 'q') => Reply::Close,
+        Code::Char('y') if accept_confirm_key(prompt, notice, key, now) => Reply::Act(()),
+        _ => Reply::Stay,
     }
 }
 
@@ -80,5 +71,20 @@ pub(super) fn accept_confirm_key(
         *notice = Some("Too fast. Review, then press again".to_owned());
         return false;
     }
+    true
+}
+
+/// Scrolls the text of a prompt, and returns whether the key was consumed.
+///
+/// Arrows, `j` and `k` scroll only `by_line`, because some dialogs need them for typing or choosing.
+pub(super) fn scroll_text(scroll: &mut usize, key: Key, by_line: bool) -> bool {
+    let delta = match key.code {
+        Code::Down | Code::Char('j') if by_line => 1,
+        Code::Up | Code::Char('k') if by_line => -1,
+        Code::PageDown => 4,
+        Code::PageUp => -4,
+        _ => return false,
+    };
+    *scroll = scroll.saturating_add_signed(delta);
     true
 }

@@ -1,63 +1,104 @@
 //! The keys of the menu of remedies.
 
-use super::{choose, open};
-use crate::dialogs::Dialog;
+use super::{RemedyMenu, choose, open};
 use crate::dialogs::confirm::bulk::confirm_all;
 use crate::dialogs::confirm::resolve::shortcut_key as remedy_key;
+use crate::dialogs::{Dialog, Reply, confirm, container_log};
 use crate::input::keymap::{Code, Key};
 use crate::model::Model;
+use crate::pages;
 use crate::status::blocks;
-use crate::update::flash;
+use crate::status::cause::unhealthy_pod;
 use crate::update::msg::Effect;
-use pitstop_domain::{BudgetKey, Level};
+use crate::update::{flash, pods};
+use pitstop_domain::cluster::detail::ObjectRef;
+use pitstop_domain::{Analysis, BudgetKey, Failure, Level};
 
-/// Handles a key on the remedy page.
-pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let next = next_blocking_budget(model, key.code == Code::BackTab);
-    let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() else { return Vec::new() };
-    let budget = page.budget.clone();
-    let count = match model.analyses.get(&budget) {
-        Some(Ok(analysis)) => analysis.offers.len(),
-        _ => 0,
-    };
-    match key.code {
-        Code::Esc | Code::Char('q') if !key.ctrl => {
-            model.dialogs.pop();
+pub(crate) enum Action {
+    ChooseSelected,
+    /// Applies the safest remedy to every blocking PDB.
+    ResolveAll,
+    OtherBudget {
+        is_backward: bool,
+    },
+    /// No remedy has this key.
+    Unassigned(char),
+    /// The key may open a page or a log.
+    Inspect(Key),
+}
+
+impl RemedyMenu {
+    pub(crate) fn on_key(&mut self, key: Key, analysis: Option<&Result<Analysis, Failure>>) -> Reply<Action> {
+        let offers = match analysis {
+            Some(Ok(analysis)) => analysis.offers.as_slice(),
+            _ => &[],
+        };
+        let last = offers.len().saturating_sub(1);
+        let is_deliberate = !key.repeat && !key.ctrl;
+        match key.code {
+            Code::Esc | Code::Char('q') if !key.ctrl => return Reply::Close,
+            Code::Down | Code::Char('j') => self.at = (self.at + 1).min(last),
+            Code::Up | Code::Char('k') => self.at = self.at.saturating_sub(1),
+            Code::Home | Code::Char('g') => self.at = 0,
+            Code::End | Code::Char('G') => self.at = last,
+            Code::PageDown => self.scroll = self.scroll.saturating_add(5),
+            Code::PageUp => self.scroll = self.scroll.saturating_sub(5),
+            Code::Tab | Code::BackTab => {
+                return Reply::Act(Action::OtherBudget { is_backward: key.code == Code::BackTab });
+            }
+            Code::Char('a') if is_deliberate => return Reply::Act(Action::ResolveAll),
+            Code::Enter if !key.repeat => return Reply::Act(Action::ChooseSelected),
+            Code::Char(shortcut @ ('0'..='9' | 'o')) if is_deliberate => {
+                let Some(index) = offers.iter().position(|offer| remedy_key(offer.remedy) == Some(shortcut))
+                else {
+                    return Reply::Act(Action::Unassigned(shortcut));
+                };
+                self.at = index;
+                return Reply::Act(Action::ChooseSelected);
+            }
+            _ => return Reply::Act(Action::Inspect(key)),
         }
-        Code::Down | Code::Char('j') => page.at = (page.at + 1).min(count.saturating_sub(1)),
-        Code::Up | Code::Char('k') => page.at = page.at.saturating_sub(1),
-        Code::Home | Code::Char('g') => page.at = 0,
-        Code::End | Code::Char('G') => page.at = count.saturating_sub(1),
-        Code::PageDown => page.scroll = page.scroll.saturating_add(5),
-        Code::PageUp => page.scroll = page.scroll.saturating_sub(5),
-        Code::Tab | Code::BackTab => {
-            if let Some(other) = next {
+        Reply::Stay
+    }
+}
+
+pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
+    let Some(Dialog::Remedies(menu)) = model.dialog().cloned() else { return Vec::new() };
+    match action {
+        Action::ChooseSelected => return choose_at(model, &menu.budget, menu.at),
+        Action::Inspect(key) => return inspect(model, menu.budget, key),
+        Action::OtherBudget { is_backward } => {
+            if let Some(other) = next_blocking_budget(model, is_backward) {
                 model.dialogs.pop();
                 return open(model, other);
             }
         }
-        Code::Char('a') if !key.repeat && !key.ctrl => match confirm_all(model, false) {
-            Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
+        Action::ResolveAll => match confirm_all(model, false) {
             Err(failure) => flash(model, Level::Info, failure.to_line()),
+            built => confirm::show(model, built),
         },
-        Code::Enter if !key.repeat => {
-            let index = page.at;
-            return choose_at(model, &budget, index);
+        Action::Unassigned(shortcut) => {
+            flash(model, Level::Info, format!("no remedy has the key {shortcut}"));
         }
-        Code::Char(digit @ ('0'..='9' | 'o')) if !key.repeat && !key.ctrl => {
-            let offers = model.analysis(&budget).map_or(&[][..], |analysis| &analysis.offers);
-            let Some(index) = offers.iter().position(|offer| remedy_key(offer.remedy) == Some(digit)) else {
-                flash(model, Level::Info, format!("no remedy has the key {digit}"));
-                return Vec::new();
-            };
-            if let Some(Dialog::Remedies(page)) = model.dialogs.last_mut() {
-                page.at = index;
-            }
-            return choose_at(model, &budget, index);
-        }
-        _ => {}
     }
     Vec::new()
+}
+
+/// Opens the log or the page of the PDB's unhealthy pod, or else a page of the PDB itself.
+fn inspect(model: &mut Model, budget: BudgetKey, key: Key) -> Vec<Effect> {
+    let pod = unhealthy_pod(model, &budget).map(|pod| pod.key.clone());
+    match (key.code, pod) {
+        _ if key.ctrl => {}
+        (Code::Char('l'), Some(pod)) => return container_log::open_log(model, pod),
+        (Code::Char('v'), Some(pod)) => return pods::open_cause(model, pod),
+        (Code::Char('d'), Some(pod)) => return pods::open_page(model, pod),
+        (Code::Char('l' | 'v'), None) => flash(model, Level::Info, "all pods of this PDB are Ready"),
+        _ => {}
+    }
+    match pages::keys::object_command(key) {
+        Some(command) => pages::open_object(model, command, Some(ObjectRef::Budget(budget))),
+        None => Vec::new(),
+    }
 }
 
 /// Selects the clicked remedy, and chooses it on a double click.

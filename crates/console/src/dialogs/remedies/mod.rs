@@ -6,7 +6,7 @@ pub(super) mod view;
 use super::confirm::bulk::safest_remedy;
 use super::confirm::content::build;
 use super::step::{self, StepDialog};
-use super::{Dialog, message};
+use super::{Dialog, confirm, message};
 use crate::input::keymap::Command;
 use crate::model::Model;
 use crate::pages::state::{Page, Subject};
@@ -154,10 +154,7 @@ pub(crate) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
     if remedy == Remedy::SkipNode && prompt_skip_node(model, budget) {
         return;
     }
-    match build_request(model, budget, remedy).and_then(|request| build(model, request)) {
-        Ok(confirm) => model.dialogs.push(Dialog::Confirm(Box::new(confirm))),
-        Err(failure) => message::show_denial(model, &failure),
-    }
+    confirm::show(model, build_request(model, budget, remedy).and_then(|request| build(model, request)));
 }
 
 fn blocked_node<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a NodeName> {

@@ -1,48 +1,62 @@
 //! The keys of the dialog that confirms a command for a run.
 
 use super::StepDialog;
-use crate::dialogs::Dialog;
-use crate::dialogs::prompt::accept_confirm_key;
-use crate::input::keymap::{Code, Command, Key, command_for_key, rejection_reason};
+use crate::dialogs::prompt::{accept_confirm_key, scroll_text};
+use crate::dialogs::{Dialog, Reply};
+use crate::input::keymap::{Code, Command, Key, Preset, command_for_key, rejection_reason};
 use crate::model::{Model, Pane};
+use crate::update::flash;
 use crate::update::msg::Effect;
 use crate::update::runs::send;
-use crate::update::{flash, keys};
-use pitstop_domain::{Level, RunCommand};
+use pitstop_domain::{Level, RunCommand, Stamp};
 
-/// Handles a key in a step dialog.
-pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    if key.ctrl {
-        return Vec::new();
+pub(crate) enum Action {
+    Submit,
+    /// Closes the dialog and executes another command.
+    Leave(Command),
+}
+
+impl StepDialog {
+    pub(crate) fn on_key(&mut self, key: Key, now: Stamp, preset: Preset) -> Reply<Action> {
+        if scroll_text(&mut self.scroll, key, !key.ctrl) || key.ctrl {
+            return Reply::Stay;
+        }
+        let command = command_for_key(preset, Pane::Run, key);
+        let is_own_key = key.code == Code::Char(self.key());
+        let is_usual_key = matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm);
+        if self.is_withdrawn && (is_own_key || is_usual_key) {
+            return Reply::Stay;
+        }
+        if is_own_key {
+            if accept_confirm_key(&mut self.prompt, &mut self.notice, key, now) {
+                return Reply::Act(Action::Submit);
+            }
+        } else if is_usual_key {
+            // The usual keys do not confirm an action that has a key of its own.
+            self.notice = Some(format!("Press {} to {}, or Esc to cancel", self.key(), self.verb));
+        } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {
+            return Reply::Close;
+        } else if let Some(command) = command
+            && self.command == Command::Confirm
+            && leaves_dialog(command)
+        {
+            return Reply::Act(Action::Leave(command));
+        } else if matches!(key.code, Code::Char(_)) {
+            // The user is typing something else, so the arming delay starts again.
+            self.prompt.shown = now;
+        }
+        Reply::Stay
     }
-    let now = model.now;
-    let command = command_for_key(model.setup.preset, Pane::Run, key);
-    let Some(Dialog::Step(dialog)) = model.dialogs.last_mut() else { return Vec::new() };
-    let confirm_key = dialog.key();
-    let is_usual_key = matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm);
-    if dialog.is_withdrawn && (is_usual_key || key.code == Code::Char(confirm_key)) {
-        return Vec::new();
+}
+
+pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
+    match action {
+        Action::Submit => submit(model),
+        Action::Leave(command) => {
+            model.dialogs.pop();
+            crate::update::keys::execute(model, command, None)
+        }
     }
-    if key.code == Code::Char(confirm_key) {
-        let is_accepted = accept_confirm_key(&mut dialog.prompt, &mut dialog.notice, key, now);
-        return if is_accepted { submit(model) } else { Vec::new() };
-    }
-    if is_usual_key {
-        // The usual keys do not confirm an action that has a key of its own.
-        dialog.notice = Some(format!("Press {confirm_key} to {}, or Esc to cancel", dialog.verb));
-    } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {
-        model.dialogs.pop();
-    } else if let Some(command) = command
-        && dialog.command == Command::Confirm
-        && leaves_dialog(command)
-    {
-        model.dialogs.pop();
-        return keys::execute(model, command, None);
-    } else if matches!(key.code, Code::Char(_)) {
-        // The user is typing something else, so the arming delay starts again.
-        dialog.prompt.shown = now;
-    }
-    Vec::new()
 }
 
 /// Returns whether `command` closes the dialog for the next step and then takes effect.

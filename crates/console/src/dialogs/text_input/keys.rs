@@ -1,40 +1,70 @@
 //! Handles prompts that take free text: a settle time, or the reason for accepting a failed check.
 
 use super::{InputDialog, InputPurpose, next_pause_role};
-use crate::dialogs::Dialog;
-use crate::dialogs::prompt::Prompt;
+use crate::dialogs::prompt::{Prompt, scroll_text};
+use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
 use crate::input::typing;
 use crate::model::Model;
-use crate::update::flash;
 use crate::update::msg::Effect;
+use crate::update::{detached, flash};
 use pitstop_domain::base::time::parse_duration;
-use pitstop_domain::{Level, RunCommand, RunState, RunView};
+use pitstop_domain::{Confirmation, Level, RunCommand, RunState, RunView};
 use std::time::Duration;
 
 const MAX_SETTLE_TIME: Duration = Duration::from_hours(24);
 
-/// Handles a key in a text prompt. Enter submits only valid text, and only once the prompt is armed.
-pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
-    let Some(Dialog::Entry(entry)) = model.dialogs.last_mut() else { return Vec::new() };
-    match key.code {
-        Code::Esc => {
-            model.dialogs.pop();
+pub(crate) enum Action {
+    /// Submits a wait time or a reason.
+    SubmitValue,
+    SubmitContext,
+}
+
+impl InputDialog {
+    pub(crate) fn on_key(&mut self, key: Key) -> Reply<Action> {
+        if scroll_text(&mut self.scroll, key, false) {
+            return Reply::Stay;
         }
-        Code::Enter if key.repeat => {}
-        Code::Enter if matches!(entry.purpose, InputPurpose::Context { .. }) => {
-            return crate::update::detached::submit_context(model);
-        }
-        Code::Enter => return submit(model),
-        Code::Down | Code::Tab => select_gate(&mut entry.purpose, 1),
-        Code::Up | Code::BackTab => select_gate(&mut entry.purpose, -1),
-        _ => {
-            if typing::edit(&mut entry.prompt.typed, key) {
-                entry.notice = None;
+        match key.code {
+            Code::Esc => return Reply::Close,
+            Code::Enter if key.repeat => {}
+            Code::Enter if matches!(self.purpose, InputPurpose::Context { .. }) => {
+                return Reply::Act(Action::SubmitContext);
+            }
+            Code::Enter => return Reply::Act(Action::SubmitValue),
+            Code::Down | Code::Tab => select_gate(&mut self.purpose, 1),
+            Code::Up | Code::BackTab => select_gate(&mut self.purpose, -1),
+            _ => {
+                if typing::edit(&mut self.prompt.typed, key) {
+                    self.notice = None;
+                }
             }
         }
+        Reply::Stay
     }
-    Vec::new()
+}
+
+/// Submits only valid text, and only once the prompt is armed.
+pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
+    match action {
+        Action::SubmitValue => submit(model),
+        Action::SubmitContext => submit_context(model),
+    }
+}
+
+/// Sends the command behind the topmost dialog if the name of the context has been typed into it.
+fn submit_context(model: &mut Model) -> Vec<Effect> {
+    let (context, now) = (model.setup.policy.context.clone(), model.now);
+    let Some(Dialog::TextInput(entry)) = model.dialogs.last_mut() else { return Vec::new() };
+    let InputPurpose::Context { position, command } = entry.purpose.clone() else { return Vec::new() };
+    if entry.prompt.typed != context || !entry.prompt.is_armed(now) {
+        entry.notice = Some(format!("Type exactly {context}, or Esc to cancel"));
+        return Vec::new();
+    }
+    let (op, typed) = (entry.op, entry.prompt.typed.clone());
+    model.dialogs.pop();
+    model.named_context = Some((op, typed.clone()));
+    detached::send(model, op, position, command, Confirmation::Typed(typed)).into_iter().collect()
 }
 
 fn select_gate(purpose: &mut InputPurpose, delta: isize) {
@@ -76,7 +106,7 @@ fn adapt_for_roll(run: &RunView, step: usize, command: RunCommand) -> RunCommand
 
 fn submit(model: &mut Model) -> Vec<Effect> {
     let now = model.now;
-    let Some(Dialog::Entry(entry)) = model.dialogs.last_mut() else { return Vec::new() };
+    let Some(Dialog::TextInput(entry)) = model.dialogs.last_mut() else { return Vec::new() };
     let command = match parse_command(entry) {
         Err(message) => {
             entry.notice = Some(message);

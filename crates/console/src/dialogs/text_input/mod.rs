@@ -153,6 +153,6 @@ pub(crate) fn open(model: &mut Model, command: Command) {
         _ => accept_dialog(model, run),
     };
     if let Some(entry) = entry {
-        model.dialogs.push(Dialog::Entry(Box::new(entry)));
+        model.dialogs.push(Dialog::TextInput(Box::new(entry)));
     }
 }

@@ -61,7 +61,7 @@ fn host_key_confirmation_level_depends_on_node() {
     ] {
         let host = unknown_host(node);
         let mut model = with_open_prompt(SshPrompt::HostKey(host.clone()));
-        let Some(Dialog::Trust(trust)) = model.dialog() else { panic!("no dialog") };
+        let Some(Dialog::HostKey(trust)) = model.dialog() else { panic!("no dialog") };
         assert_eq!(trust.level, level);
         assert!(press(&mut model, Key::new(Code::Enter)).is_empty() || level == ConfirmLevel::Key);
         let effects = match &level {

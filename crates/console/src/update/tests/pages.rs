@@ -290,6 +290,6 @@ fn pod_list_accepts_label_selectors() {
     type_keys(&mut model, ":pods");
     enter(&mut model);
     type_keys(&mut model, "/app notin (web)");
-    let Some(Dialog::Pods(browser)) = model.dialog() else { panic!("{:?}", model.dialogs) };
+    let Some(Dialog::PodList(browser)) = model.dialog() else { panic!("{:?}", model.dialogs) };
     assert_eq!(browser.keys.iter().map(ToString::to_string).collect::<Vec<_>>(), ["team-a/api-1"]);
 }

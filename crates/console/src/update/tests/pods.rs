@@ -16,7 +16,7 @@ use pitstop_domain::cluster::detail::{ContainerDetails, PodDetail};
 use pitstop_domain::{Delta, Generation, Observation, PodKey, PodRow};
 
 fn pod_list(model: &Model) -> &PodBrowser {
-    let Some(Dialog::Pods(browse)) = model.dialog() else { panic!("{:?}", model.dialogs) };
+    let Some(Dialog::PodList(browse)) = model.dialog() else { panic!("{:?}", model.dialogs) };
     browse
 }
 
@@ -70,7 +70,7 @@ fn pod_list_ignores_node_action_keys() {
     select_node(&mut model, "worker-1");
     enter(&mut model);
     assert!(type_keys(&mut model, "CUDRS").is_empty());
-    assert!(matches!(model.dialog(), Some(Dialog::Pods(_))));
+    assert!(matches!(model.dialog(), Some(Dialog::PodList(_))));
 }
 
 #[test]

@@ -89,7 +89,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
                 if let RunCommand::Confirm(step) = command {
                     assert_eq!(Some(*step), dialog.step, "another step than the question's");
                 }
-            } else if let Some(Dialog::Entry(_)) = &before.dialog {
+            } else if let Some(Dialog::TextInput(_)) = &before.dialog {
                 assert!(key.is_same_key(Key::new(Code::Enter)) && before.is_armed, "{command:?} by {key:?}");
             } else {
                 assert!(matches!(command, RunCommand::Confirm(_) | RunCommand::Retry), "{command:?} unasked");
@@ -130,7 +130,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
 }
 
 fn check_trust(host: &pitstop_domain::cluster::host::UnknownHost, key: Key, before: &BeforeKey) {
-    let Some(Dialog::Trust(dialog)) = &before.dialog else { panic!("recorded without a dialog") };
+    let Some(Dialog::HostKey(dialog)) = &before.dialog else { panic!("recorded without a dialog") };
     assert!(before.is_armed && !key.repeat, "confirmed unarmed or by a repeat");
     assert_eq!(&dialog.host, host, "not the host in the dialog");
     match &dialog.level {

@@ -32,7 +32,7 @@ fn with_failed_gates(gates: &[&str]) -> Model {
 fn accepting_gate_requires_reason() {
     let mut model = with_failed_gates(&["etcd-quorum", "workers", "api"]);
     assert!(type_keys(&mut model, "O").is_empty());
-    assert!(matches!(model.dialog(), Some(Dialog::Entry(_))));
+    assert!(matches!(model.dialog(), Some(Dialog::TextInput(_))));
     assert!(enter(&mut model).is_empty(), "an empty reason is rejected");
     assert!(type_keys(&mut model, "  ").is_empty() && enter(&mut model).is_empty());
     press(&mut model, Key::new(Code::Down));
