@@ -79,6 +79,15 @@ pub(crate) fn handle_trust_result(model: &mut Model, name: &str, result: Result<
 }
 
 impl HostKeyDialog {
+    /// Returns whether the typed text, followed by `more`, is an answer or the start of the required name.
+    pub(crate) fn expects(&self, more: &str) -> bool {
+        let text = format!("{}{more}", self.prompt.typed);
+        match &self.level {
+            ConfirmLevel::Key => matches!(text.as_str(), "y" | "n" | "q"),
+            ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name.starts_with(&text),
+        }
+    }
+
     pub(super) fn on_key(&mut self, key: Key, now: Stamp) -> Reply {
         if key.repeat && key.code != Code::Backspace {
             return Reply::Stay;
@@ -90,7 +99,7 @@ impl HostKeyDialog {
         match key.code {
             Code::Esc => return Reply::Close,
             Code::Enter if *name != self.prompt.typed => {
-                self.notice = Some(format!("Type exactly {name}, or Esc to cancel"))
+                self.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
             }
             Code::Enter => {
                 if accept_confirm_key(&mut self.prompt, &mut self.notice, key, now) {

@@ -8,6 +8,7 @@ use super::RecordedEvent;
 use crate::dialogs::Dialog;
 use crate::dialogs::confirm::ConfirmDialog;
 use crate::dialogs::container_log::LogUpdate;
+use crate::dialogs::host_key::HostKeyDialog;
 use crate::dialogs::palette::parse::{parse, suggestions};
 use crate::dialogs::text_input::InputPurpose;
 use crate::input::keymap::{Code, Key};
@@ -24,6 +25,7 @@ const MASK_CHAR: char = '•';
 enum InputField<'m> {
     /// A confirmation dialog and the name it expects.
     ConfirmName(&'m ConfirmDialog, &'m str),
+    HostKey(&'m HostKeyDialog),
     CommandLine(&'m str),
     /// Free text, such as a reason. The flag is `true` if the field takes a duration.
     FreeText(bool),
@@ -35,13 +37,13 @@ fn focused_field(model: &Model) -> Option<InputField<'_>> {
         Some(Dialog::Confirm(confirm)) => {
             Some(InputField::ConfirmName(confirm, confirm.confirmation_name()?))
         }
+        Some(Dialog::HostKey(dialog)) => Some(InputField::HostKey(dialog)),
         Some(Dialog::Palette(palette)) => Some(InputField::CommandLine(&palette.text)),
         Some(Dialog::TextInput(entry)) => Some(InputField::FreeText(entry.purpose == InputPurpose::Settle)),
         Some(Dialog::Help(_)) if model.searching.is_some() => Some(InputField::FreeText(false)),
         Some(Dialog::Page(_)) if model.page.search.is_typing => Some(InputField::FreeText(false)),
-        Some(dialog @ (Dialog::PodList(_) | Dialog::ContainerLog(_))) if dialog.accepts_text() => {
-            Some(InputField::FreeText(false))
-        }
+        // Any other text field is masked entirely.
+        Some(dialog) if dialog.accepts_text() => Some(InputField::FreeText(false)),
         Some(_) => None,
         None => model.editing.map(|pane| InputField::Filter(pane, &model.lists.query(pane).filter)),
     }
@@ -84,6 +86,8 @@ fn mask_key(model: &Model, key: Key, at: Stamp) -> RecordedEvent {
         Some(InputField::ConfirmName(confirm, expected)) => {
             RecordedEvent::Typed { is_right: next_expected_char(confirm, expected) == Some(ch), at }
         }
+        Some(InputField::HostKey(dialog)) if dialog.expects(&ch.to_string()) => unmasked,
+        Some(InputField::HostKey(_)) => masked(),
         // Keep only the digits and unit suffixes of a duration.
         Some(InputField::FreeText(is_duration)) => {
             if is_duration && (ch.is_ascii_digit() || "hmsd".contains(ch)) { unmasked } else { masked() }
@@ -135,6 +139,7 @@ fn mask_paste(model: &Model, text: &str) -> String {
         Some(InputField::ConfirmName(confirm, name)) => {
             name.starts_with(&format!("{}{line}", confirm.prompt.typed))
         }
+        Some(InputField::HostKey(dialog)) => dialog.expects(line),
         Some(InputField::FreeText(_)) | None => false,
     };
     if is_known { line.to_owned() } else { mask_text(line) }
@@ -162,6 +167,7 @@ pub(super) fn mask_model(model: &mut Model) {
     }
     model.page.search.text = mask_text(&model.page.search.text);
     model.page.fetch = None;
+    model.searching = model.searching.as_deref().map(mask_text);
     let mut dialogs = std::mem::take(&mut model.dialogs);
     for dialog in &mut dialogs {
         match dialog {
@@ -176,6 +182,9 @@ pub(super) fn mask_model(model: &mut Model) {
                 entry.prompt.typed = mask_text(&entry.prompt.typed);
             }
             Dialog::PodList(browse) => browse.list.query.filter = mask_text(&browse.list.query.filter),
+            Dialog::HostKey(dialog) if !dialog.expects("") => {
+                dialog.prompt.typed = mask_text(&dialog.prompt.typed);
+            }
             Dialog::ContainerLog(tail) => tail.filter = mask_text(&tail.filter),
             Dialog::Palette(palette) if !is_known_command(model, &palette.text) => {
                 palette.text = mask_text(&palette.text);

@@ -7,7 +7,7 @@ use crate::model::Model;
 use crate::samples::{self, NOW};
 use crate::update::msg::Msg;
 use crate::update::update;
-use pitstop_domain::{Delta, FailureKind, Generation, Observation, Stamp};
+use pitstop_domain::{Delta, FailureKind, Generation, Observation, SshPrompt, Stamp, UnknownHost};
 
 /// A console model with a recorder attached.
 struct Harness {
@@ -198,4 +198,28 @@ fn rejects_unsupported_and_truncated_files() {
     assert!(parse_error(&lines[..lines.len() - 1].join("\n")).message.contains("truncated"));
     let truncated = &complete[..complete.len() - 5];
     assert!(parse_error(truncated).message.starts_with("line 4"), "{}", parse_error(truncated));
+}
+
+/// The same key opens this dialog and the prompt for a passphrase, so a user can confuse them.
+#[test]
+fn host_key_dialog_records_only_the_expected_name() {
+    let host = UnknownHost {
+        node: Some("cp-1".into()),
+        name: "10.0.0.9".into(),
+        key: "ssh-ed25519 AAAA".into(),
+        algorithm: "ssh-ed25519".into(),
+        fingerprint: "SHA256:abc".into(),
+        file: "/state/known_hosts".into(),
+    };
+    let mut harness = Harness::new();
+    harness.send(Msg::SshPrompts(harness.model.known.generation, vec![SshPrompt::HostKey(host)]));
+    harness.type_text("acp-");
+    assert!(matches!(harness.model.dialog(), Some(Dialog::HostKey(_))));
+    assert_eq!(replay(&harness.serialize()), harness.model);
+
+    harness.type_text("hunter2");
+    let typed = |model: Model| model.dialog().unwrap().prompt().unwrap().typed.clone();
+    assert_eq!(typed(replay(&harness.serialize())), "cp-•••••••");
+    harness.recorder = Recorder::new(&harness.model);
+    assert!(!harness.serialize().contains("hunter2"), "the initial model is masked too");
 }
