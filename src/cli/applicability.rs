@@ -3,9 +3,7 @@
 //! `KIND`, `run KIND`, `plan KIND`, `rehearse KIND` and `runner KIND` parse the flags of all kinds, and are then checked
 //! against this declaration. A flag that does not apply is refused, unless it is known to be harmless.
 
-use super::flag_groups::{
-    ACCEPT, DETACH, DRAIN, EVICTION, Group, INTERVALS, LOAD_BALANCERS, LOCK, OUTAGE, PATCH, ROLL, SELECTOR,
-};
+use super::flag_groups::{EVICTION, Group, LOAD_BALANCERS, PATCH};
 use super::{Action, DryRun};
 use crate::commands;
 use crate::domain::{Kind, Remedy, RollAction};

@@ -7,7 +7,6 @@ use crate::domain::{Exit, Failure, FailureKind};
 use crate::setup::Environment;
 use crate::sim::{Cluster, ServedCluster};
 use crate::tui::launch::run_console;
-use std::error::Error;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 

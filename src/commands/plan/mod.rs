@@ -4,7 +4,7 @@ pub mod restore;
 
 use super::r#move::move_request;
 use super::run::request::{RunFlags, no_resources_found, parse_node_names};
-use super::{connect, plan, resolve, upgrade};
+use super::{connect, resolve, upgrade};
 use crate::cli::{Action, GlobalFlags, PlanArgs};
 use crate::domain::health::checklist::summary;
 use crate::domain::health::gate::explain_hint;

@@ -32,7 +32,7 @@ use crate::domain::observe::watched_update::{
 };
 use crate::domain::{
     Actor, ClusterState, Exit, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, Stamp,
-    TableKind, UpdatePace, UpdateStage, Version, WatchedUpdate,
+    TableKind, UpdatePace, UpdateStage, WatchedUpdate,
 };
 use crate::engine::{Backends, watched_updates};
 use crate::output::text::format_time;
