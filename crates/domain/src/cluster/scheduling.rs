@@ -5,7 +5,6 @@ use super::pod::PodRow;
 use crate::base::ids::{NodeName, Text};
 use crate::base::labels::Labels;
 use crate::base::selector::{Requirement, Selector};
-use crate::forecast::placement::filters::ports;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -261,6 +260,10 @@ pub struct SlotRow {
 }
 
 impl_row!(SlotRow, node, NodeName);
+
+pub(crate) fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
+    pod.rules.iter().flat_map(|rules| &rules.ports)
+}
 
 #[cfg(test)]
 mod tests {

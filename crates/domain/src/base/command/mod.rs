@@ -6,7 +6,7 @@
 mod quote;
 mod target;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use quote::quote;
 pub use target::{CommandTarget, TargetGuard};

@@ -1,10 +1,7 @@
 //! Pastes built commands into a real shell and compares the arguments that the programs receive.
 
 use super::*;
-use crate::base::ids::BudgetKey;
 use crate::base::text::is_unprintable;
-use crate::cluster::budget::{Amount, BudgetConstraint};
-use crate::cluster::temporary_change::{BudgetSpec, TemporaryChange};
 use crate::cmd;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -31,7 +28,7 @@ const HOSTILE: [&str; 18] = [
 ];
 
 /// Runs a command in `sh` with stand-ins for the programs. Returns their arguments.
-fn paste(command: &str) -> Vec<String> {
+pub(crate) fn paste(command: &str) -> Vec<String> {
     assert!(!command.contains(is_unprintable), "{command:?}");
     let stubs = r#"kubectl() { printf '%s\0' "$@"; }; pitstop() { kubectl "$@"; }
         ssh() { [ "$1" = -- ] && shift; kubectl "$1"; shift; eval "kubectl $*"; }"#;
@@ -62,23 +59,6 @@ fn hostile_context_names_reach_the_program_unchanged() {
         let _target = target(name).enter();
         assert_eq!(paste(&cmd!("pitstop check")), ["--context", name, "check"]);
     }
-}
-
-#[test]
-fn json_patch_and_budget_name_survive_a_paste() {
-    let name = "--all'; echo injected #";
-    let spec = BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(1)), unhealthy: None };
-    let change = TemporaryChange::BudgetChanged {
-        budget: BudgetKey { namespace: "shop".into(), name: name.into() },
-        uid: String::new(),
-        before: spec,
-        ours: BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(0)), ..spec },
-        why: String::new(),
-    };
-    let pasted = paste(&change.revert_command());
-    assert_eq!(pasted[..7], ["-n", "shop", "patch", "pdb", "--type", "merge", "-p"]);
-    assert!(serde_json::from_str::<serde_json::Value>(&pasted[7]).is_ok(), "{pasted:?}");
-    assert_eq!(pasted[8..], ["--", name]);
 }
 
 #[test]

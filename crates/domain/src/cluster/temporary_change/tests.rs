@@ -1,6 +1,10 @@
 //! Tests for the descriptions, revert commands and serialization of temporary changes.
 
 use super::*;
+use super::{BudgetSpec, TemporaryChange};
+use crate::base::command::tests::paste;
+use crate::base::ids::BudgetKey;
+use crate::cluster::budget::{Amount, BudgetConstraint};
 
 fn spec(demand: BudgetConstraint, unhealthy: Option<UnhealthyPolicy>) -> BudgetSpec {
     BudgetSpec { demand, unhealthy }
@@ -81,4 +85,21 @@ fn temporary_changes_round_trip_through_json() {
             assert_eq!(change.has_same_target(other_change), index == other_index);
         }
     }
+}
+
+#[test]
+fn json_patch_and_budget_name_survive_a_paste() {
+    let name = "--all'; echo injected #";
+    let spec = BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(1)), unhealthy: None };
+    let change = TemporaryChange::BudgetChanged {
+        budget: BudgetKey { namespace: "shop".into(), name: name.into() },
+        uid: String::new(),
+        before: spec,
+        ours: BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(0)), ..spec },
+        why: String::new(),
+    };
+    let pasted = paste(&change.revert_command());
+    assert_eq!(pasted[..7], ["-n", "shop", "patch", "pdb", "--type", "merge", "-p"]);
+    assert!(serde_json::from_str::<serde_json::Value>(&pasted[7]).is_ok(), "{pasted:?}");
+    assert_eq!(pasted[8..], ["--", name]);
 }

@@ -16,8 +16,8 @@ mod replicas;
 mod scheduling;
 mod simulation;
 mod starting;
-mod verdict;
-mod warnings;
+pub(crate) mod verdict;
+pub(crate) mod warnings;
 
 use super::options::DrainOptions;
 use super::placement::{Preference, SchedulingModel};
@@ -279,4 +279,4 @@ pub(super) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

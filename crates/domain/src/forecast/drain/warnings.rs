@@ -35,7 +35,7 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    pub(super) fn with(self, text: impl Into<String>) -> PodWarning {
+    pub(crate) fn with(self, text: impl Into<String>) -> PodWarning {
         PodWarning { kind: self, text: text.into() }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scheduling::{Load, SlotRow, Spread, VolumeRow};
+use crate::cluster::scheduling::{Load, SlotRow, Spread, VolumeRow, ports};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
@@ -108,10 +108,6 @@ pub(super) struct FilterState<'a, 'p> {
     pub volumes: Vec<&'a VolumeRow>,
     /// The volumes that a replacement pod keeps, and that therefore restrict its placement.
     pub bound_volumes: Vec<&'a VolumeRow>,
-}
-
-pub(crate) fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
-    pod.rules.iter().flat_map(|rules| &rules.ports)
 }
 
 /// Returns `true` if two host ports conflict. A port without an address binds all addresses.

@@ -9,6 +9,7 @@ mod monitoring;
 pub mod note;
 pub mod phase;
 pub mod prompt;
+pub mod step_view;
 pub(super) mod summary;
 pub mod text;
 mod unanswered;
@@ -19,11 +20,12 @@ pub use estimate::{Estimate, RunEstimate, TypicalDurations};
 pub use hold::{Hold, HoldReason};
 pub use monitoring::Monitoring;
 pub use phase::{PhaseState, PhaseView, RunPhase};
+pub use step_view::{StepState, StepView};
 pub use summary::uncordon_reminder;
 pub use unanswered::{ReportedHold, Unanswered};
+pub use view::RunView;
 #[cfg(test)]
 pub(crate) use view::sample;
-pub use view::{RunView, StepState, StepView};
 
 use super::change::Change;
 use super::plan::{Plan, Step};

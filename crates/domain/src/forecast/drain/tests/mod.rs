@@ -5,7 +5,6 @@ use super::*;
 use crate::base::selector::Selector;
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use crate::cluster::feed::{Delta, Observation};
-use crate::cluster::job::JobRow;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::pod::{Owner, PodPhase};
 use crate::cluster::scheduling::{ResourceAmounts, SchedulingRules, SlotRow, VolumeRow};
@@ -14,7 +13,6 @@ use std::collections::BTreeMap;
 
 mod digests;
 mod operated;
-mod owners;
 
 const NOW: Stamp = Stamp(10_000_000);
 
@@ -26,7 +24,7 @@ fn budget(name: &str, allowed: i32, healthy: i32, desired: i32, expected: i32) -
     }
 }
 
-fn pod(name: &str, app: &str) -> PodRow {
+pub(crate) fn pod(name: &str, app: &str) -> PodRow {
     crate::cluster::pod::sample_of("shop", app, name)
 }
 
@@ -34,13 +32,13 @@ fn count_unschedulable(result: &NodeForecast) -> usize {
     result.pods.iter().filter(|pod| matches!(pod.replacement, Replacement::Nowhere { .. })).count()
 }
 
-fn node(name: &str) -> NodeRow {
+pub(crate) fn node(name: &str) -> NodeRow {
     let labels = [("kubernetes.io/hostname", name)].into();
     NodeRow { name: name.into(), labels, pod_capacity: Some(10), ..crate::cluster::node::sample() }
 }
 
 /// Builds a cluster with all tables listed and no volume pinned to a node.
-fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> ClusterState {
+pub(crate) fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> ClusterState {
     let mut cluster = ClusterState::from_rows(nodes.to_vec(), pods.to_vec(), budgets.to_vec());
     cluster.observe(Observation::Volumes(Delta::Reset(Vec::new())));
     cluster.observe(Observation::Slots(Delta::Reset(Vec::new())));
@@ -48,7 +46,7 @@ fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> Cluster
     cluster
 }
 
-fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
+pub(crate) fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
     ForecastInput {
         cluster,
         missing_daemonsets: BTreeSet::new(),
@@ -59,12 +57,12 @@ fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
 }
 
 /// Forecasts the drain of `worker-1` in a cluster with an empty `worker-2`.
-fn forecast_for(pods: &[PodRow], budgets: &[BudgetRow], options: &DrainOptions) -> Vec<Forecast> {
+pub(crate) fn forecast_for(pods: &[PodRow], budgets: &[BudgetRow], options: &DrainOptions) -> Vec<Forecast> {
     let nodes = [node("worker-1"), node("worker-2")];
     single(forecast(&forecast_input(&cluster(&nodes, pods, budgets)), &["worker-1".into()], options)).pods
 }
 
-fn single(mut list: Vec<NodeForecast>) -> NodeForecast {
+pub(crate) fn single(mut list: Vec<NodeForecast>) -> NodeForecast {
     assert_eq!(list.len(), 1);
     list.remove(0)
 }
@@ -216,7 +214,7 @@ proptest! {
 }
 
 /// Builds Ready pods with one owner and the label `app` on the given node.
-fn replicas_on(app: &str, node_name: &str, names: &[&str]) -> Vec<PodRow> {
+pub(crate) fn replicas_on(app: &str, node_name: &str, names: &[&str]) -> Vec<PodRow> {
     let replica = |name: &&str| PodRow {
         node: Some(node_name.into()),
         owner: pod("x", app)

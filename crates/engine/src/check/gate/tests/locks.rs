@@ -1,9 +1,12 @@
 //! Tests for which locks and markers fail the `locks` check and which are only reported.
 
-use super::{assert_fails, healthy_input, set_node};
+use super::{NOW, assert_fails, healthy_input, set_node};
 use crate::check::gate::input::GateInput;
 use crate::check::gate::table::evaluate_checks;
+use crate::check::gate::*;
 use pitstop_domain::{Actor, Gate, Verdict};
+use pitstop_domain::{LeaseRow, LockChoice};
+use std::time::Duration;
 
 fn locks_gate(input: &GateInput) -> Gate {
     evaluate_checks(input).into_iter().find(|gate| gate.name == "locks").unwrap()
@@ -65,4 +68,45 @@ fn missing_leader_lease_passes() {
     let gate = evaluate_checks(&input).into_iter().find(|gate| gate.name == "leaders").unwrap();
     assert_eq!(gate.verdict, Verdict::Passed);
     assert!(gate.evidence.contains("no lease for kube-scheduler"), "{}", gate.evidence);
+}
+
+#[test]
+fn foreign_lock_fails_check_and_own_lock_passes() {
+    let lease = LeaseRow {
+        holder: "bob@laptop".into(),
+        run: Some("r9".into()),
+        step: Some("drain".to_owned().into()),
+        node: None,
+        since: None,
+        renewed: Some(NOW),
+        lasts: Duration::from_mins(1),
+        failure_note: None,
+        observed: None,
+    };
+    let mut held = healthy_input();
+    held.cluster.lock = Some(lease);
+    assert_fails(&held, "locks", "held by bob@laptop, run r9");
+    let ours = GateInput {
+        purpose: CheckPurpose::Before {
+            run: Some("r9".into()),
+            is_locked: true,
+            lock: LockChoice::Take,
+            outage: false,
+        },
+        ..held
+    };
+    assert!(failed_gates(&evaluate_checks(&ours)).is_empty());
+    let mut removed = ours.clone();
+    removed.cluster.lock = None;
+    assert_fails(&removed, "locks", "was acquired by this run but no longer exists");
+    let expired = GateInput { at: NOW.plus(Duration::from_hours(1)), ..ours };
+    let other = Some("r8".into());
+    let taken = GateInput {
+        purpose: CheckPurpose::Before { run: other, is_locked: true, lock: LockChoice::Take, outage: false },
+        ..expired
+    };
+    assert_fails(&taken, "locks", "(the maintenance lock) was lost to bob@laptop");
+    let mut kured = healthy_input();
+    set_node(&mut kured, "cp-1", |row| row.foreign_locks.push("kured reboots it".into()));
+    assert_fails(&kured, "locks", "cp-1 is in use by kured reboots it");
 }

@@ -17,8 +17,8 @@ use pitstop_domain::cluster::etcd::{HashReading, KeyspaceHash};
 use pitstop_domain::cluster::host::{HostReadiness, Privilege};
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{
-    ClusterState, EtcdView, FailureKind, HostFacts, HostFinding, LeaseRow, LockChoice, MemberHealth,
-    MemberRow, MemberStatus, NodeRow, Observation, PodRow, Readiness, Stamp, TableKind,
+    ClusterState, EtcdView, FailureKind, HostFacts, HostFinding, LockChoice, MemberHealth, MemberRow,
+    MemberStatus, NodeRow, Observation, PodRow, Readiness, Stamp, TableKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -318,47 +318,6 @@ fn blocking_host_finding_fails_check() {
     assert!(failed_gates(&evaluate_checks(&input)).is_empty());
     input.readiness = Some(Ok(readiness(true)));
     assert_fails(&input, "host-ready", "a kernel is loaded");
-}
-
-#[test]
-fn foreign_lock_fails_check_and_own_lock_passes() {
-    let lease = LeaseRow {
-        holder: "bob@laptop".into(),
-        run: Some("r9".into()),
-        step: Some("drain".to_owned().into()),
-        node: None,
-        since: None,
-        renewed: Some(NOW),
-        lasts: Duration::from_mins(1),
-        failure_note: None,
-        observed: None,
-    };
-    let mut held = healthy_input();
-    held.cluster.lock = Some(lease);
-    assert_fails(&held, "locks", "held by bob@laptop, run r9");
-    let ours = GateInput {
-        purpose: CheckPurpose::Before {
-            run: Some("r9".into()),
-            is_locked: true,
-            lock: LockChoice::Take,
-            outage: false,
-        },
-        ..held
-    };
-    assert!(failed_gates(&evaluate_checks(&ours)).is_empty());
-    let mut removed = ours.clone();
-    removed.cluster.lock = None;
-    assert_fails(&removed, "locks", "was acquired by this run but no longer exists");
-    let expired = GateInput { at: NOW.plus(Duration::from_hours(1)), ..ours };
-    let other = Some("r8".into());
-    let taken = GateInput {
-        purpose: CheckPurpose::Before { run: other, is_locked: true, lock: LockChoice::Take, outage: false },
-        ..expired
-    };
-    assert_fails(&taken, "locks", "(the maintenance lock) was lost to bob@laptop");
-    let mut kured = healthy_input();
-    set_node(&mut kured, "cp-1", |row| row.foreign_locks.push("kured reboots it".into()));
-    assert_fails(&kured, "locks", "cp-1 is in use by kured reboots it");
 }
 
 #[test]

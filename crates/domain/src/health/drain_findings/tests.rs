@@ -1,7 +1,15 @@
 //! Tests for how Jobs and StatefulSets react when one of their pods is stopped.
 
-use super::*;
-use crate::health::drain_findings::{blocking_findings, findings};
+use super::{blocking_findings, findings};
+use crate::cluster::feed::{Delta, Observation};
+use crate::cluster::job::JobRow;
+use crate::cluster::pod::{Owner, PodRow};
+use crate::cluster::state::ClusterState;
+use crate::forecast::drain::tests::{cluster, forecast_for, forecast_input, node, pod, replicas_on, single};
+use crate::forecast::drain::verdict::DrainVerdict;
+use crate::forecast::drain::warnings::WarningKind;
+use crate::forecast::drain::{NodeForecast, Replacement, forecast};
+use crate::forecast::options::DrainOptions;
 
 #[test]
 fn stateful_set_pod_may_not_restart_behind_crashing_pod() {

@@ -79,3 +79,6 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
 pub fn blocking_findings(nodes: &[NodeForecast]) -> impl Iterator<Item = String> {
     findings(nodes).into_iter().filter(|(name, _)| name.weight() > Severity::Word).map(|(_, message)| message)
 }
+
+#[cfg(test)]
+mod tests;
