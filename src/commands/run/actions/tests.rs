@@ -41,9 +41,11 @@ impl Harness {
         self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn, is_output: false, topic: None })
     }
 
-    fn refuse(&mut self, name: &str, text: &str) -> String {
-        let topic = Some(NoteTopic::Refusal(pod(name)));
-        self.emit(0, RunChange::Noted { step: 0, text: text.to_owned(), warn: true, is_output: false, topic })
+    fn note_about(&mut self, topic: NoteTopic, text: &str, warn: bool) -> String {
+        self.emit(
+            0,
+            RunChange::Noted { step: 0, text: text.to_owned(), warn, is_output: false, topic: Some(topic) },
+        )
     }
 
     fn end(&mut self, outcome: Outcome) -> String {
@@ -85,8 +87,8 @@ fn blocked_pod_is_reported_once_with_its_pdb_and_remedy() {
 #[test]
 fn routine_wait_is_reported_only_if_it_lasts() {
     let mut harness = Harness::new(StepKind::Drain);
-    assert_eq!(harness.refuse("web-1", "PDB"), "");
-    assert_eq!(harness.refuse("web-10", "webhook"), "");
+    assert_eq!(harness.note_about(NoteTopic::Refusal(pod("web-1")), "PDB", true), "");
+    assert_eq!(harness.note_about(NoteTopic::Refusal(pod("web-10")), "webhook", true), "");
     assert_eq!(harness.wait_for_budget(Waiting::Helps), "");
     let output = harness.due(5);
     assert!(output.contains("webhook") && !output.contains("PDB"), "{output}");
@@ -108,7 +110,7 @@ fn held_back_warning_is_printed_when_the_step_ends() {
 #[test]
 fn deleted_pod_is_reported_with_its_manifest() {
     let mut harness = Harness::new(StepKind::Drain);
-    harness.note("shop/bare will not be recreated; to recreate it, run this", false);
+    harness.note_about(NoteTopic::SavedManifest(pod("bare")), "to recreate it, run this", false);
     let output = harness.emit(0, RunChange::Deleted { step: 0, pods: vec![pod("bare")] });
     assert!(output.contains("to recreate it"), "{output}");
 }
@@ -141,5 +143,5 @@ fn bookkeeping_is_silent_unless_it_warns() {
 fn manual_replacement_shows_the_join_command() {
     let mut harness = Harness::new(StepKind::Provision);
     assert_eq!(harness.note("creating the instance", false), "");
-    assert!(harness.note("run: join it", false).contains("run: join it"));
+    assert!(harness.note_about(NoteTopic::Instruction, "run: join it", false).contains("run: join it"));
 }
