@@ -141,8 +141,11 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?;
         }
         Format::Text => {
-            if let Some(cause) =
-                problems.first().filter(|problem| problem.is_alarm() && problem.kind < ProblemKind::Other)
+            // A full etcd is already the first finding, with its symptoms and the command that fixes it.
+            if let Some(cause) = problems.first()
+                && cause.is_alarm()
+                && cause.kind < ProblemKind::Other
+                && cause.kind != ProblemKind::EtcdFull
             {
                 print_notice(&format!(
                     "first cause: {}{}",
