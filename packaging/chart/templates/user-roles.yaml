@@ -105,11 +105,11 @@ rules:
   - apiGroups: [""]
     resources: ["pods"]
     verbs: ["delete"]
-  # pitstop run replace deletes the Node object of a lost machine; remove this rule to forbid that
+  # pitstop replace deletes the Node object of a lost machine; remove this rule to forbid that
   - apiGroups: [""]
     resources: ["nodes"]
     verbs: ["delete"]
-  # remedies for a blocking PDB (pitstop run resolve); remove these rules to forbid them
+  # remedies for a blocking PDB (pitstop resolve); remove these rules to forbid them
   - apiGroups: ["policy"]
     resources: ["poddisruptionbudgets"]
     verbs: ["patch", "update"]
