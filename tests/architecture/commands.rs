@@ -1,8 +1,7 @@
 //! Printed `pitstop`, `kubectl`, `ssh` and `scp` commands must be built with `cmd!`, which quotes them and adds `--context`.
 
-use super::literals::{literals, production_files};
+use crate::source::Source;
 use clap::CommandFactory as _;
-use std::path::Path;
 
 const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug delete describe drain edit events exec \
     get label logs patch port-forward replace rollout run scale set taint top uncordon version wait";
@@ -57,31 +56,32 @@ fn contains_command(text: &str, subcommands: &[String]) -> bool {
     })
 }
 
-fn violations(file: &Path, source: &str, subcommands: &[String]) -> Vec<String> {
+fn violations(source: &Source, subcommands: &[String]) -> Vec<String> {
+    if !source.is_product() {
+        return Vec::new();
+    }
     let is_exempt = |text: &str| {
-        EXEMPT.iter().any(|(path, fragment)| file.starts_with(path) && text.contains(fragment))
+        EXEMPT.iter().any(|(path, fragment)| source.file.starts_with(path) && text.contains(fragment))
             || LABELS.iter().any(|label| text.contains(label))
     };
-    let problems = literals(source).into_iter().filter_map(|literal| {
+    let problems = source.literals.iter().filter_map(|literal| {
         let problem = if literal.is_template {
             has_quoted_placeholder(&literal.text).then_some("do not quote placeholders")
         } else {
             (contains_command(&literal.text, subcommands) && !is_exempt(&literal.text))
                 .then_some("build this command with cmd!")
         };
-        Some(format!("{}:{}: {}: {}", file.display(), literal.line, problem?, literal.text))
+        Some(format!("{}: {}: {}", literal.line, problem?, literal.text))
     });
     problems.collect()
 }
 
 /// Quotes around a placeholder would cancel the quotes of its value.
 fn has_quoted_placeholder(template: &str) -> bool {
-    template
-        .split('\'')
-        .skip(1)
-        .step_by(2)
-        .chain(template.split("\\\"").skip(1).step_by(2))
-        .any(|quoted| quoted.contains("{}"))
+    let template = &template[1..template.len() - 1];
+    ['\'', '"']
+        .into_iter()
+        .any(|quote| template.split(quote).skip(1).step_by(2).any(|quoted| quoted.contains("{}")))
 }
 
 fn subcommands() -> Vec<String> {
@@ -91,15 +91,15 @@ fn subcommands() -> Vec<String> {
 #[test]
 fn printed_commands_use_the_builder() {
     let subcommands = subcommands();
-    let found: Vec<String> =
-        production_files().iter().flat_map(|(file, source)| violations(file, source, &subcommands)).collect();
-    assert!(found.is_empty(), "\n{}", found.join("\n"));
+    crate::enforce(|source| violations(source, &subcommands));
 }
 
 #[test]
 fn hand_formatted_commands_are_detected() {
     let subcommands = subcommands();
-    let count = |source: &str| violations(Path::new("src/new.rs"), source, &subcommands).len();
+    let count = |source: &str| {
+        violations(&Source::parse("src/new.rs", &format!("fn f() {{ {source} }}")), &subcommands).len()
+    };
     for source in [
         r#"format!("undo it: pitstop uncordon {node}")"#,
         r#"hint("run pitstop defrag, then retry")"#,

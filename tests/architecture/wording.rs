@@ -1,7 +1,6 @@
 //! Checks user-facing strings against the wording rules in `docs/contributing.md`.
 
-use super::literals::{Literal, literals, production_files};
-use std::fmt::Write as _;
+use crate::source::{Literal, Source};
 
 /// Phrases that are hard to read under pressure, each with its replacement.
 const BANNED_PHRASES: [(&str, &str); 12] = [
@@ -22,27 +21,27 @@ const BANNED_PHRASES: [(&str, &str); 12] = [
 /// Run with `cargo test --test architecture wording -- --nocapture` to print every message and its location.
 #[test]
 fn messages_avoid_banned_phrases() {
-    let mut report = String::new();
-    for (file, source) in production_files() {
-        for Literal { line, text: message, .. } in
-            literals(&source).into_iter().filter(|part| part.text.contains(' '))
+    crate::enforce(|source: &Source| {
+        let mut found = Vec::new();
+        if !source.is_product() || EXEMPT_PATHS.iter().any(|exempt| source.file.starts_with(exempt)) {
+            return found;
+        }
+        for Literal { line, text, .. } in source.literals.iter().filter(|literal| literal.text.contains(' '))
         {
-            println!("{}:{line}: {message}", file.display());
-            let is_exempt = EXEMPT_PATHS.iter().any(|exempt| file.starts_with(exempt));
-            for (phrase, replacement) in
-                BANNED_PHRASES.iter().filter(|(phrase, _)| !is_exempt && contains_phrase(&message, phrase))
-            {
-                writeln!(report, "{}:{line}: {phrase:?}, say {replacement:?}: {message}", file.display())
-                    .unwrap();
+            println!("{}:{line}: {text}", source.file.display());
+            for (phrase, replacement) in BANNED_PHRASES {
+                if contains_phrase(text, phrase) {
+                    found.push(format!("{line}: replace {phrase:?} with {replacement:?}: {text}"));
+                }
             }
         }
-    }
-    assert!(report.is_empty(), "\n{report}");
+        found
+    });
 }
 
 /// Exempt paths, whose strings are written to journals and read back.
 const EXEMPT_PATHS: [&str; 4] = [
-    "crates/domain/src/run/change/mod.rs",
+    "crates/domain/src/cluster/temporary_change",
     "crates/domain/src/run/change",
     "crates/domain/src/run/plan.rs",
     "crates/engine/src/store/journal/legacy.rs",
