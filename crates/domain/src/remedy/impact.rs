@@ -67,7 +67,7 @@ impl NodeImpact {
 
 /// Why `remedy` must not run: it would bypass a PDB that guards data, or that cannot be ruled out. No flag overrides this.
 pub fn data_risk(facts: &BudgetFacts, remedy: Remedy) -> Option<String> {
-    if !remedy.weakens_protection() && remedy != Remedy::DeleteUnready {
+    if !remedy.can_lose_data() {
         return None;
     }
     if remedy == Remedy::Relax && is_sole_replica(facts) {

@@ -31,36 +31,52 @@ use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// How a remedy gets past the block. This selects its confirmation, its permit and whether pods with data are protected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Means {
+    /// pitstop only prints the commands.
+    Manual,
+    /// pitstop evicts and deletes no pod, although Kubernetes may.
+    Indirect,
+    /// Pods are evicted within the unchanged PDB.
+    Evicts,
+    DeletesUnready,
+    /// The PDB is changed temporarily, to allow an eviction.
+    LoosensBudget,
+    /// Ready pods are deleted regardless of their PDB.
+    BypassesBudget,
+}
+
 enum_table! {
     /// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     pub enum Remedy {
         #[default]
-        Wait => ("wait", 1, "wait until the PDB allows a disruption"),
-        Capacity => ("capacity", 2, "add capacity or fix the application"),
-        HandOver => ("hand-over", 3, "let the operator handle the move"),
-        Narrow => ("narrow", 4, "narrow or remove the overly broad PDB"),
-        Surge => ("surge", 5, "scale up, evict, then scale back down"),
+        Wait => ("wait", 1, Means::Indirect, "wait until the PDB allows a disruption"),
+        Capacity => ("capacity", 2, Means::Manual, "add capacity or fix the application"),
+        HandOver => ("hand-over", 3, Means::Manual, "let the operator handle the move"),
+        Narrow => ("narrow", 4, Means::Manual, "narrow or remove the overly broad PDB"),
+        Surge => ("surge", 5, Means::Evicts, "scale up, evict, then scale back down"),
         /// Restarts the rollout so that new pods start on other nodes.
-        Restart => ("restart", 6, "restart the rollout to reschedule the pods"),
+        Restart => ("restart", 6, Means::Indirect, "restart the rollout to reschedule the pods"),
         /// Allows the eviction of unready pods regardless of the PDB.
-        AllowUnhealthy => ("allow-unhealthy", 7, "temporarily allow evicting pods that are not Ready"),
+        AllowUnhealthy => ("allow-unhealthy", 7, Means::LoosensBudget, "temporarily allow evicting pods that are not Ready"),
         /// Deletes an unready pod.
-        DeleteUnready => ("delete-unready", 8, "delete the pod that is not Ready"),
-        Relax => ("relax", 9, "relax the PDB for one eviction, then restore it"),
-        SkipPod => ("skip-pod", 10, "skip this pod"),
-        SkipNode => ("skip-node", 10, "skip this node for now"),
-        DeleteHealthy => ("delete-healthy", 11, "delete the healthy pod, bypassing its PDB"),
-        DisableEviction => ("disable-eviction", 12, "delete the node's remaining pods, bypassing all PDBs"),
+        DeleteUnready => ("delete-unready", 8, Means::DeletesUnready, "delete the pod that is not Ready"),
+        Relax => ("relax", 9, Means::LoosensBudget, "relax the PDB for one eviction, then restore it"),
+        SkipPod => ("skip-pod", 10, Means::Indirect, "skip this pod"),
+        SkipNode => ("skip-node", 10, Means::Indirect, "skip this node for now"),
+        DeleteHealthy => ("delete-healthy", 11, Means::BypassesBudget, "delete the healthy pod, bypassing its PDB"),
+        DisableEviction => ("disable-eviction", 12, Means::BypassesBudget, "delete the node's remaining pods, bypassing all PDBs"),
         /// Taints a dead node so that Kubernetes reschedules its pods and detaches their volumes.
-        OutOfService => ("out-of-service", 13, "delete the failed node's pods so they are rescheduled"),
-        ForceDelete => ("force-delete", 13, "force-delete the pod (node confirmed off)"),
-        DeleteBudget => ("delete-budget", 14, "delete the PDB"),
+        OutOfService => ("out-of-service", 13, Means::Indirect, "delete the failed node's pods so they are rescheduled"),
+        ForceDelete => ("force-delete", 13, Means::Manual, "force-delete the pod (node confirmed off)"),
+        DeleteBudget => ("delete-budget", 14, Means::Manual, "delete the PDB"),
     }
 
-    /// Returns the columns of the table: name, rank, title.
-    fn row(self) -> (&'static str, u8, &'static str);
+    /// Returns the columns of the table: name, rank, means, title.
+    fn row(self) -> (&'static str, u8, Means, &'static str);
 }
 
 impl Remedy {
@@ -81,15 +97,16 @@ impl Remedy {
 
     /// Returns a one-line description for display.
     pub fn title(self) -> &'static str {
+        self.row().3
+    }
+
+    fn means(self) -> Means {
         self.row().2
     }
 
     /// Returns whether pitstop can apply the remedy. The others are only explained.
     pub fn is_automated(self) -> bool {
-        !matches!(
-            self,
-            Self::Capacity | Self::HandOver | Self::Narrow | Self::ForceDelete | Self::DeleteBudget
-        )
+        self.means() != Means::Manual
     }
 
     /// Returns whether the remedy makes a change that must be reverted afterwards.
@@ -100,12 +117,22 @@ impl Remedy {
     /// Returns whether the remedy removes a PDB's protection from a pod. The user must type a name to confirm such a
     /// remedy.
     pub fn weakens_protection(self) -> bool {
-        matches!(self, Self::AllowUnhealthy | Self::Relax | Self::DeleteHealthy | Self::DisableEviction)
+        matches!(self.means(), Means::LoosensBudget | Means::BypassesBudget)
+    }
+
+    /// Returns whether the remedy deletes Ready pods. Such a remedy is never confirmed together with others.
+    pub fn bypasses_budget(self) -> bool {
+        self.means() == Means::BypassesBudget
+    }
+
+    /// Returns whether the remedy must be refused for pods that may hold data.
+    pub fn can_lose_data(self) -> bool {
+        self.weakens_protection() || self.means() == Means::DeletesUnready
     }
 
     /// Returns whether the remedy evicts or deletes the target pods itself.
     pub fn moves_pods(self) -> bool {
-        self.weakens_protection() || matches!(self, Self::Surge | Self::DeleteUnready)
+        !matches!(self.means(), Means::Manual | Means::Indirect)
     }
 
     /// Returns whether pitstop applies the remedy and it does more than wait.

@@ -24,7 +24,7 @@ pub fn required_batch_level(
     let mut level = ConfirmLevel::TypeName(text);
     for request in requests {
         let remedy = request.resolve.as_ref().map(|resolution| resolution.remedy);
-        let bypasses = matches!(remedy, None | Some(Remedy::DeleteHealthy | Remedy::DisableEviction));
+        let bypasses = remedy.is_none_or(Remedy::bypasses_budget);
         if bypasses || request.nodes != std::slice::from_ref(node) {
             let message = "only remedies that respect the PDBs of a single node can be applied together";
             return Err(Failure::new(FailureKind::Denied, message).with_hint("apply this remedy separately"));

@@ -208,7 +208,7 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
         return Ok(outcome);
     }
     // Checked here too, because a resumed run does not repeat the diagnosis.
-    if remedy.weakens_protection() || remedy == Remedy::DeleteUnready {
+    if remedy.can_lose_data() {
         deny_data_risk(&fetch_facts(ctx).boxed().await?, remedy)?;
     }
     let future = match remedy {
@@ -221,7 +221,14 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
         Remedy::DeleteHealthy => eviction::delete_healthy(ctx).boxed(),
         Remedy::SkipPod => eviction::skip_pod(ctx).boxed(),
         Remedy::OutOfService => out_of_service::mark_out_of_service(ctx).boxed(),
-        other => bail!(Denied, "{other} must be applied manually"),
+        // The first two are planned as other steps.
+        Remedy::SkipNode
+        | Remedy::DisableEviction
+        | Remedy::Capacity
+        | Remedy::HandOver
+        | Remedy::Narrow
+        | Remedy::ForceDelete
+        | Remedy::DeleteBudget => bail!(Denied, "{remedy} must be applied manually"),
     };
     future.await
 }
