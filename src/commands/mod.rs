@@ -1,4 +1,4 @@
-//! The commands, with one module for each, named as in `--help`. What they print with is in [`crate::output`].
+//! The commands, with one module for each, named as in `--help`. They print through [`crate::output`].
 
 pub mod capture;
 pub mod check;

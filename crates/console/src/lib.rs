@@ -1,7 +1,6 @@
-//! The terminal console. A pure core (model, messages, `update`, keys, dialogs and lists) is rendered by `view` and
-//! driven by the binary's `tui` module.
+//! The terminal console. `update` changes the `Model`, `view` draws it, and the binary's `tui` module drives both.
 //!
-//! The core has no access to tasks, the clock or the terminal. It receives events as `Msg` values, returns actions as
+//! The crate has no access to tasks, the clock or the terminal. It receives events as `Msg` values, returns actions as
 //! `Effect` values, and takes the time from the timestamps in messages.
 
 pub mod dialogs;

@@ -54,6 +54,17 @@ fn is_serving(pod: &PodRow) -> bool {
 }
 
 impl EvictedPods {
+    /// Returns the evicted pods of the same owner as `pod` or, after a rollout, of the same workload.
+    pub fn owner_of(&self, pod: &PodRow) -> Option<&OwnerPods> {
+        if let Some(owner) = &pod.owner
+            && let Some(evicted) = self.owners.get(&owner.uid)
+        {
+            return Some(evicted);
+        }
+        let app = Application::from_pod(pod)?;
+        self.owners.values().find(|owner| owner.app.as_ref() == Some(&app))
+    }
+
     /// Records the pods on `nodes` before the first eviction. Pods without a controller are not tracked, because their
     /// loss was confirmed.
     pub fn capture(model: &Model, run: &RunView, nodes: &[NodeName]) -> Self {

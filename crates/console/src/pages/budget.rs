@@ -1,9 +1,10 @@
 //! The details page for a PDB and what it blocks.
 
+use super::describe;
 use super::state::Subject;
-use super::{describe, labeled_list};
 use crate::model::Model;
 use crate::panes::{block_reason, budget_nodes};
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{BudgetRow, PodRow, UnhealthyPolicy};

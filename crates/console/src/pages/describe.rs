@@ -1,9 +1,10 @@
 //! The parts of a node, pod or PDB description that come from the API server on demand.
 
 use super::fetch::Content;
+use super::format_ago;
 use super::state::Subject;
-use super::{format_ago, labeled_list};
 use crate::model::Model;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::cluster::detail::{Condition, ObjectEvent};
 

@@ -1,8 +1,9 @@
 //! The details page for an etcd member.
 
-use super::{format_ago, labeled_list};
+use super::format_ago;
 use crate::model::Model;
 use crate::status::phase::describe_quorum;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus};

@@ -1,4 +1,4 @@
-//! Opens pages, loads their content, and handles scrolling, searching and the other keys in them.
+//! Handles scrolling, searching and the other keys of a page.
 
 use super::fetch::Content;
 use super::state::{Page, Subject};

@@ -1,8 +1,9 @@
 //! The details page for the maintenance lock: its holder, the run's progress and the available actions.
 
-use super::{format_ago, labeled_list};
+use super::format_ago;
 use crate::model::Model;
 use crate::status::handover;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone, VERDICT};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;

@@ -3,6 +3,7 @@
 
 use super::format_ago;
 use crate::model::{Model, history};
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::{OpId, Outcome, StepKind, StepState, StepView};
 
@@ -64,7 +65,7 @@ pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
     });
     if let Some(chain) = observed.startups.chains.get(node).filter(|chain| chain.broken().is_some()) {
         let lines = crate::model::startup::explanation(chain).into_iter().map(|(_, text)| text);
-        facts.splice(1..1, super::labeled_list(FactTone::Bad, "cause", lines));
+        facts.splice(1..1, labeled_list(FactTone::Bad, "cause", lines));
         facts.push(Fact::plain("options", "v its log; x a shell; T retry; X abort"));
         return facts;
     }

@@ -32,6 +32,7 @@ use crate::model::{Model, Pane};
 use crate::panes;
 use crate::update::msg::{Effect, UnfinishedRun};
 use crate::update::{flash, pods};
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::cluster::detail::ObjectRef;
@@ -186,12 +187,6 @@ fn log_line_facts(model: &Model, line: &LogLine) -> Vec<Fact> {
 /// Formats the time since `at`, as in `3m12s ago`.
 fn format_ago(model: &Model, at: Stamp) -> String {
     format!("{} ago", format_age(model.now.since(at)))
-}
-
-/// Creates one fact per line, with the label only on the first.
-fn labeled_list(tone: FactTone, label: &str, lines: impl IntoIterator<Item = String>) -> Vec<Fact> {
-    let label = |index: usize| if index == 0 { label } else { "" };
-    lines.into_iter().enumerate().map(|(index, text)| Fact::with_tone(tone, label(index), text)).collect()
 }
 
 /// Opens the page for `subject` on top of the current dialog.

@@ -1,13 +1,14 @@
 //! The details page for a node.
 
 use super::state::Subject;
-use super::{describe, format_ago, labeled_list};
+use super::{describe, format_ago};
 use crate::dialogs::confirm::host::unreachable_fact;
 use crate::model::Model;
 use crate::model::usage::{self, NodeLoad};
 use crate::panes::pod_count;
 use crate::status::alarm::is_unreachable;
 use crate::status::phase::{NodePhase, boot_time, node_phase, source_state};
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::{format_bytes, pluralize};
 use pitstop_domain::base::time::{format_duration, format_rounded};

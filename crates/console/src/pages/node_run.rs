@@ -1,7 +1,8 @@
 //! The details page for one node's progress in a rolling update, followed by the node's own details.
 
-use super::{format_ago, labeled_list, node};
+use super::{format_ago, node};
 use crate::model::Model;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::observe::watched_update::NodePhase;

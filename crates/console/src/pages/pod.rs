@@ -1,9 +1,10 @@
 //! The details page for a pod. Cached data is shown immediately, and further details once the API server responds.
 
 use super::state::Subject;
-use super::{describe, format_ago, labeled_list};
+use super::{describe, format_ago};
 use crate::dialogs::pod_list::columns::pod_status;
 use crate::model::Model;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::{format_bytes, pluralize};
 use pitstop_domain::base::time::format_duration;

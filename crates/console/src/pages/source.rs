@@ -1,7 +1,8 @@
 //! The details page for a data source. It shows in full why the source has no data, which the panes truncate.
 
-use super::{format_ago, labeled_list};
+use super::format_ago;
 use crate::model::Model;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::{Liveness, Source};
 

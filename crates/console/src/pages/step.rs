@@ -1,9 +1,10 @@
 //! The details page for a step of a run.
 
+use super::checks;
 use super::rows::Rows;
 use super::state::Subject;
-use super::{checks, labeled_list};
 use crate::model::Model;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::probe::compare;

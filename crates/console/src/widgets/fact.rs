@@ -42,3 +42,9 @@ pub const HINT: &str = "hint";
 pub const IMPACT: &str = "impact";
 
 pub const COMMAND: &str = "command";
+
+/// Creates one fact per line, with the label only on the first.
+pub fn labeled_list(tone: FactTone, label: &str, lines: impl IntoIterator<Item = String>) -> Vec<Fact> {
+    let label = |index: usize| if index == 0 { label } else { "" };
+    lines.into_iter().enumerate().map(|(index, text)| Fact::with_tone(tone, label(index), text)).collect()
+}

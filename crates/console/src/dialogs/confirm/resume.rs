@@ -5,6 +5,7 @@ use super::{ConfirmDialog, ResumeAction};
 use crate::dialogs::prompt::Prompt;
 use crate::model::Model;
 use crate::update::msg::UnfinishedRun;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::run::guard::required_level_for;
 use pitstop_domain::{Failure, FailureKind, PermitPurpose};
@@ -65,21 +66,13 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
 
 fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
     let mut facts = vec![Fact::plain("run", format!("{}: {}", run.run, run.description))];
-    let label = |index: usize, label: &'static str| if index == 0 { label } else { "" };
-    if let Some(review) = run.reviews.as_ref().map(|reviews| reviews.get(aborts)) {
-        let unapproved = review.unapproved.iter().enumerate();
-        facts.extend(
-            unapproved
-                .map(|(index, text)| Fact::with_tone(FactTone::Bad, label(index, "approve"), text.as_str())),
-        );
-        let details = review.details.iter().enumerate();
-        facts.extend(details.map(|(index, text)| {
-            Fact::with_tone(FactTone::Attention, label(index, "journal"), text.as_str())
-        }));
+    if let Some(reviews) = &run.reviews {
+        let review = reviews.get(aborts);
+        facts.extend(labeled_list(FactTone::Bad, "approve", review.unapproved.clone()));
+        facts.extend(labeled_list(FactTone::Attention, "journal", review.details.clone()));
     }
     if aborts {
-        let undo = run.undo.iter().enumerate();
-        facts.extend(undo.map(|(index, text)| Fact::plain(label(index, "action"), text.as_str())));
+        facts.extend(labeled_list(FactTone::Plain, "action", run.undo.clone()));
         if run.undo.is_empty() {
             facts.push(Fact::plain("action", "Close the run; nothing to undo"));
         }
@@ -91,15 +84,12 @@ fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
         };
         facts.push(Fact::plain("action", action));
     }
-    if run.now.is_empty() {
-        let leftovers = run.left.iter().enumerate();
-        facts.extend(leftovers.map(|(index, text)| {
-            Fact::with_tone(FactTone::Attention, label(index, "leftover"), text.as_str())
-        }));
-    }
-    let current = run.now.iter().enumerate();
-    facts.extend(current.map(|(index, leftover)| {
-        Fact::with_tone(FactTone::Attention, label(index, "leftover"), leftover.line())
-    }));
+    // The journal's list is shown until the cluster has been read.
+    let leftovers = if run.now.is_empty() {
+        run.left.clone()
+    } else {
+        run.now.iter().map(|leftover| leftover.line()).collect()
+    };
+    facts.extend(labeled_list(FactTone::Attention, "leftover", leftovers));
     facts
 }

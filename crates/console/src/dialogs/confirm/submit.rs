@@ -4,6 +4,7 @@ use super::content::{
     build, build_request, capture_targets, describe_target_change, foreign_lock, guard_input,
 };
 use super::{ConfirmDialog, ResumeAction, resume};
+use super::{bulk, preflight};
 use crate::dialogs::Dialog;
 use crate::dialogs::message::show_denial;
 use crate::model::Model;
@@ -18,42 +19,26 @@ use pitstop_domain::{Failure, Level, LockChoice, OpId, Permit, Request, RunId};
 /// If the targets, the pods or the risk changed while the dialog was open, reopens it with a notice instead.
 pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Confirm(confirm)) = model.dialogs.pop() else { return Vec::new() };
-    let earlier = confirm.earlier.as_ref();
-    let rebuilt = match earlier {
-        None if confirm.is_bulk_resolve() => {
-            super::bulk::confirm_all(model, confirm.skips_pods()).map(|fresh| {
-                let pods_changed = (&fresh.request, &fresh.also) != (&confirm.request, &confirm.also);
-                (fresh, pods_changed)
-            })
-        }
-        None => rebuild_request(model, &confirm).and_then(|current| {
-            let pods_changed = current.resolve != confirm.request.resolve;
-            Ok((build(model, current)?, pods_changed))
-        }),
-        Some(ResumeAction { run, aborts, .. }) => match find_unfinished_run(model, run) {
-            Some(unfinished) => resume::build(model, &unfinished, *aborts).map(|fresh| (fresh, false)),
-            None => return Vec::new(),
-        },
+    let rebuilt = if let Some(takeover) = &confirm.earlier {
+        let Some(unfinished) = find_unfinished_run(model, &takeover.run) else { return Vec::new() };
+        resume::build(model, &unfinished, takeover.aborts)
+    } else if confirm.is_bulk_resolve() {
+        bulk::confirm_all(model, confirm.skips_pods())
+    } else {
+        rebuild_request(model, &confirm).and_then(|request| build(model, request))
     };
-    let (fresh, pods_changed) = match rebuilt {
+    let fresh = match rebuilt {
         Ok(fresh) => fresh,
         Err(failure) => {
             show_denial(model, &failure);
             return Vec::new();
         }
     };
-    let changed = describe_target_change(&confirm.targets, &capture_targets(model, &confirm.request.nodes));
-    let changed = changed
-        .or_else(|| pods_changed.then(|| "the pods have changed; review and confirm again".to_owned()));
-    let changed = changed.or_else(|| {
-        (fresh.level > confirm.level).then(|| "the risk has increased; review and confirm again".to_owned())
-    });
-    let changed = changed.or_else(|| earlier.is_none().then(|| fresh.missing_options_hint()).flatten());
-    if let Some(notice) = changed {
+    if let Some(notice) = reason_to_confirm_again(model, &confirm, &fresh) {
         model.dialogs.push(Dialog::Confirm(Box::new(ConfirmDialog { notice: Some(notice), ..fresh })));
         return Vec::new();
     }
-    if crate::dialogs::confirm::preflight::blocks(model, &confirm) {
+    if preflight::blocks(model, &confirm) {
         model.dialogs.push(Dialog::Confirm(confirm));
         return Vec::new();
     }
@@ -61,6 +46,28 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
         None => start(model, *confirm),
         Some(takeover) => take_over(model, *confirm, takeover),
     }
+}
+
+/// Compares what the user has confirmed with what the dialog would show now.
+fn reason_to_confirm_again(model: &Model, shown: &ConfirmDialog, fresh: &ConfirmDialog) -> Option<String> {
+    let targets = capture_targets(model, &shown.request.nodes);
+    if let Some(change) = describe_target_change(&shown.targets, &targets) {
+        return Some(change);
+    }
+    // A takeover keeps the pods and the options of its run.
+    let is_new_run = shown.earlier.is_none();
+    let has_other_pods = if shown.is_bulk_resolve() {
+        fresh.request != shown.request || fresh.also != shown.also
+    } else {
+        fresh.request.resolve != shown.request.resolve
+    };
+    if is_new_run && has_other_pods {
+        return Some("the pods have changed; review and confirm again".to_owned());
+    }
+    if fresh.level > shown.level {
+        return Some("the risk has increased; review and confirm again".to_owned());
+    }
+    if is_new_run { fresh.missing_options_hint() } else { None }
 }
 
 fn find_unfinished_run(model: &Model, run: &RunId) -> Option<UnfinishedRun> {

@@ -174,45 +174,55 @@ fn match_rank(text: &str, typed: &str) -> Option<u8> {
 /// Parses a line of input. The error is a message for the user.
 pub fn parse(model: &Model, text: &str) -> Result<PaletteAction, String> {
     let text = text.trim().trim_start_matches(':');
-    let (first, rest) = text.split_once(char::is_whitespace).map_or((text, ""), |(a, b)| (a, b.trim()));
+    let (first, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     let first = resolve_alias(first);
     let Some(spec) = COMMANDS.iter().find(|spec| spec.name == first) else {
         return Err(format!("unknown command {first}"));
     };
-    let bare = spec.command.map(PaletteAction::Command);
-    match spec.argument {
-        T::Nothing if !rest.is_empty() => Err(format!("{first} takes no arguments")),
-        T::Nothing => bare.map_or(Ok(PaletteAction::Ascii), Ok),
-        T::Text => Ok(PaletteAction::Filter(rest.to_owned())),
-        T::Pods if rest.is_empty() => Ok(PaletteAction::Pods(BrowseScope::All)),
-        T::Context if model.setup.demo.is_some() => {
-            Err("The demo has one cluster. Run pitstop without demo to use yours".to_owned())
-        }
-        T::Context | T::Namespace | T::Version if rest.is_empty() => {
+    if spec.argument == T::Context && model.setup.demo.is_some() {
+        return Err("The demo has one cluster. Run pitstop without demo to use yours".to_owned());
+    }
+    match rest.trim() {
+        "" => parse_bare(spec),
+        argument => parse_argument(model, spec, argument),
+    }
+}
+
+fn parse_bare(spec: &PaletteCommand) -> Result<PaletteAction, String> {
+    match (spec.argument, spec.command) {
+        (T::Text, _) => Ok(PaletteAction::Filter(String::new())),
+        (T::Pods, _) => Ok(PaletteAction::Pods(BrowseScope::All)),
+        // The palette stays open and suggests the values.
+        (T::Context | T::Namespace | T::Version, _) => {
             Ok(PaletteAction::Incomplete(format!("{} ", spec.name)))
         }
-        T::Pods => parse_pod_scope(model, rest).map(PaletteAction::Pods),
-        T::Namespace => parse_namespace(model, rest).map(PaletteAction::Pods),
-        T::Context if model.setup.contexts.iter().any(|candidate| candidate == rest) => {
-            Ok(PaletteAction::Context(rest.to_owned()))
-        }
-        T::Context => Err(format!("context {rest} not found in kubeconfig")),
-        _ if rest.is_empty() => bare.ok_or_else(|| format!("{first} requires an argument")),
-        T::Node => parse_node(model, rest).and_then(|node| {
-            spec.command
-                .map(|command| PaletteAction::OnNode(command, node))
-                .ok_or_else(|| "unknown command".to_owned())
-        }),
-        T::Budget => parse_pdb(model, rest).map(PaletteAction::Block),
-        T::Column => Ok(PaletteAction::Sort(rest.to_owned())),
-        T::Theme => parse_theme(rest).map(PaletteAction::Theme),
-        T::Version => rest.parse().map(PaletteAction::Upgrade),
-        T::Run => {
-            let number =
-                rest.trim_start_matches('#').parse().map_err(|_| format!("invalid run number {rest}"))?;
-            Ok(PaletteAction::Open(OpId(number)))
-        }
+        (_, Some(command)) => Ok(PaletteAction::Command(command)),
+        // `:ascii` is the only entry with neither a command nor an argument.
+        (T::Nothing, None) => Ok(PaletteAction::Ascii),
+        (_, None) => Err(format!("{} requires an argument", spec.name)),
     }
+}
+
+fn parse_argument(model: &Model, spec: &PaletteCommand, text: &str) -> Result<PaletteAction, String> {
+    Ok(match spec.argument {
+        T::Nothing => return Err(format!("{} takes no arguments", spec.name)),
+        T::Text => PaletteAction::Filter(text.to_owned()),
+        T::Pods => PaletteAction::Pods(parse_pod_scope(model, text)?),
+        T::Namespace => PaletteAction::Pods(parse_namespace(model, text)?),
+        T::Context if model.setup.contexts.iter().any(|name| name == text) => {
+            PaletteAction::Context(text.to_owned())
+        }
+        T::Context => return Err(format!("context {text} not found in kubeconfig")),
+        T::Node => PaletteAction::OnNode(spec.command.ok_or("unknown command")?, parse_node(model, text)?),
+        T::Budget => PaletteAction::Block(parse_pdb(model, text)?),
+        T::Column => PaletteAction::Sort(text.to_owned()),
+        T::Theme => PaletteAction::Theme(parse_theme(text)?),
+        T::Version => PaletteAction::Upgrade(text.parse()?),
+        T::Run => match text.trim_start_matches('#').parse() {
+            Ok(number) => PaletteAction::Open(OpId(number)),
+            Err(_) => return Err(format!("invalid run number {text}")),
+        },
+    })
 }
 
 fn parse_namespace(model: &Model, text: &str) -> Result<BrowseScope, String> {

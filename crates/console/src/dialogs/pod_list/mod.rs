@@ -17,6 +17,7 @@ use pitstop_domain::base::text::natural_cmp;
 use pitstop_domain::{NodeName, OpId, PodKey, PodRow, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::ops::Deref;
 
 /// The maximum number of pods in one list. The list indicates when it is truncated.
 pub const MAX_PODS: usize = 20_000;
@@ -96,35 +97,17 @@ impl PodBrowser {
 
     fn rows<'m>(&self, model: &'m Model) -> (Vec<&'m PodRow>, Vec<PodKey>) {
         let pods = model.known.cluster.pods();
-        let limited =
-            |rows: &mut dyn Iterator<Item = &'m PodRow>| (rows.take(MAX_PODS + 1).collect(), Vec::new());
-        match &self.scope {
-            BrowseScope::Node(node) => limited(&mut pods.on_node(node).iter().map(|pod| &**pod)),
-            BrowseScope::Namespace(namespace) => limited(&mut pods.in_namespace(namespace).map(|pod| &**pod)),
-            BrowseScope::All => limited(&mut pods.rows().values()),
-            BrowseScope::Run(op) => {
-                let Some(moved) = model.evicted_pods.get(op) else { return (Vec::new(), Vec::new()) };
-                let exists = |key: &&PodKey| pods.rows().contains_key(key);
-                let evicted = moved.owners.values().flat_map(|owned| &owned.pods);
-                let deleted = evicted.clone().filter(|key| !exists(key)).cloned().collect();
-                let namespaces: BTreeSet<&Text> = evicted.map(|key| &key.namespace).collect();
-                let candidates =
-                    namespaces.into_iter().flat_map(|namespace| pods.in_namespace(namespace)).take(MAX_PODS);
-                let started = model.run(*op).map(|run| run.started);
-                // Other pods of the same owners predate the run and are not affected.
-                let is_owned = |pod: &&PodRow| {
-                    let owned = pod.owner.as_ref().and_then(|owner| moved.owners.get(&owner.uid));
-                    let of_app = || {
-                        let app = pitstop_domain::cluster::apps::Application::from_pod(pod)?;
-                        moved.owners.values().find(|owned| owned.app.as_ref() == Some(&app))
-                    };
-                    owned
-                        .or_else(of_app)
-                        .is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= started)
-                };
-                (candidates.map(|pod| &**pod).filter(is_owned).collect(), deleted)
+        // One more than the limit shows that the list is incomplete.
+        let limit = MAX_PODS + 1;
+        let rows = match &self.scope {
+            BrowseScope::Node(node) => pods.on_node(node).iter().map(Deref::deref).take(limit).collect(),
+            BrowseScope::Namespace(namespace) => {
+                pods.in_namespace(namespace).map(Deref::deref).take(limit).collect()
             }
-        }
+            BrowseScope::All => pods.rows().values().take(limit).collect(),
+            BrowseScope::Run(op) => return rows_of_run(model, *op),
+        };
+        (rows, Vec::new())
     }
 }
 
@@ -148,4 +131,30 @@ pub(crate) fn refresh(model: &mut Model) {
         list.refresh(model);
     }
     model.dialogs.push(dialog);
+}
+
+/// Returns the evicted pods that still exist together with their replacements, and the keys of those that are gone.
+fn rows_of_run(model: &Model, op: OpId) -> (Vec<&PodRow>, Vec<PodKey>) {
+    let pods = model.known.cluster.pods();
+    let Some(evicted) = model.evicted_pods.get(&op) else { return (Vec::new(), Vec::new()) };
+    let mut deleted = Vec::new();
+    let mut namespaces: BTreeSet<&Text> = BTreeSet::new();
+    for key in evicted.owners.values().flat_map(|owner| &owner.pods) {
+        namespaces.insert(&key.namespace);
+        if !pods.rows().contains_key(key) {
+            deleted.push(key.clone());
+        }
+    }
+
+    let started = model.run(op).map(|run| run.started);
+    let mut rows: Vec<&PodRow> = Vec::new();
+    for pod in namespaces.into_iter().flat_map(|namespace| pods.in_namespace(namespace)).take(MAX_PODS) {
+        // Other pods of the same owners predate the run and are not affected.
+        if let Some(owner) = evicted.owner_of(pod)
+            && (owner.pods.contains(&pod.key) || pod.created >= started)
+        {
+            rows.push(pod);
+        }
+    }
+    (rows, deleted)
 }

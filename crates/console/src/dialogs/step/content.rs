@@ -6,6 +6,7 @@ use crate::dialogs::etcd_facts;
 use crate::dialogs::prompt::Prompt;
 use crate::input::keymap::Command;
 use crate::model::Model;
+use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{COMMAND, Fact, FactTone, VERDICT};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
@@ -269,13 +270,7 @@ fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     if !step.timeout.is_zero() {
         facts.push(Fact::with_tone(FactTone::Dim, "timeout", format_duration(step.timeout)));
     }
-    for (index, missing) in step.unchecked.iter().enumerate() {
-        facts.push(Fact::with_tone(
-            FactTone::Attention,
-            if index == 0 { "not checked" } else { "" },
-            &**missing,
-        ));
-    }
+    facts.extend(labeled_list(FactTone::Attention, "not checked", step.unchecked.clone()));
     facts
 }
 
@@ -290,17 +285,27 @@ fn skip_facts(view: Option<&StepView>) -> Vec<Fact> {
 
 fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
     let is_undoing = run.steps.iter().any(|view| view.is_undo);
-    let applies = |view: &&StepView| view.step.not_applicable.is_none() && view.is_undo == is_undoing;
-    let is_pending = |view: &&StepView| !matches!(view.state, StepState::Ended(..));
-    let remaining: Vec<&StepView> = run.steps.iter().filter(is_pending).filter(applies).collect();
-    let changing =
-        remaining.iter().filter(|view| view.step.kind.is_mutating()).map(|view| view.step.kind.label());
-    let mut changing: Vec<&str> = changing.collect();
+    let mut remaining = 0;
+    let mut changing = Vec::new();
+    let mut unchecked = Vec::new();
+    for StepView { step, state, is_undo, .. } in &run.steps {
+        // Once an abort has begun, only its own steps will run.
+        if matches!(state, StepState::Ended(..)) || step.not_applicable.is_some() || *is_undo != is_undoing {
+            continue;
+        }
+        remaining += 1;
+        if step.kind.is_mutating() {
+            changing.push(step.kind.label());
+        }
+        for text in &step.unchecked {
+            unchecked.push(format!("{}: {text}", step.kind.label()));
+        }
+    }
     changing.dedup();
     let mut facts = vec![
         Fact::plain(
             "action",
-            format!("Run {} without prompting, starting with \"{name}\"", pluralize(remaining.len(), "step")),
+            format!("Run {} without prompting, starting with \"{name}\"", pluralize(remaining, "step")),
         ),
         Fact::with_tone(
             FactTone::Attention,
@@ -315,16 +320,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
         facts.push(Fact::plain("stops", "at the first failed step or check"));
         facts.push(Fact::plain("keys", "P pause after this step, X abort"));
     }
-    let unchecked =
-        remaining.iter().flat_map(|&view| view.step.unchecked.iter().map(move |text| (view, text)));
-    for (index, (view, text)) in unchecked.enumerate() {
-        let label = if index == 0 { "not checked" } else { "" };
-        facts.push(Fact::with_tone(
-            FactTone::Attention,
-            label,
-            format!("{}: {text}", view.step.kind.label()),
-        ));
-    }
+    facts.extend(labeled_list(FactTone::Attention, "not checked", unchecked));
     facts
 }
 
@@ -341,8 +337,6 @@ fn abort_facts(model: &Model, run: &RunView, name: &str) -> Vec<Fact> {
     } else if !model.setup.confirms_actions {
         facts.push(Fact::plain("keys", "N runs the next step, A all of them, K skips one"));
     }
-    for (index, text) in plan.remaining.iter().enumerate() {
-        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "not undone" } else { "" }, &**text));
-    }
+    facts.extend(labeled_list(FactTone::Attention, "not undone", plan.remaining));
     facts
 }

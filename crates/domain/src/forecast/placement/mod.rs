@@ -4,7 +4,7 @@
 //! they never keep a pod from running.
 
 mod anti_affinity;
-pub(crate) mod filters;
+mod filters;
 mod model;
 
 pub use filters::Obstacle;

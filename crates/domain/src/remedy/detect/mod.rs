@@ -158,28 +158,34 @@ fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
 }
 
 fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
-    let policy = facts.budget.unhealthy;
-    let failing: Vec<&CoveredPod> = facts.pods.iter().filter(|pod| pod.is_failing()).collect();
-    let is_old = |pod: &&CoveredPod| pod.row.created.is_some_and(|at| facts.now.since(at) >= STARTUP_GRACE);
-    let starting = facts.pods.iter().filter(|pod| pod.is_starting() && pod.row.node.is_some());
-    let stale: Vec<&CoveredPod> = starting.filter(is_old).collect();
     // With `AlwaysAllow`, the PDB only blocks the eviction of Ready pods.
-    let is_blocked =
-        relevant_pods(facts).any(|pod| pod.row.ready || policy == UnhealthyPolicy::IfHealthyBudget);
-    if !is_blocked {
+    let blocks_unready = facts.budget.unhealthy == UnhealthyPolicy::IfHealthyBudget;
+    if !relevant_pods(facts).any(|pod| pod.row.ready || blocks_unready) {
         return None;
     }
-    let crashes = failing.iter().map(|pod| {
-        let reason = pod.container_error().unwrap_or("not Ready");
-        format!("{}: {reason}, {}", pod.row.key.name, pluralize(pod.row.restarts as usize, "restart"))
-    });
-    let hangs = stale.iter().map(|pod| format!("{} is running but not Ready", pod.row.key.name));
-    let mut evidence: Vec<String> = crashes.chain(hangs).collect();
+
+    let mut evidence = Vec::new();
+    let mut hanging = Vec::new();
+    let mut first_error = None;
+    for pod in &facts.pods {
+        let name = &pod.row.key.name;
+        if pod.is_failing() {
+            first_error = first_error.or(pod.container_error());
+            let reason = pod.container_error().unwrap_or("not Ready");
+            evidence.push(format!("{name}: {reason}, {}", pluralize(pod.row.restarts as usize, "restart")));
+        }
+        let is_overdue = pod.row.created.is_some_and(|at| facts.now.since(at) >= STARTUP_GRACE);
+        if pod.is_starting() && pod.row.node.is_some() && is_overdue {
+            hanging.push(format!("{name} is running but not Ready"));
+        }
+    }
+    // A crash explains more than a slow start, so it comes first.
+    evidence.extend(hanging);
+    let brief =
+        format!("{} unhealthy: {}", pluralize(evidence.len(), "pod"), first_error.unwrap_or("not Ready"));
     if !evidence.is_empty() {
         evidence.push(format!("{} of {} required pods are healthy", facts.healthy(), facts.budget.desired));
     }
-    let reason = failing.iter().find_map(|pod| pod.container_error()).unwrap_or("not Ready");
-    let brief = format!("{} unhealthy: {reason}", pluralize(failing.len() + stale.len(), "pod"));
     finding(BlockClass::AppUnhealthy, Waiting::MayHelp, &brief, evidence)
 }
 
