@@ -2,7 +2,7 @@
 //!
 //! The driver executes a roll's plan like any other until it reaches the per-node steps. A [`Roll`] then starts the node
 //! runs, handles their events and forwards commands to them. It reads the cluster and carries out decisions, but makes none:
-//! the [`Scheduler`](pitstop_domain::roll::schedule::Scheduler) picks the next node, and the
+//! the [`Scheduler`](pitstop_domain::run::roll::schedule::Scheduler) picks the next node, and the
 //! [policy](pitstop_domain::run::policy) says what happens when one stops.
 
 mod brakes;
