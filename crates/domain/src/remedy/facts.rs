@@ -8,7 +8,7 @@ use crate::base::ids::{PodKey, Text};
 use crate::base::shared::Shared;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::budget::{Amount, BudgetRow};
+use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::operators::Operator;
@@ -282,13 +282,17 @@ impl BudgetFacts {
         i32::try_from(pods.count()).unwrap_or(i32::MAX)
     }
 
-    /// Returns how many pods can be healthy. With an absolute `minAvailable`, the PDB's status counts a stranded pod in
-    /// addition to its replacement.
+    /// Returns how many pods can be healthy. With an absolute `minAvailable`, the PDB's status counts every pod that
+    /// exists, so a stranded or finished pod is counted in addition to its replacement.
     pub(super) fn expected(&self) -> i32 {
         let expected = self.budget.expected;
         let workloads = self.workloads.as_ref().ok().filter(|workloads| !workloads.is_empty());
         let replicas: Option<i32> = workloads.and_then(|all| all.iter().map(|it| it.replicas).sum());
-        expected.saturating_sub(self.stranded()).max(replicas.unwrap_or(expected)).min(expected)
+        let mut unfinished = expected;
+        if matches!(self.budget.demand, BudgetConstraint::MinAvailable(Amount::Pods(_))) {
+            unfinished = unfinished.min(i32::try_from(self.pods.len()).unwrap_or(i32::MAX));
+        }
+        unfinished.saturating_sub(self.stranded()).max(replicas.unwrap_or(expected)).min(expected)
     }
 
     /// Returns the pod's node if its readiness is `Unknown`, in which case no kubelet can terminate the pod.

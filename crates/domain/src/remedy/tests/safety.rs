@@ -3,6 +3,7 @@
 use crate::cluster::budget::Amount::Pods;
 use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
 use crate::cluster::node::{CordonNote, NodeRow};
+use crate::cluster::pod::PodPhase;
 use crate::cluster::pod::{PodRow, sample_of};
 use crate::cluster::state::ClusterState;
 use crate::remedy::Remedy;
@@ -127,4 +128,20 @@ fn skips_are_unavailable_for_a_foreign_drain() {
     assert!(matches!(reasons(&ours, false), [Some(_), None]));
     ours.foreign_locks.push("kops: scheduled for update".into());
     assert!(matches!(reasons(&ours, false), [Some(_), Some(why)] if why.contains("kops")));
+}
+
+/// With a number as `minAvailable`, Kubernetes expects every pod that exists, even one that has failed or just exited.
+#[test]
+fn finished_pod_does_not_hide_the_remedies() {
+    let runnable = |facts: &BudgetFacts| -> Vec<Remedy> {
+        analyze(facts).offers.iter().filter(|offer| offer.is_runnable()).map(|offer| offer.remedy).collect()
+    };
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    let usual = runnable(&facts);
+    assert!(usual.contains(&Remedy::Surge) && usual.contains(&Remedy::Relax), "{usual:?}");
+
+    let finished = PodRow { phase: PodPhase::Failed, ready: false, ..sample_of("shop", "web", "web-old") };
+    facts.finished_pods.push(finished.into());
+    facts.budget.expected = 2;
+    assert_eq!(runnable(&facts), usual);
 }
