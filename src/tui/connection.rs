@@ -2,7 +2,7 @@
 
 use super::probe;
 use crate::backend::Cluster;
-use crate::backend::etcd::observe_etcd;
+use crate::backend::etcd::{Etcd, observe_etcd};
 use crate::backend::kube::observe;
 use crate::console::{Model, Msg, UnfinishedRun};
 use crate::domain::cluster::etcd::EtcdUpdate;
@@ -61,12 +61,7 @@ impl ClusterConnection {
                 // Covers the case where the API server is unreachable from the start.
                 restore(&backends);
                 let updates = observe_etcd(etcd.clone(), ETCD_POLL_INTERVAL, cancel.child_token());
-                tokio::spawn(forward_etcd_updates(
-                    updates,
-                    backends.settings.timing.ready_window(),
-                    generation,
-                    tx.clone(),
-                ));
+                tokio::spawn(forward_etcd_updates(updates, backends.clone(), generation, tx.clone()));
             }
             None => report_absent(
                 tx,
@@ -307,14 +302,21 @@ async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Send
 
 async fn forward_etcd_updates(
     mut updates: mpsc::Receiver<EtcdUpdate>,
-    stability_window: Duration,
+    backends: Backends,
     generation: Generation,
     tx: mpsc::Sender<Msg>,
 ) {
     while let Some(updates) = updates.recv().await {
         let msg = match updates {
             EtcdUpdate::Hosts(hosts) => Msg::Observed(generation, Observation::EtcdHosts(hosts)),
-            EtcdUpdate::View(view) => Msg::Etcd(generation, view.with_recoveries_within(stability_window)),
+            EtcdUpdate::View(view) => {
+                // The result is part of a later view, so that a slow read does not delay this one.
+                if let Some(etcd) = backends.etcd.clone().filter(Etcd::has_unread_returns) {
+                    let cluster = backends.cluster.clone();
+                    tokio::spawn(async move { etcd.read_returns(&cluster).await });
+                }
+                Msg::Etcd(generation, view.with_stability_window(backends.settings.timing.ready_window()))
+            }
             EtcdUpdate::Liveness(liveness) => Msg::Source(generation, Source::Etcd, liveness),
         };
         if tx.send(msg).await.is_err() {

@@ -24,7 +24,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -47,6 +47,7 @@ pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConne
 pub(super) struct MemberConnection {
     channel: Channel,
     pub(super) route: EtcdRoute,
+    pub(super) opened: Instant,
 }
 
 impl MemberConnection {
@@ -216,7 +217,11 @@ impl Etcd {
                 }
             },
         };
-        Ok(MemberConnection { channel: grpc_channel(stream, &slot.label).await?, route: endpoint.route })
+        Ok(MemberConnection {
+            channel: grpc_channel(stream, &slot.label).await?,
+            route: endpoint.route,
+            opened: Instant::now(),
+        })
     }
 
     /// Opens a connection to a member's client port for HTTP/1.1 requests.

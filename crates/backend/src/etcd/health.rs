@@ -146,10 +146,18 @@ impl Etcd {
 }
 
 async fn http_get(stream: crate::dial::Stream, path: &str) -> Result<(u16, String), String> {
+    let response = http_exchange(stream, path).await?;
+    Ok((response.status().as_u16(), response.into_body()))
+}
+
+pub(super) async fn http_exchange(
+    stream: crate::dial::Stream,
+    path: &str,
+) -> Result<http::Response<String>, String> {
     let request = http::Request::get(path).header(http::header::HOST, "127.0.0.1").body(Bytes::new());
     let request = request.map_err(|error| root_cause(&error).to_string())?;
     let response = send(stream, request).await.map_err(|error| root_cause(&error).to_string())?;
-    let status = response.status().as_u16();
-    let body = response.into_body().read(MAX_BODY_SIZE).await.map_err(|error| error.to_string())?;
-    Ok((status, String::from_utf8_lossy(&body).into_owned()))
+    let (head, body) = response.into_parts();
+    let body = body.read(MAX_BODY_SIZE).await.map_err(|error| error.to_string())?;
+    Ok(http::Response::from_parts(head, String::from_utf8_lossy(&body).into_owned()))
 }

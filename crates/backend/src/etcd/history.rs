@@ -2,7 +2,7 @@
 //! for the second.
 
 use super::Etcd;
-use pitstop_domain::cluster::etcd::peers::Recovery;
+use pitstop_domain::cluster::etcd::peers::HealthySince;
 use pitstop_domain::{EtcdView, Stamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,28 +24,16 @@ pub(super) struct History {
     samples: VecDeque<Sample>,
     /// Samples that were requested before this time are not kept.
     cutoff: Option<Instant>,
-    /// The members that have been seen failing, with the time since which each has been healthy again.
-    failed: BTreeMap<u64, Option<Stamp>>,
+    pub(super) healthy_since: HealthySince,
+    /// For each member, the last time in its pod's status, and that moment by this machine's clock.
+    pub(super) pod_times: BTreeMap<u64, (Stamp, Stamp)>,
+    /// When the cluster's records of the members' returns were last read.
+    pub(super) returns_read: Option<Instant>,
     /// The last Raft term that this client ended with a leader transfer.
     pub(super) transferred_term: Option<u64>,
 }
 
 impl History {
-    /// Remembers the members that fail in `view`, and returns those that have recovered.
-    pub(super) fn track_failures(&mut self, view: &EtcdView) -> Vec<Recovery> {
-        // If no member can be reached, the fault may be this machine's.
-        let observed =
-            view.clusters().filter(|cluster| cluster.unseen.is_none() && !cluster.is_unreachable());
-        for member in observed.flat_map(|cluster| &cluster.members) {
-            if !member.health.is_healthy() {
-                self.failed.insert(member.id, None);
-            } else if let Some(since) = self.failed.get_mut(&member.id) {
-                since.get_or_insert(view.at);
-            }
-        }
-        self.failed.iter().filter_map(|(&member, &since)| Some(Recovery { member, since: since? })).collect()
-    }
-
     pub(super) fn record(&mut self, requested: Instant, view: &EtcdView) {
         if self.cutoff.is_some_and(|cutoff| requested < cutoff) {
             return;

@@ -16,6 +16,7 @@ mod maintenance;
 mod metrics;
 mod options;
 mod removal;
+mod returns;
 mod slots;
 mod snapshot;
 mod space;

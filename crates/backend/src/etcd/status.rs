@@ -37,7 +37,8 @@ impl Etcd {
         let (own, others) = futures::join!(self.fetch_cluster_view(), futures::future::join_all(others));
         let mut view = EtcdView { name: self.name(), others, ..own? };
         let mut history = self.inner.history.lock();
-        view.recoveries = history.track_failures(&view);
+        history.healthy_since.observe(&view);
+        view.recoveries = history.healthy_since.recoveries();
         history.record(requested, &view);
         Ok(view)
     }

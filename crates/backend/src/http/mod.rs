@@ -17,6 +17,7 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use object_store::client::HttpRequestBody;
+use pitstop_domain::Stamp;
 use rustls::ClientConfig;
 use std::fmt;
 use tokio_util::task::AbortOnDropHandle;
@@ -45,6 +46,13 @@ pub(crate) async fn send(stream: Stream, request: Request<Bytes>) -> hyper::Resu
     let connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let response = sender.send_request(request.map(Full::new)).await?;
     Ok(response.map(|body| ResponseBody { body, _connection: connection }))
+}
+
+/// Parses the `Date` header (RFC 9110, section 5.6.7), which has a resolution of one second.
+pub(crate) fn parse_date_header(headers: &http::HeaderMap) -> Option<Stamp> {
+    let text = headers.get(http::header::DATE)?.to_str().ok()?;
+    let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    Some(Stamp(time.as_millisecond()))
 }
 
 /// A client for `http://` and `https://` URLs. Clones share one connection pool.

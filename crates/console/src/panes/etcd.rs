@@ -11,8 +11,6 @@ use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus, Source};
 use std::time::Duration;
 
 const STRIP_WIDTH: u32 = 15;
-/// How long a member that has returned is set apart from the others.
-const RECENT_RETURN: Duration = Duration::from_mins(1);
 
 type MemberColumn = Column<MemberRow>;
 
@@ -189,8 +187,7 @@ pub(super) fn role_cell(is_leader: bool, row: &MemberRow) -> Cell {
 }
 
 fn time_since_return(model: &Model, row: &MemberRow) -> Option<Duration> {
-    let (since, _) = model.known.etcd_history.of(row)?.last_return()?;
-    Some(model.now.since(since)).filter(|age| *age < RECENT_RETURN)
+    Some(model.now.since(model.known.cluster.etcd.as_ref()?.recent_return(row)?))
 }
 
 fn history_cell(model: &Model, row: &MemberRow) -> Cell {
@@ -212,10 +209,10 @@ fn history_cell(model: &Model, row: &MemberRow) -> Cell {
         .collect()
 }
 
-/// Shows how long the member has been healthy. Unless its return is in the history, that is a lower bound.
+/// Shows how long the member has been healthy. Unless its return is known, that is a lower bound.
 fn uptime_cell(model: &Model, row: &MemberRow) -> Cell {
-    let history = model.known.etcd_history.of(row);
-    let Some(since) = history.and_then(|history| history.healthy_since()) else { return Cell::new() };
-    let bound = if history.and_then(|history| history.last_return()).is_some() { "" } else { ">" };
-    text_cell(Tone::Text, format!("{bound}{}", format_age(model.now.since(since))))
+    let etcd = model.known.cluster.etcd.as_ref();
+    let Some(recovery) = etcd.and_then(|etcd| etcd.recovery_of(row)) else { return Cell::new() };
+    let bound = if recovery.is_presumed { ">" } else { "" };
+    text_cell(Tone::Text, format!("{bound}{}", format_age(model.now.since(recovery.since))))
 }

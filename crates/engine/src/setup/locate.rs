@@ -24,3 +24,12 @@ pub async fn locate_etcd(backends: &Backends, nodes: &[NodeRow]) {
         tracing::info!(why, "etcd is not available");
     }
 }
+
+impl Backends {
+    /// Reads when each etcd member last returned. The next sample includes the result.
+    pub(crate) async fn read_etcd_returns(&self) {
+        if let Some(etcd) = &self.etcd {
+            Box::pin(etcd.read_returns(&self.cluster)).await;
+        }
+    }
+}

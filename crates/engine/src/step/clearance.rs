@@ -3,7 +3,7 @@
 //! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take long, so
 //! `confirm` repeats whatever has become stale since.
 
-use super::{defragment, gates, node_check, power_check, recheck, residual};
+use super::{defragment, gates, node_check, power_check, recheck, residual, stable_peers};
 use crate::check::gate::GateInput;
 use crate::context::host_access::reach_etcd;
 use crate::context::{BeforeSend, StepContext};
@@ -126,9 +126,15 @@ async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Rou
         Disruption::KubeletRestart => {
             return wait_for_peers(ctx, disruption, ctx.settings().timing.ready_timeout).boxed().await;
         }
-        Disruption::PowerCut => power_check::ensure_expendable(ctx).boxed().await?,
+        Disruption::PowerCut => {
+            stable_peers::wait_and_check(ctx, ctx.node()?, || power_check::ensure_expendable(ctx).boxed())
+                .await?;
+        }
         Disruption::Defragmentation { node, cluster } => {
-            defragment::ensure_expendable(ctx, node, cluster).boxed().await?;
+            stable_peers::wait_and_check(ctx, node, || {
+                defragment::ensure_expendable(ctx, node, cluster).boxed()
+            })
+            .await?;
         }
     }
     Ok(Round { started, read: now() })
@@ -166,8 +172,13 @@ async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<
     if is_control_plane {
         reach_etcd(ctx).boxed().await?;
     }
-    let mut input =
-        GateInput::fetch_peers(ctx.backends(), ctx.node()?, gates::pre_service_purpose(ctx)).await;
+    let returns = async {
+        if is_control_plane {
+            ctx.backends().read_etcd_returns().await;
+        }
+    };
+    let peers = GateInput::fetch_peers(ctx.backends(), ctx.node()?, gates::pre_service_purpose(ctx));
+    let (mut input, ()) = futures::join!(peers.boxed(), returns);
     input.is_control_plane = is_control_plane;
     input.sibling_nodes = ctx.shared.siblings();
     if is_control_plane && let Some(peer) = input.find_silent_peer(ctx.backends()).boxed().await {
@@ -190,7 +201,7 @@ async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<
     if failure.is_some() || was_held {
         ctx.emit_gates(&results).await;
     }
-    let mut obstacle = failure.or_else(|| recheck::ensure_stable_peers(ctx, &input).err());
+    let mut obstacle = failure.or_else(|| stable_peers::ensure(ctx, &input).err());
     if obstacle.is_none() && disruption == Disruption::Service {
         obstacle = recheck::ensure_within_quota(ctx, &input).err();
     }

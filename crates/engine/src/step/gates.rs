@@ -97,18 +97,23 @@ pub(super) const POST_CHANGE_GRACE: Duration = Duration::from_mins(1);
 /// Returns the passing results with the time that their round started, which determines their age.
 pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, GateInput, Vec<Gate>), Failure> {
     let is_first = ctx.step.kind == StepKind::Preflight && ctx.shared.plan.parent.is_none();
-    let deadline = Instant::now() + if is_first { PREFLIGHT_GRACE } else { POST_CHANGE_GRACE };
+    let began = Instant::now();
+    let mut grace = if is_first { PREFLIGHT_GRACE } else { POST_CHANGE_GRACE };
     let mut details = DetailCache::default();
     loop {
         let started = now();
         let (input, gates) = evaluate_checks(ctx, pre_service_purpose(ctx), &mut details).await?;
         ensure_node_exists(ctx, &input)?;
         ensure_plan_still_valid(ctx, &input)?;
+        // The pod and the API server of a member that has just returned take a while to become Ready.
+        if super::stable_peers::has_recent_return(&input) {
+            grace = POST_CHANGE_GRACE;
+        }
         let failing = failed_gates(&gates);
         // later in a run, a restarting API server or sshd may reject valid credentials for a moment
         let is_permanent =
             |gate: &&Gate| needs_intervention(gate) || is_first && is_misconfigured(gate, &input);
-        let should_fail = Instant::now() >= deadline || failing.iter().any(is_permanent);
+        let should_fail = began.elapsed() >= grace || failing.iter().any(is_permanent);
         match checks_failure(&gates) {
             None => return Ok((started, input, gates)),
             // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and its new

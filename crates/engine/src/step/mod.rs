@@ -41,6 +41,7 @@ pub mod resolve;
 pub(crate) mod restore;
 mod return_evidence;
 pub(crate) mod settle;
+mod stable_peers;
 pub(crate) mod stale_marks;
 pub(crate) mod taint;
 pub(crate) mod upgrade;

@@ -1,6 +1,8 @@
 //! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
 
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
+use super::recheck::Patience;
+use super::stable_peers;
 use crate::check::checklist;
 use crate::check::gate::{
     DetailCache, GateInput, GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems,
@@ -12,7 +14,7 @@ use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::health::checklist::summary;
 use pitstop_domain::health::finding::collect_findings;
 use pitstop_domain::{
-    EtcdView, Failure, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, StepView, cmd,
+    EtcdView, Failure, Gate, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, StepView, cmd,
 };
 
 /// Plans the preflight step for `node`.
@@ -30,7 +32,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 /// Runs the checks and the command guard, and saves the baseline.
 pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     ctx.set_status("running checks");
-    let (_, input, mut gates) = wait_until_passing(ctx).await?;
+    let (input, mut gates) = wait_for_checks(ctx).await?;
     // a resumed roll may have a node that is down for its reboot
     if ctx.checkpoint().node_uid.is_none()
         && let Some(hosts) = checks(ctx).later_hosts(&input, Some(ctx)).await?
@@ -56,6 +58,26 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     }
     let message = format!("{passed}; already NotReady: {}", unready.join(", "));
     Ok(ctx.finding_outcome(&GateId::NodesAway, message).await)
+}
+
+/// Waits until the checks pass. A member in a crash loop then stops the run before its node is drained.
+async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Failure> {
+    let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
+    let mut is_announced = false;
+    loop {
+        let (_, input, gates) = wait_until_passing(ctx).await?;
+        // In a roll, the previous node's window can pass during this node's drain.
+        let must_wait = ctx.shared.plan.parent.is_none() && stable_peers::has_recent_return(&input);
+        let Some(failure) = stable_peers::ensure(ctx, &input).err().filter(|_| must_wait) else {
+            return Ok((input, gates));
+        };
+
+        if !is_announced {
+            is_announced = true;
+            ctx.warn(format!("waiting because {}", failure.message)).await;
+        }
+        patience.wait(failure).await?;
+    }
 }
 
 /// Fails if another process may have patched and rebooted the node for this run, which an outdated journal would not show.

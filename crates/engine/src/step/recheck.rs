@@ -31,7 +31,8 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
     let (started, input, gates) = loop {
         let results = wait_until_passing(ctx).await?;
-        match ensure_stable_peers(ctx, &results.1).and_then(|()| ensure_within_quota(ctx, &results.1)) {
+        match super::stable_peers::ensure(ctx, &results.1).and_then(|()| ensure_within_quota(ctx, &results.1))
+        {
             Ok(()) => break results,
             // A kubelet may have lost contact with its API server only briefly.
             Err(failure) => patience.wait(failure).await?,
@@ -86,18 +87,6 @@ impl<'a> Patience<'a> {
         ctx.sleep_poll_interval().await;
         Ok(())
     }
-}
-
-/// For a control-plane node, fails unless every other etcd member is healthy. One that was seen failing must have been so
-/// for the stability window.
-pub(super) fn ensure_stable_peers(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
-    let Some(view) = input.etcd_view().filter(|_| input.is_control_plane) else { return Ok(()) };
-    let window = ctx.settings().timing.ready_window();
-    let Some(problem) = view.clone().with_recoveries_within(window).unreliable_peer(ctx.node()?) else {
-        return Ok(());
-    };
-    let hint = format!("check its log, and retry once it has been healthy for {}", format_duration(window));
-    Err(failure!(Denied, "{problem}").with_hint(hint))
 }
 
 /// In a roll, fails if workers have become NotReady since it started and servicing this node would exceed the

@@ -15,6 +15,9 @@ use super::Ensemble;
 use crate::wire::Socket;
 use pitstop_etcd_api::AlarmType;
 
+/// The age of a process that has not been restarted.
+const INITIAL_UPTIME: std::time::Duration = std::time::Duration::from_hours(9 * 24);
+
 /// Serves one connection to the member on `node` until it closes.
 pub async fn serve(stream: impl Socket, ensemble: Ensemble, node: String) {
     let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
@@ -76,7 +79,13 @@ async fn health_response(ensemble: &Ensemble) -> (u16, String) {
     (if is_healthy { 200 } else { 503 }, format!("{{\"health\":\"{is_healthy}\",\"reason\":\"{reason}\"}}"))
 }
 
-pub(super) fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
+/// Returns the metrics with a `Date` header from the same clock as the start time among them.
+pub(super) fn dated_metrics(ensemble: &Ensemble, node: &str) -> ([(http::HeaderName, String); 1], String) {
+    let date = crate::entropy::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+    ([(http::header::DATE, date)], render_metrics(ensemble, node))
+}
+
+fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
     let (state, spec, now) = (ensemble.lock(), ensemble.spec(), Instant::now());
     let Some(index) = state.position(node) else { return String::new() };
     let member = &state.members[index];
@@ -89,6 +98,9 @@ pub(super) fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "etcd_network_peer_sent_bytes_total{{To=\"{:x}\"}} 1.048576e+06", peer.id);
     }
+    let uptime = member.started.map_or(INITIAL_UPTIME, |started| now - started);
+    let started = crate::entropy::now().as_duration().as_secs_f64() - uptime.as_secs_f64();
+    let _ = writeln!(text, "process_start_time_seconds {started:e}");
     let samples = [
         ("etcd_debugging_mvcc_current_revision", u64::try_from(state.revision(index, now)).unwrap_or(0)),
         ("etcd_mvcc_db_total_size_in_bytes", member.db_size),

@@ -66,7 +66,7 @@ impl EtcdListener {
         let Some(index) = self.ensemble.lock().position(&self.node) else { return };
         let service = MemberService::new(self.ensemble.clone(), index);
         let (ensemble, node) = (self.ensemble.clone(), self.node.clone());
-        let metrics = move || std::future::ready(super::http::render_metrics(&ensemble, &node));
+        let metrics = move || std::future::ready(super::http::dated_metrics(&ensemble, &node));
         let routes = Routes::new(MaintenanceServer::new(service.clone()))
             .add_service(ClusterServer::new(service.clone()))
             .add_service(LeaseServer::new(service.clone()))

@@ -43,6 +43,8 @@ pub struct MemberState {
     /// Whether the machine has been up long enough for the member to run.
     pub powered: bool,
     pub up: bool,
+    /// When its process started, unless that was before the simulation.
+    pub(super) started: Option<Instant>,
     pub faults: MemberFaults,
     /// The size of the database file in bytes.
     pub db_size: u64,
@@ -92,6 +94,7 @@ impl State {
             machine_generation: 1,
             powered: machine.is_on(),
             up: machine.is_on() && !faults.stopped && !faults.unstarted,
+            started: None,
             faults: faults.clone(),
             db_size: (spec.size_kib * 1024).next_multiple_of(4096).max(4 * 4096),
             has_temp_file: false,
@@ -201,6 +204,7 @@ impl State {
             && member.up != up
         {
             member.up = up;
+            member.started = Some(now);
             // `from` is the applied index when the member stopped, and it does not advance while the member is down.
             member.catch_up = Some(match member.catch_up {
                 Some(catch_up) if up => CatchUp { since: now, duration: catch_up_time, ..catch_up },

@@ -193,7 +193,7 @@ impl ClusterInner {
         if !response.status().is_success() {
             return Err(self.read_error(request, response).await);
         }
-        let date = parse_date_header(response.headers());
+        let date = crate::http::parse_date_header(response.headers());
         Ok(ApiResponse { body: self.read_body(request, response).await?, date })
     }
 
@@ -332,13 +332,6 @@ fn retry_after_seconds(headers: &HeaderMap) -> Option<u64> {
 /// own backoff.
 pub(super) fn retry_delay(seconds: u64) -> Option<Duration> {
     (seconds > 0).then(|| Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
-}
-
-/// Parses the `Date` header (RFC 9110, section 5.6.7), which has a resolution of one second.
-fn parse_date_header(headers: &HeaderMap) -> Option<Stamp> {
-    let text = headers.get(http::header::DATE)?.to_str().ok()?;
-    let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
-    Some(Stamp(time.as_millisecond()))
 }
 
 /// Awaits `call` and returns how long it took.

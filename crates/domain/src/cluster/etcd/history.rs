@@ -1,4 +1,4 @@
-//! The recent health of each etcd member, and the changes of leader.
+//! The console's chart of each etcd member's outages and elections. [`super::peers`] decides who is stable.
 
 use super::{EtcdView, MemberRow};
 use crate::base::time::Stamp;
@@ -42,17 +42,9 @@ impl MemberHistory {
         self.elections.retain(|election| at.since(*election) <= WINDOW);
     }
 
-    /// Returns since when the member has been seen healthy without a break, or `None` if it is not healthy.
-    pub fn healthy_since(&self) -> Option<Stamp> {
-        let (since, mark) = self.states.last()?;
-        (*mark == HealthMark::Healthy).then_some(*since)
-    }
-
-    /// Returns when a healthy member last came back, and from what, if that is within the window.
-    pub fn last_return(&self) -> Option<(Stamp, HealthMark)> {
-        self.healthy_since()?;
-        let outage = self.states.windows(2).rfind(|pair| pair[0].1 >= HealthMark::Serviced)?;
-        Some((self.healthy_since()?, outage[0].1))
+    /// Returns the kind of the member's last outage within the window.
+    pub fn last_outage(&self) -> Option<HealthMark> {
+        self.states.iter().map(|(_, mark)| *mark).rfind(|mark| *mark >= HealthMark::Serviced)
     }
 
     /// Divides the window into `count` periods, and returns the worst state in each, or `None` before the first sample.
@@ -138,8 +130,8 @@ mod tests {
             history.strip(Stamp(300_000), 5),
             [None, Some(Healthy), Some(Down), Some(Healthy), Some(Elected)]
         );
-        assert_eq!(history.last_return(), Some((Stamp(132_000), Down)));
+        assert_eq!(history.last_outage(), Some(Down));
         history.enter(Stamp(600_000), Healthy);
-        assert_eq!((history.last_return(), history.healthy_since()), (None, Some(Stamp(132_000))));
+        assert_eq!(history.last_outage(), None);
     }
 }

@@ -213,7 +213,7 @@ pub struct EtcdView {
     pub disagreement: Option<String>,
     /// The reason why the member list may be incomplete. If set, quorum cannot be determined.
     pub unseen: Option<String>,
-    /// The members of all clusters that have recovered from a failure.
+    /// Since when each healthy member of all clusters has been so.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<peers::Recovery>,
     /// Descriptions of the connection attempts.

@@ -10,8 +10,6 @@ use std::time::Duration;
 
 /// A node that has just joined is not Ready yet.
 const NEW_NODE_GRACE: Duration = Duration::from_mins(3);
-/// How long a member that has failed remains a problem. In a crash loop, it is healthy between its crashes.
-const DISTRUST_PERIOD: Duration = Duration::from_mins(1);
 
 pub(super) fn problems(seen: &Observations<'_>, findings: &[&Finding]) -> Vec<Problem> {
     let mut nodes: BTreeSet<NodeName> = findings.iter().filter_map(|finding| seen.node_of(finding)).collect();
@@ -95,12 +93,18 @@ fn outage(seen: &Observations<'_>, node: &NodeName, kind: ProblemKind) -> Option
 }
 
 fn recent_failure(seen: &Observations<'_>, node: &NodeName) -> Option<Problem> {
-    let own = members(seen).filter(|member| member.node.as_ref() == Some(node));
-    let mut returns = own.filter_map(|member| seen.etcd_history.of(member)?.last_return());
-    let (since, _) = returns
-        .find(|(since, outage)| *outage == HealthMark::Down && seen.now.since(*since) < DISTRUST_PERIOD)?;
-    let text = format!("etcd on {node} failed, and has been back{}", seen.duration_since(Some(since)));
-    Some(Problem::new(ProblemKind::ControlPlaneNode, Urgency::Warning, text))
+    let etcd = seen.current_etcd()?;
+    let mut own = etcd.all_members().filter(|member| member.node.as_ref() == Some(node));
+    let (member, since) = own.find_map(|member| Some((member, etcd.recent_return(member)?)))?;
+
+    let (urgency, state) = match seen.etcd_history.of(member).and_then(|chart| chart.last_outage()) {
+        Some(HealthMark::Serviced) => return None,
+        Some(_) => (Urgency::Warning, "failed, and has been back"),
+        // Only the cluster has recorded the return, which may have been planned.
+        None => (Urgency::Pending, "has been back only"),
+    };
+    let text = format!("etcd on {node} {state}{}", seen.duration_since(Some(since)));
+    Some(Problem::new(ProblemKind::ControlPlaneNode, urgency, text))
 }
 
 fn has_no_margin(seen: &Observations<'_>) -> bool {

@@ -348,7 +348,15 @@ impl GateInput {
             }
             Some(fetch_pods(backends, scope.needs_all_pods).await)
         };
-        let (pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
+        let returns = async {
+            if scope.is_known_etcd_host
+                && matches!(purpose, CheckPurpose::Before { .. } | CheckPurpose::Loss { .. })
+            {
+                backends.read_etcd_returns().await;
+            }
+        };
+        let ((), pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
+            returns.boxed(),
             pods.boxed(),
             cluster.probe_api_servers().boxed(),
             cluster.fetch_lease(&backends.settings.lease_namespace).boxed(),
@@ -389,6 +397,10 @@ impl GateInput {
 
         let Some(etcd) = &backends.etcd else { return };
         self.transferred_terms = etcd.transferred_terms();
+        // The records of the members' returns may have arrived after the samples.
+        if let Some(Samples { second: Ok(view), .. }) = &mut self.etcd {
+            view.recoveries = etcd.recoveries();
+        }
         if self.is_control_plane
             && let Some(node) = &self.node
             && let Some(via) = read_via(&self.purpose)
