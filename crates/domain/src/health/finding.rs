@@ -69,7 +69,9 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let is_full = nospace_alarm(gates).is_some();
     let mut symptoms: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (gate, offender) in offenders() {
-        if let Some(node) = offender.node.as_ref().filter(|node| is_down(node.as_str())) {
+        // A missing member or leader affects the whole cluster, so it remains a finding of its own.
+        let is_local = !matches!(gate.name, GateId::EtcdHealthy | GateId::Leaders);
+        if let Some(node) = offender.node.as_ref().filter(|node| is_local && is_down(node.as_str())) {
             let title = format!("{} {}", offender.kind, offender.title());
             let existing = by_node.entry(node.0.clone().into()).or_default();
             if !existing.contains(&title) {

@@ -119,3 +119,21 @@ pub(super) fn is_control_plane_pod(pod: &PodRow) -> bool {
 fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
+
+impl ClusterState {
+    /// Returns the only node that this host name can mean. Either name may have a domain that the other lacks.
+    pub fn node_of_host(&self, host: &str) -> Option<&NodeRow> {
+        if let Some(row) = self.nodes.get(&host.into()) {
+            return Some(row);
+        }
+        if host.parse::<std::net::IpAddr>().is_ok() {
+            return None;
+        }
+
+        let label = host.split('.').next()?;
+        let mut rows = self.nodes.values().filter(|row| {
+            row.name.as_str().split('.').next().is_some_and(|own| own.eq_ignore_ascii_case(label))
+        });
+        rows.next().filter(|_| rows.next().is_none())
+    }
+}

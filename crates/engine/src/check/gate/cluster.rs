@@ -1,12 +1,13 @@
 //! Checks the API servers, the control plane's leader leases and the user's RBAC permissions.
 
 use super::input::{Endpoint, PermissionCheck, unavailable};
+use super::repair::excuse_own;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::setup::text::join;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::actor::Leader;
-use pitstop_domain::{FailureKind, NodeRow, Offender, cmd};
+use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, cmd};
 
 /// Checks that every API server reports ready on its own endpoint.
 ///
@@ -16,7 +17,10 @@ use pitstop_domain::{FailureKind, NodeRow, Offender, cmd};
 pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     let endpoints = input.endpoints.as_ref().map_err(Clone::clone)?;
     let listed = input.service_addresses.as_deref().unwrap_or_default();
-    let ApiServers { ready, offenders, unreachable } = ApiServers::classify(input, endpoints, listed);
+    let ApiServers { ready, mut offenders, mut unreachable } = ApiServers::classify(input, endpoints, listed);
+    excuse_own(input, &GateId::Api, &mut offenders);
+    excuse_own(input, &GateId::Api, &mut unreachable);
+    let unreachable: Vec<String> = unreachable.into_iter().map(|server| server.name).collect();
     if ready.is_empty() && offenders.is_empty() {
         return Err(unavailable("no API server responds to /readyz"));
     }
@@ -63,12 +67,11 @@ struct ApiServers {
     ready: Vec<String>,
     /// The servers that responded with an error.
     offenders: Vec<Offender>,
-    /// The addresses that did not respond or were not probed.
-    unreachable: Vec<String>,
+    /// The servers that did not respond or were not probed.
+    unreachable: Vec<Offender>,
 }
 
 impl ApiServers {
-    /// The server of a node that is about to go down may fail.
     fn classify(input: &GateInput, probed: &[Endpoint], listed: &[String]) -> Self {
         let mut servers = Self::default();
         for (address, result) in probed {
@@ -77,21 +80,19 @@ impl ApiServers {
             }
             match result {
                 Ok(latency) => servers.ready.push(format!("{address} in {}", format_duration(*latency))),
-                Err(_) if is_on_leaving_node(input, address) => {}
                 Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
-                    servers.unreachable.push(address.clone());
+                    servers.unreachable.push(server_offender(input, address, "is unreachable"));
                 }
                 Err(failure) => {
-                    let node = node_by_address(input, address).map(|row| &row.name);
                     let problem = format!("is not ready: {}", failure.to_line());
-                    servers.offenders.push(Offender::new("APIServer", address, problem).on_node(node));
+                    servers.offenders.push(server_offender(input, address, &problem));
                 }
             }
         }
         for address in listed {
             let was_probed = probed.iter().any(|(other, _)| other == address);
-            if !was_probed && !is_on_leaving_node(input, address) {
-                servers.unreachable.push(address.clone());
+            if !was_probed {
+                servers.unreachable.push(server_offender(input, address, "is unreachable"));
             }
         }
         servers
@@ -104,10 +105,8 @@ pub(super) fn is_on_lost_node(input: &GateInput, address: &str) -> bool {
     lost.is_some() && node_by_address(input, address).map(|row| &row.name) == lost
 }
 
-/// Returns whether `address` belongs to the node that is about to be rebooted or removed.
-fn is_on_leaving_node(input: &GateInput, address: &str) -> bool {
-    let leaving = input.leaving_node().map(|row| &row.name);
-    leaving.is_some() && node_by_address(input, address).map(|row| &row.name) == leaving
+fn server_offender(input: &GateInput, address: &str, problem: &str) -> Offender {
+    Offender::new("APIServer", address, problem).on_node(node_by_address(input, address).map(|row| &row.name))
 }
 
 pub(super) fn node_by_address<'a>(input: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
@@ -145,13 +144,8 @@ pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
     }
 
     let mut offenders = endpoint_mismatches(input, &control_planes, &listed);
-    // The reboot may be meant to repair the node's own API server.
-    if let [only] = offenders.as_slice()
-        && let Some(leaving) = input.leaving_node()
-        && only.node.as_ref() == Some(&leaving.name)
-    {
-        let evidence = format!("{}; only {} is missing", listed.join(", "), leaving.name);
-        return pass_if_empty(Vec::new(), evidence);
+    if let Some(excused) = excuse_own(input, &GateId::ApiEndpoints, &mut offenders) {
+        return pass_if_empty(offenders, format!("{}; {excused}", listed.join(", ")));
     }
     if offenders.is_empty() {
         let address_count = pluralize(listed.len(), "address");
@@ -203,9 +197,10 @@ pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
     let has_no_lease = |name: &&str| !leaders.iter().any(|leader| leader.component == *name);
     let missing =
         join(["kube-controller-manager", "kube-scheduler"].into_iter().filter(has_no_lease), " or ");
-    let offenders = leaders.iter().filter_map(|leader| stale_lease_offender(input, leader)).collect();
+    let mut offenders = leaders.iter().filter_map(|leader| stale_lease_offender(input, leader)).collect();
     let describe = |leader: &Leader| format!("{} on {}", leader.component, holder_node(&leader.holder));
     let mut summaries: Vec<String> = leaders.iter().map(describe).collect();
+    summaries.extend(excuse_own(input, &GateId::Leaders, &mut offenders));
     // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at all.
     if !missing.is_empty() {
         summaries
@@ -235,7 +230,8 @@ fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> 
     let hint = cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
     let offender =
         Offender::new("Lease", &leader.component, problem).in_namespace(&leader.namespace).hint(hint);
-    let offender = offender.since(leader.renewed);
+    let node = input.cluster.node_of_host(holder_node(&leader.holder));
+    let offender = offender.since(leader.renewed).on_node(node.map(|row| &row.name));
     Some(if leader.holder.is_empty() { offender } else { offender.with_owner(holder_node(&leader.holder)) })
 }
 

@@ -7,10 +7,11 @@ use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, nospace, not_appli
 use crate::setup::text::join;
 use crate::store::checkpoint::MemberBefore;
 use pitstop_domain::base::command::LazyText;
+use pitstop_domain::base::text::prefixed;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
 use pitstop_domain::run::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
-use pitstop_domain::{EtcdView, Failure, MemberHealth, MemberRow, NodeName, Offender, cmd};
+use pitstop_domain::{EtcdView, Failure, GateId, MemberHealth, MemberRow, NodeName, Offender, cmd};
 use std::collections::BTreeSet;
 
 /// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.
@@ -177,21 +178,12 @@ fn cluster_offender(view: &EtcdView, problem: String) -> Offender {
         .hint(view.remedy().unwrap_or_else(|| STATUS_HINT.to_owned()))
 }
 
-/// Returns whether `member` is the one about to go down with the node. Problems that affect only that member do not
-/// fail the check.
-fn is_going_down(input: &GateInput, view: &EtcdView, member: &MemberRow) -> bool {
-    let is_its_own = member.node.is_some() && member.node == input.node && !member.learner;
-    let is_before_shutdown = matches!(input.purpose, CheckPurpose::Before { .. } | CheckPurpose::Loss { .. });
-    is_its_own && view.alarms().is_empty() && is_before_shutdown
-}
-
-/// Returns a member's problems. For the member that is going down, returns only those that also affect others.
-fn relevant_problems(input: &GateInput, view: &EtcdView, member: &MemberRow) -> Vec<String> {
-    if is_going_down(input, view, member) {
-        MemberRow { health: MemberHealth::Healthy, lag: None, ..member.clone() }.concerns()
-    } else {
-        member.concerns()
-    }
+/// Builds the offender for a member's health. It names the node unless the problem concerns the whole
+/// cluster, as an alarm, a learner, a full database or a downgrade does.
+fn sick_member(view: &EtcdView, member: &MemberRow, problem: String) -> Offender {
+    let recovered = MemberRow { health: MemberHealth::Healthy, lag: None, ..member.clone() };
+    let is_local = view.alarms().is_empty() && recovered.concerns().is_empty();
+    member_offender(member, problem).on_node(member.node.as_ref().filter(|_| is_local))
 }
 
 /// Checks that all members are healthy and that the leader and term are stable across two samples.
@@ -204,32 +196,31 @@ pub(super) fn check_health(input: &GateInput) -> RuleResult {
         (Err(_), Some(alarm)) => return pass_if_empty(vec![alarm], String::new()),
         (view, _) => view?,
     };
-    let mut offenders: Vec<Offender> =
-        view.clusters().flat_map(|cluster| health_offenders(input, cluster)).collect();
+    let mut offenders: Vec<Offender> = view.clusters().flat_map(health_offenders).collect();
     if let Some(samples) = &input.etcd {
         offenders.extend(stability_offenders(input, samples)?);
     }
     let evidence = join(view.clusters().map(|cluster| health_summary(input, cluster)), "; ");
-    pass_if_empty(offenders, evidence + &format_advice(view))
+    let excused = super::repair::excuse_own(input, &GateId::EtcdHealthy, &mut offenders);
+    pass_if_empty(offenders, evidence + &prefixed("; ", excused) + &format_advice(view))
 }
 
-fn health_offenders(input: &GateInput, view: &EtcdView) -> Vec<Offender> {
+fn health_offenders(view: &EtcdView) -> Vec<Offender> {
     let mut offenders: Vec<Offender> =
         view.disagreement.iter().map(|problem| cluster_offender(view, problem.clone())).collect();
     offenders.extend(nospace::offender(view));
     for member in &view.members {
         let member = &nospace::without_alarm(member);
-        let concerns = relevant_problems(input, view, member);
+        let concerns = member.concerns();
         if !concerns.is_empty() {
-            offenders.push(member_offender(member, concerns.join("; ")));
+            offenders.push(sick_member(view, member, concerns.join("; ")));
         }
     }
     offenders.extend(orphaned_alarms(view));
     match view.leader() {
         Some(leader) => {
-            let mut strays = view.divergent_voters(leader);
-            strays.retain(|(member, _)| !is_going_down(input, view, member));
-            offenders.extend(strays.into_iter().map(|(member, problem)| member_offender(member, problem)));
+            let strays = view.divergent_voters(leader).into_iter();
+            offenders.extend(strays.map(|(member, problem)| sick_member(view, member, problem)));
         }
         None if !view.is_unreachable() => {
             let leaderless =
@@ -244,23 +235,13 @@ fn health_offenders(input: &GateInput, view: &EtcdView) -> Vec<Offender> {
 fn health_summary(input: &GateInput, view: &EtcdView) -> String {
     let leader = view.leader().map_or_else(|| "none".to_owned(), MemberRow::label);
     let term = highest_term(view).map_or_else(String::new, |term| format!(", term {term}"));
-    let (leaving, staying): (Vec<_>, Vec<_>) =
-        view.members.iter().partition(|member| is_going_down(input, view, member));
-    let lag = staying.iter().filter_map(|member| member.lag).max().unwrap_or(0);
+    let lag = view.members.iter().filter_map(|member| member.lag).max().unwrap_or(0);
     let entries = if lag == 1 { "entry" } else { "entries" };
     let mut earlier = input.etcd.iter().flat_map(|samples| &samples.first).flat_map(EtcdView::clusters);
     let is_transferred = earlier
         .any(|first| first.name == view.name && is_requested_transfer(first, view, &input.transferred_terms));
     let since = if is_transferred { "since the requested transfer" } else { "in both samples" };
-    let mut summary =
-        format!("{}leader {leader}{term} {since}, max lag {lag} {entries}", cluster_prefix(view));
-    for member in leaving {
-        let others = relevant_problems(input, view, member);
-        for concern in member.concerns().into_iter().filter(|concern| !others.contains(concern)) {
-            summary += &format!("; {} (under maintenance) {concern}", member.label());
-        }
-    }
-    summary
+    format!("{}leader {leader}{term} {since}, max lag {lag} {entries}", cluster_prefix(view))
 }
 
 /// Returns offenders for alarms of members that no longer exist. etcd keeps such alarms and rejects writes because of
@@ -304,10 +285,9 @@ fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Ve
         if let (Some(earlier_lag), Some(lag)) = (member_lag(first, member.id), member.lag)
             && lag >= LAG_LIMIT
             && lag > earlier_lag
-            && !is_going_down(input, second, member)
         {
             let problem = format!("is falling behind: lag grew from {earlier_lag} to {lag} entries");
-            offenders.push(member_offender(member, problem));
+            offenders.push(sick_member(second, member, problem));
         }
     }
     offenders

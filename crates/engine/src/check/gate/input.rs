@@ -276,14 +276,6 @@ impl GateInput {
         self.target().filter(|_| matches!(self.purpose, CheckPurpose::Loss { .. }))
     }
 
-    /// Returns the target if it is about to be rebooted or removed. The state of its own control plane is then irrelevant.
-    pub fn leaving_node(&self) -> Option<&NodeRow> {
-        match self.purpose {
-            CheckPurpose::Before { .. } if self.reboots_target => self.target(),
-            _ => self.lost_node(),
-        }
-    }
-
     /// Returns whether the same roll is concurrently working on `node`.
     pub fn is_concurrent(&self, node: &NodeName) -> bool {
         match &self.purpose {

@@ -27,6 +27,7 @@ mod nospace;
 pub(crate) mod patch_access;
 mod peers;
 mod pods;
+mod repair;
 mod table;
 mod watched;
 

@@ -1,11 +1,10 @@
 //! Checks the pods that the cluster depends on: the control plane's static pods and system-critical pods.
 
 use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
-use crate::setup::text::join;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::node::platform::Platform;
-use pitstop_domain::{Baseline, NodeRow, Offender, PodRow, Pods, cmd};
+use pitstop_domain::{Baseline, GateId, NodeRow, Offender, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the manifest hash of each static pod. The same manifests must run after a reboot.
@@ -109,16 +108,8 @@ pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
         }
     }
 
-    // The reboot may be meant to repair the node's own components.
-    let mut ignored: Vec<Offender> = Vec::new();
-    if let Some(leaving) = input.leaving_node() {
-        ignored.extend(offenders.extract_if(.., |offender| offender.node.as_ref() == Some(&leaving.name)));
-    }
-    let mut evidence = if ignored.is_empty() {
-        format!("{} Ready", pluralize(total, "static pod"))
-    } else {
-        format!("ignored on the node to reboot: {}", join(ignored.iter().map(Offender::describe), "; "))
-    };
+    let excused = super::repair::excuse_own(input, &GateId::StaticPods, &mut offenders);
+    let mut evidence = excused.unwrap_or_else(|| format!("{} Ready", pluralize(total, "static pod")));
     let mut rehashed = Vec::new();
     for pod in pods.all() {
         if changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod) {
