@@ -27,7 +27,7 @@ pub(super) async fn fetch_boot_id_after_request(
     before: &str,
 ) -> Result<String, Error> {
     let Some(hosts) = ctx.backends().ssh_hosts_of(row) else { return fetch_boot_id(ctx, row).await };
-    let is_new = |node: NodeRow| !node.boot_id.is_empty() && node.boot_id != before;
+    let is_new = |node: NodeRow| ctx.checkpoint().shows_boot_after(&node, before);
     let reported = async {
         loop {
             ctx.sleep_poll_interval().await;

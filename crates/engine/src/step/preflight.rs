@@ -86,8 +86,7 @@ async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Fa
 fn ensure_not_patched_elsewhere(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let (Some(row), Some(before)) = (input.target(), ctx.checkpoint().boot_at_start) else { return Ok(()) };
     let is_due = |step: &StepView| step.step.not_applicable.is_none() && !step.state.is_done_or_skipped();
-    let has_rebooted = !row.boot_id.is_empty()
-        && row.boot_id != before
+    let has_rebooted = ctx.checkpoint().shows_boot_after(row, &before)
         && ctx.shared.events.any_step(StepKind::Reboot, is_due);
     // A process that had serviced the node would also have uncordoned it.
     if !has_rebooted
@@ -147,7 +146,11 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let manifests = manifest_hashes(input.cluster.pods());
     let current = input.target().map(|row| row.boot_id.clone());
     let initial = ctx.shared.siblings.as_ref().and_then(|roll| roll.initial_boot(input.node.as_ref()?));
-    let boot = initial.or(current).filter(|boot| !boot.is_empty());
+    let mut boot = initial.or(current.clone()).filter(|boot| !boot.is_empty());
+    let mut stale_boot = None;
+    if let Some(actual) = input.unreported_boot().filter(|_| boot == current) {
+        stale_boot = boot.replace(actual.to_owned());
+    }
     let before = input.target().filter(|_| ctx.shared.plan.kind == Kind::Reboot).map(|row| {
         let pods = input.cluster.pods().on_node(&row.name).iter().map(|pod| &**pod);
         (row.name.clone(), NodeBaseline::record(row, pods))
@@ -157,6 +160,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
         checkpoint.nodes_before.extend(before);
         checkpoint.lost = lost;
         checkpoint.boot_at_start = boot;
+        checkpoint.stale_boot = stale_boot;
         checkpoint.member_before = member;
         checkpoint.other_members = extra_members;
         checkpoint.baseline = baseline;

@@ -94,7 +94,7 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
     if let Some(outcome) = reboot_check::detect_completed_reboot(ctx, &row, &boot).await? {
         return Ok(outcome);
     }
-    if !row.boot_id.is_empty() && row.boot_id != boot {
+    if ctx.checkpoint().shows_boot_after(&row, &boot) {
         let (host, node, reported) = (short_boot_id(&boot), &row.name, short_boot_id(&row.boot_id));
         bail!(
             Identity,
@@ -149,7 +149,9 @@ async fn record_and_send(
         is_cleared.store(true, Ordering::Relaxed);
         Ok::<_, Error>(clearance)
     };
-    let response = send_reboot_request(ctx, method, row, Box::pin(before_send)).await;
+    // The request is for the host's boot, which a silent kubelet has not reported.
+    let host = NodeRow { boot_id: boot.to_owned(), ..row.clone() };
+    let response = send_reboot_request(ctx, method, &host, Box::pin(before_send)).await;
     ctx.record_result(&change, &response);
     let is_recorded = is_recorded.load(Ordering::Relaxed);
     if is_recorded && !is_cleared.load(Ordering::Relaxed) {

@@ -34,7 +34,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     // A takeover repeats this step in case the reboot request was lost. If it was not, none is sent again.
     if let Some(before) = ctx.checkpoint().boot_before {
         let row = ctx.fetch_node(node).await;
-        if row.is_ok_and(|row| !row.boot_id.is_empty() && row.boot_id != before) {
+        if row.is_ok_and(|row| ctx.checkpoint().shows_boot_after(&row, &before)) {
             return Ok(Outcome::not_needed(format!("{node} has already rebooted")));
         }
     }
@@ -118,12 +118,15 @@ enum StayReason {
     Unselected,
     /// The pod tolerates the cordon and was scheduled onto the node again.
     ToleratesCordon,
+    /// The pod was evicted and its grace period is over, but the node's kubelet is not there to remove it.
+    Stranded,
 }
 
 impl StayReason {
     fn label(self) -> &'static str {
         match self {
             Self::Skipped => "skipped by user",
+            Self::Stranded => "evicted (the reboot ends it)",
             Self::Unselected => "excluded by the pod selector",
             Self::ToleratesCordon => "recreated (tolerates the cordon)",
         }
@@ -135,6 +138,14 @@ fn stay_reason(ctx: &StepContext, skipped: &BTreeSet<PodKey>, pod: &PodRow) -> O
     if skipped.contains(&pod.key) {
         return Some(StayReason::Skipped);
     }
+    let drain = &ctx.shared.plan.drain;
+    let is_repair = ctx.shared.accepted.contains(&GateId::Node, StepKind::Preflight);
+    let is_overdue =
+        pod.deleting.is_some_and(|end| pitstop_backend::clock::now().since(end) > drain.skip_wait_for_delete);
+    if is_repair && is_overdue && !drain.skip_wait_for_delete.is_zero() {
+        return Some(StayReason::Stranded);
+    }
+
     let is_selected = selector::parse(&ctx.shared.plan.drain.pod_selector)
         .is_ok_and(|selector| selector.matches(&pod.labels));
     match pod.tolerates_cordon {
@@ -166,7 +177,8 @@ fn summarize_remaining<'a>(
     for (reason, pod) in leftover {
         reasons.entry(reason).or_default().push(pod.key.to_string());
     }
-    let is_expected = reasons.keys().all(|reason| *reason == StayReason::ToleratesCordon);
+    let is_expected =
+        reasons.keys().all(|reason| matches!(reason, StayReason::ToleratesCordon | StayReason::Stranded));
     let leftover =
         reasons.into_iter().map(|(reason, pods)| format!("{}: {}; ", reason.label(), pods.join(", ")));
     (leftover.collect::<String>() + &summary, is_expected)

@@ -78,6 +78,9 @@ pub struct Checkpoint {
     /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run requests
     /// a reboot, someone else rebooted the node.
     pub boot_at_start: Option<String>,
+    /// The earlier boot ID that the Node still had at the start, because its kubelet was not reporting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale_boot: Option<String>,
     pub boot_before: Option<String>,
     pub heartbeat_before: Option<Stamp>,
     /// When the reboot was requested. This is saved first, so the request may never have been sent.
@@ -168,6 +171,11 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// Returns whether `row` shows a boot that has followed the host's boot `before`.
+    pub(crate) fn shows_boot_after(&self, row: &NodeRow, before: &str) -> bool {
+        !row.boot_id.is_empty() && row.boot_id != before && self.stale_boot.as_ref() != Some(&row.boot_id)
+    }
+
     /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
     /// this run or by a roll's command.
     pub fn is_replacement(&self, row: &NodeRow) -> bool {

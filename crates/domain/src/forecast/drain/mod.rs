@@ -262,7 +262,7 @@ pub fn forecast_in_waves(
     };
     let forecast_node = |(index, node): (usize, &NodeName)| {
         let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
-        let merged = verdict::merge(input, &scenarios, &final_replacements);
+        let merged = verdict::merge(input, options, &scenarios, &final_replacements);
         let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
         let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
         NodeForecast { node: node.clone(), verdict, pods }

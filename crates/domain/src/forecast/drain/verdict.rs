@@ -10,6 +10,7 @@ use crate::cluster::node::{OUT_OF_SERVICE, Readiness};
 use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release, find_budget_manager};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -172,6 +173,7 @@ pub(super) fn stranded_replacements<'a>(
 /// Merges the scenarios pod by pod. A result on which they disagree becomes unclear.
 pub(super) fn merge<'a>(
     input: &ForecastInput<'a>,
+    options: &DrainOptions,
     scenarios: &[&SimulatedDrain<'a>],
     stranded: &BTreeMap<&'a PodKey, Replacement>,
 ) -> Vec<MergedPod<'a>> {
@@ -188,7 +190,7 @@ pub(super) fn merge<'a>(
             let merged = merge_replacements(&all);
             let stranded = stranded.get(&pod.row.key).filter(|_| merged == Replacement::Elsewhere);
             let replacement = stranded.cloned().unwrap_or(merged);
-            let expectation = termination_expectation(input, pod.row, &pod.class)
+            let expectation = termination_expectation(input, options, pod.row, &pod.class)
                 .unwrap_or_else(|| merge_expectations(input, &all));
             let replacement = match (replacement, &expectation) {
                 // It is unknown whether the pod is evicted at all.
@@ -346,7 +348,12 @@ pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
 }
 
 /// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going away.
-fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodClass) -> Option<Expectation> {
+fn termination_expectation(
+    input: &ForecastInput<'_>,
+    options: &DrainOptions,
+    pod: &PodRow,
+    class: &PodClass,
+) -> Option<Expectation> {
     if matches!(class, PodClass::Skip(_) | PodClass::Refuse(_)) {
         return None;
     }
@@ -372,6 +379,8 @@ fn termination_expectation(input: &ForecastInput<'_>, pod: &PodRow, class: &PodC
     }
     let node = pod.node.as_ref().and_then(|node| input.cluster.nodes.get(node));
     match node.map(|node| node.readiness) {
+        // The drain does not wait for the pod beyond that time.
+        Some(Readiness::Unknown) if !options.skip_wait_for_delete.is_zero() => None,
         Some(Readiness::Unknown) => {
             let name = pod.node.as_ref().map_or("", |node| node.as_str());
             let condition = format!(

@@ -6,7 +6,7 @@ use crate::setup::service::{RebootMethod, missing_program_error};
 use pitstop_backend::host::Via;
 use pitstop_domain::base::text::short_boot_id;
 use pitstop_domain::cluster::host::{Privilege, suggest_host_pod};
-use pitstop_domain::{Failure, NodeRow, Offender};
+use pitstop_domain::{Failure, NodeRow, Offender, Readiness};
 
 fn no_ssh() -> Failure {
     failure!(Denied, "cannot reach the host because SSH is disabled")
@@ -31,6 +31,21 @@ fn boot_mismatch(host_boot_id: &str, row: &NodeRow) -> String {
     format!("the host reports boot ID {host}, but the node reports {node}")
 }
 
+impl GateInput {
+    /// Returns the host's boot ID if it is the target's machine, and has booted since its kubelet last reported.
+    pub(crate) fn unreported_boot(&self) -> Option<&str> {
+        let row = self.target()?;
+        let facts = self.host.as_ref()?.as_ref().ok()?;
+        if row.readiness != Readiness::Unknown || facts.boot_id == row.boot_id || row.machine_id.is_empty() {
+            return None;
+        }
+
+        // Machines that were cloned from one image can share their ID.
+        let owners = self.cluster.nodes.values().filter(|other| other.machine_id == facts.machine_id);
+        owners.map(|owner| &owner.name).eq([&row.name]).then_some(&facts.boot_id)
+    }
+}
+
 /// Checks that the host that pitstop reaches is the node, by comparing boot IDs and machine IDs.
 pub(super) fn check_identity(input: &GateInput) -> RuleResult {
     let facts = input.host.clone().transpose().map_err(|failure| with_alternative(input, failure))?;
@@ -39,6 +54,14 @@ pub(super) fn check_identity(input: &GateInput) -> RuleResult {
     if row.boot_id.is_empty() || facts.boot_id.is_empty() {
         return Err(unavailable("cannot compare host and node because a boot ID is missing"));
     }
+    if input.unreported_boot().is_some() {
+        return host_result(
+            input,
+            Vec::new(),
+            "the kubelet is not reporting, and the host has this node's unique machine ID".to_owned(),
+        );
+    }
+
     let mut offenders = Vec::new();
     if facts.boot_id != row.boot_id {
         let advice = "either this is the wrong host or the kubelet has not reported a reboot";

@@ -12,8 +12,8 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::access;
 use pitstop_domain::run::guard::required_level;
 use pitstop_domain::{
-    Failure, FailureKind, Kind, LockChoice, Plan, Policy, Request, RollAction, RunId, Stamp, Step, StepKind,
-    WindowState, cmd,
+    Failure, FailureKind, Kind, LockChoice, Plan, Policy, Readiness, Request, RollAction, RunId, Stamp, Step,
+    StepKind, WindowState, cmd,
 };
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ pub(super) async fn admit(
         let own = if let Caller::Confirmed { runs, .. } = caller { &runs[..] } else { &[] };
         lock = lock_holder(backends, &request, own).await;
     }
+    limit_wait_for_stranded_pods(&mut request, &facts);
     let mut prepared = Prepared {
         plan: crate::plan::kinds::plan(&request, &facts),
         confirmation: None,
@@ -109,6 +110,15 @@ pub(super) async fn admit(
         Err(failure) => prepared.refuse_for(failure),
     }
     prepared
+}
+
+/// Only a kubelet can remove an evicted pod, so the drain before the reboot that revives it must not wait for that.
+fn limit_wait_for_stranded_pods(request: &mut Request, facts: &PlanInput) {
+    let node = request.nodes.first().and_then(|node| facts.cluster.nodes.get(node));
+    let is_silent = node.is_some_and(|row| row.readiness == Readiness::Unknown);
+    if request.kind == Kind::Reboot && is_silent && request.drain.skip_wait_for_delete.is_zero() {
+        request.drain.skip_wait_for_delete = Duration::from_secs(1);
+    }
 }
 
 /// Sets the confirmation, or records why the policy denies the run. Returns whether it would allow a caller who may write.

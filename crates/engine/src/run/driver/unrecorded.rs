@@ -22,7 +22,9 @@ impl Leftovers<'_> {
         let Some(ctx) = index.filter(|_| self.is_resumed).and_then(|index| shared.step_context(index)) else {
             return true;
         };
-        let (Some(node), Some(boot)) = (&ctx.step.node, shared.checkpoint().boot_at_start) else {
+        let checkpoint = shared.checkpoint();
+        let (Some(node), Some(boot)) = (&ctx.step.node, checkpoint.stale_boot.or(checkpoint.boot_at_start))
+        else {
             return true;
         };
         let read =
