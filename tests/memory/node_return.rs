@@ -21,6 +21,10 @@ enum Behavior {
     QueuesReboot(u64),
     /// Reboots after this many seconds, with no sign on the host until then.
     RebootsUnseen(u64),
+    /// Exits 255, as ssh does if its connection is cut or refused.
+    LosesSsh {
+        reboots: bool,
+    },
 }
 
 fn cluster(behavior: Behavior) -> TestEnv {
@@ -34,6 +38,13 @@ fn cluster(behavior: Behavior) -> TestEnv {
         async move {
             match behavior {
                 Behavior::Nothing => {}
+                Behavior::LosesSsh { reboots } => {
+                    if reboots {
+                        machine.reboot();
+                    }
+                    let status = std::os::unix::process::ExitStatusExt::from_raw(255 << 8);
+                    return Output { status, stdout: Vec::new(), stderr: Vec::new() };
+                }
                 Behavior::PowersOff => machine.power_off(),
                 Behavior::QueuesReboot(seconds) => {
                     host.update_faults(|faults| faults.stop_job = seconds);
@@ -157,4 +168,13 @@ async fn run_that_stops_after_its_command_neither_repeats_it_nor_uncordons_early
         results.push((env.reboots("worker-1"), is_cordoned(&env, "worker-1").await));
     }
     assert_eq!(results, [(1, false), (1, true)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn boot_id_decides_after_a_command_has_lost_its_connection() {
+    for (reboots, state) in [(true, RunState::Done), (false, RunState::Failed)] {
+        let env = with_declared_reboot(Behavior::LosesSsh { reboots });
+        let (view, _) = roll(&env, &["worker-1"]).await.finish().await;
+        assert_eq!((view.state, env.reboots("worker-1")), (state, u32::from(reboots)));
+    }
 }

@@ -23,6 +23,9 @@ use std::time::Duration;
 /// How long a shutdown can be blocked before systemd forces the reboot (`JobTimeoutSec` of `reboot.target`).
 const FORCED_REBOOT_TIMEOUT: Duration = Duration::from_mins(32);
 
+/// The exit status of ssh if its connection was cut, and also if it never had one.
+const SSH_FAILURE: i32 = 255;
+
 /// Plans the step that requests the reboot of `node`.
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     let (settings, service) = (&input.settings, &input.settings.service);
@@ -182,7 +185,9 @@ async fn handle_reboot_response(
         Ok(RebootResponse::Requested { status: Some(_) }) => {
             Ok(Outcome::Done(format!("{} accepted the reboot request (boot ID {boot})", row.name)))
         }
-        Ok(RebootResponse::Requested { status: None }) if !has_ssh(ctx, row) => {
+        Ok(RebootResponse::Requested { status: None })
+            if !has_ssh(ctx, row) || *method != RebootMethod::Ssh =>
+        {
             reboot_check::confirm_unanswered_request(ctx).await.map(Outcome::Done)
         }
         Ok(RebootResponse::Requested { status: None }) => Ok(Outcome::Done(format!(
@@ -191,6 +196,11 @@ async fn handle_reboot_response(
         ))),
         // failed before the request was sent
         Err(error) if ctx.checkpoint().reboot_requested.is_none() => Err(error.into()),
+        // A host can go down without closing its connections.
+        Err(error) if error.kind.is_transient() && *method == RebootMethod::Ssh && has_ssh(ctx, row) => {
+            let result = reboot_check::confirm_unanswered_request(ctx).await;
+            result.map(Outcome::Done).map_err(|failure| failure.with_cause(error.to_string()))
+        }
         // The request may still have arrived after a transient error, or if a command failed after sending it.
         Err(error)
             if error.kind.is_transient()
@@ -243,6 +253,9 @@ async fn send_reboot_request(
             }
             if status == 0 {
                 return Ok(RebootResponse::Requested { status: Some(0) });
+            }
+            if status == SSH_FAILURE {
+                return Ok(RebootResponse::Requested { status: None });
             }
             let message = format!("{} exited with status {status}", program.program());
             Err(Error::new(FailureKind::Refused, "reboot", row.name.as_str(), message).because(last_line))

@@ -74,10 +74,10 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
     Ok(message)
 }
 
-/// Determines the result of the request that was just sent through a host pod, whose stream broke before the response.
-/// The API server may have broken it, so this proves nothing about the host.
+/// Determines the result of the request that was just sent, and whose connection broke before the response.
+/// The network may have broken it, so this proves nothing about the host.
 pub(super) async fn confirm_unanswered_request(ctx: &StepContext) -> Result<String, Failure> {
-    ctx.note("the connection to the host pod broke after the reboot request; watching the node").await;
+    ctx.note("the connection broke during the reboot request; watching the node").await;
     ctx.extend(ctx.settings().timing.shutdown_timeout);
     let before = ctx.checkpoint().boot_before.unwrap_or_default();
     match observe_request(ctx, now(), &before).await? {
@@ -122,8 +122,8 @@ async fn observe_request(
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
         }
         let is_unknown = now() >= deadline && !evidence.is_confirmed(timing.stale_after);
-        // A pod could not deliver another request now. The next steps wait for a new boot ID.
-        if ctx.backends().host_pods().is_some() && (is_unknown || evidence.is_unready) {
+        // The node has gone down, or a pod could not deliver another request. The next steps wait for a new boot ID.
+        if evidence.is_unready || is_unknown && ctx.backends().host_pods().is_some() {
             let (node, boot) = (&row.name, short_boot_id(before));
             return presume_reboot(
                 ctx,
