@@ -69,8 +69,8 @@ async fn wait_for_new_boot(
 ) -> Result<String, Failure> {
     let (timing, mut pace) = (&ctx.settings().timing, BootPace::new(ctx, row));
     loop {
-        let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
         let result = fetch_boot_id_after_request(ctx, row, before).await;
+        let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
         let elapsed = format_timer(now().since(started));
         let text = match &result {
             Ok(boot) if boot.is_empty() => {
@@ -167,7 +167,8 @@ async fn wait_for_ready(
     let started = now();
     let mut chain: Option<StartupChain> = None;
     loop {
-        let deadline = started.plus(timing.ready_timeout + ctx.extra_time());
+        // A suspension during any of the reads moves the deadline.
+        let deadline = || started.plus(timing.ready_timeout + ctx.extra_time());
         let mut text = match ctx.cluster().fetch_node(&row.name).await {
             Ok(current) => {
                 super::node_check::ensure_same_node(ctx, &current)?;
@@ -181,7 +182,7 @@ async fn wait_for_ready(
             }
             Err(error) => return Err(super::node_check::explain_not_found(error.into(), &row.name)),
         };
-        if now() >= deadline
+        if now() >= deadline()
             || now().since(chain.as_ref().map_or(started, |chain| chain.at)) >= TRACE_INTERVAL
         {
             let known = chain.as_ref().and_then(StartupChain::broken).map(|link| link.name.clone());
@@ -196,7 +197,7 @@ async fn wait_for_ready(
         if let Some(link) = chain.as_ref().and_then(StartupChain::broken) {
             text = format!("{}: {}", row.name, link.text);
         }
-        if now() >= deadline {
+        if now() >= deadline() {
             let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
             let node = &row.name;
             let failure =
@@ -208,7 +209,7 @@ async fn wait_for_ready(
             };
             return Err(failure.with_hint(format!("{hint}; the node stays cordoned")));
         }
-        ctx.progress(Progress { text, deadline: Some(deadline), is_host_up: true, ..Progress::default() });
+        ctx.progress(Progress { text, deadline: Some(deadline()), is_host_up: true, ..Progress::default() });
         let is_early = now().since(started) < EARLY_PERIOD;
         tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
     }

@@ -85,7 +85,9 @@ impl Driver {
     }
 
     async fn supervise(&mut self, ctx: &StepContext) -> (Outcome, Option<Attempt>) {
-        let mut work = AssertUnwindSafe(crate::run::dispatch::execute_step(ctx).boxed()).catch_unwind();
+        let step = crate::run::dispatch::execute_step(ctx).boxed();
+        let mut work =
+            AssertUnwindSafe(super::suspension::excluding_suspensions(ctx, step).boxed()).catch_unwind();
         let started = Instant::now();
         let mut timeout = ctx.step.timeout;
         let (mut is_channel_open, mut is_handing_over) = (true, false);

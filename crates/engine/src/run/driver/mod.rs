@@ -25,6 +25,7 @@ mod run_probes;
 mod selection;
 mod status;
 mod stop_reason;
+mod suspension;
 mod takeover;
 mod unanswered;
 mod unattended;
