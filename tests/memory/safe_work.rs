@@ -1,8 +1,9 @@
 //! Safe work is possible on an unhealthy or a small cluster, and an outage needs consent.
 
 use pitstop::domain::{GateId, Kind, Outcome, Request, RunState, StepKind, Verdict};
+use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::scenario::Action;
-use pitstop::sim::store::resources::{CONFIG_MAPS, POD_DISRUPTION_BUDGETS};
+use pitstop::sim::store::resources::{CONFIG_MAPS, NODES, POD_DISRUPTION_BUDGETS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
@@ -69,9 +70,11 @@ async fn dns_that_needs_the_node_is_checked_after_the_uncordon() {
 async fn reboot_of_the_control_plane_endpoint_is_an_outage() {
     let env = TestEnv::new(CLUSTER);
     let user = User::new(&env.backends);
-    for endpoint in
-        [format!("{}:6443", env.sim.machine("cp-2").expect("a machine").address()), "\"CP-2\"".into()]
-    {
+    for endpoint in [
+        format!("{}:6443", env.sim.machine("cp-2").expect("a machine").address()),
+        "\"CP-2\"".into(),
+        "cp-2.example.invalid".into(),
+    ] {
         let text = format!("kubernetesVersion: v1.34.2\ncontrolPlaneEndpoint: {endpoint}\n");
         let edit = |map: &mut serde_json::Value| map["data"]["ClusterConfiguration"] = text.into();
         env.sim.store().modify(&CONFIG_MAPS, "kube-system", "kubeadm-config", edit).expect("the ConfigMap");
@@ -83,5 +86,58 @@ async fn reboot_of_the_control_plane_endpoint_is_an_outage() {
                 "{node} {endpoint}"
             );
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_of_a_hung_leader_is_the_only_one_that_can_be_rebooted() {
+    let stall =
+        "[[event]]\nat = '1s'\naction = { do = 'stall-leader', component = 'kube-controller-manager' }\n";
+    for (node, reboots) in [("cp-2", 0), ("cp-1", 1)] {
+        let env = TestEnv::new(&format!("{CLUSTER}{stall}"));
+        sleep(Duration::from_secs(30)).await;
+        User::new(&env.backends).begin(&reboot(node)).await.finish().await;
+        assert_eq!(env.reboots(node), reboots, "{node}");
+    }
+}
+
+/// Restarts the host of `node`, whose kubelet does not start until the boot after that.
+async fn with_dead_kubelet(node: &str) -> TestEnv {
+    let web = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 4\n";
+    let fault =
+        format!("[[node]]\nname = '{node}'\nhost = {{ breaks_at_boot = {{ component = 'kubelet' }} }}\n");
+    let env = TestEnv::new(&format!("{CLUSTER}{web}{fault}"));
+    env.sim.host(node).expect("a host").machine().reboot();
+    sleep(Duration::from_mins(3)).await;
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn unique_machine_id_identifies_the_host_of_a_silent_kubelet() {
+    for (node, is_clone, reboots) in [("cp-1", false, 2), ("cp-1", true, 1), ("worker-1", false, 2)] {
+        let env = with_dead_kubelet(node).await;
+        if is_clone {
+            let id = env.backends.cluster.fetch_node(&node.into()).await.expect("a node").machine_id;
+            let copy = |other: &mut serde_json::Value| other["status"]["nodeInfo"]["machineID"] = id.into();
+            env.sim.store().modify(&NODES, "", "worker-2", copy).expect("a node");
+        }
+
+        // Only a kubelet can remove an evicted pod.
+        env.excuse("drained/pods");
+        let request = accepting(&GateId::Node, reboot(node));
+        let (view, _) = User::new(&env.backends).begin(&request).await.finish().await;
+        assert_eq!(env.reboots(node), reboots, "{}", pitstop_testkit::driver::describe_run(&view));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_control_plane_endpoint_is_reported() {
+    let env = TestEnv::new(CLUSTER);
+    env.sim
+        .faults()
+        .forbid(RequestFilter { resource: Some("configmaps".into()), ..RequestFilter::default() });
+    for (node, is_reported) in [("cp-2", true), ("worker-1", false)] {
+        let prepared = User::new(&env.backends).prepare(&reboot(node)).await.expect("a plan");
+        assert_eq!(prepared.warnings.iter().any(|text| text.contains("controlPlaneEndpoint")), is_reported);
     }
 }

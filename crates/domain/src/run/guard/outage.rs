@@ -43,7 +43,9 @@ pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
 fn is_api_endpoint(node: &NodeName, cluster: &ClusterState) -> bool {
     let Some(row) = cluster.nodes.get(node) else { return false };
     let is_own = |host: &String| {
-        host == node.as_str() || row.address.as_ref() == Some(host) || row.addresses.contains(host)
+        cluster.node_of_host(host).is_some_and(|named| named.name == *node)
+            || row.address.as_ref() == Some(host)
+            || row.addresses.contains(host)
     };
     !cluster.control_plane_endpoint.is_empty() && cluster.control_plane_endpoint.iter().all(is_own)
 }

@@ -91,6 +91,7 @@ pub(super) async fn admit(
             ));
         }
     }
+    warnings.extend(Box::pin(unknown_endpoint_warning(backends, request, facts)).await);
     warnings.extend(platform::warnings(plan, &facts.cluster, &backends.settings));
     match Box::pin(crate::plan::brakes::admit(backends, plan, facts, caller)).await {
         Ok(warning) => warnings.extend(warning),
@@ -146,6 +147,24 @@ fn check_this_machine(backends: &Backends, prepared: &mut Prepared) {
         prepared.refuse_caller(failure);
     }
     prepared.refusals.extend(setup);
+}
+
+/// Warns if the user's role hides whether the workers reach the API only through a node that is to reboot.
+async fn unknown_endpoint_warning(
+    backends: &Backends,
+    request: &Request,
+    facts: &PlanInput,
+) -> Option<String> {
+    let cluster = &facts.cluster;
+    if !request.kind.rules().reboots || request.outage || !cluster.control_plane_endpoint.is_empty() {
+        return None;
+    }
+
+    let node = &cluster.control_planes().find(|row| request.nodes.contains(&row.name))?.name;
+    let error = backends.cluster.locate_control_plane_endpoint().await.err()?;
+    Some(format!(
+        "if {node} is the controlPlaneEndpoint, the workers lose the API server until it is back ({error})"
+    ))
 }
 
 /// The destination of a move must be another context of the kubeconfig.
