@@ -15,7 +15,7 @@ use crate::domain::{
 use crate::engine::gate::current_findings;
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
-use crate::engine::{Backends, journal, locate_etcd};
+use crate::engine::{Backends, change_status, journal, locate_etcd};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -285,6 +285,14 @@ async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Send
             let Ok(record) = journal::find(&backends.settings.state_dir, Some(run.as_str())) else {
                 continue;
             };
+            if !change_status::is_same_cluster(&backends.cluster, &record).await {
+                let context = format!("another cluster named {}", record.header.context);
+                let _ = tx
+                    .send(Msg::Unfinished(vec![UnfinishedRun { context, ..super::unfinished_run(&record) }]))
+                    .await;
+                continue;
+            }
+
             let leftovers = verify(&backends, &record).await;
             let is_unresolved =
                 leftovers.iter().any(|leftover| matches!(leftover.now, Some(LeftoverState::Unknown(_))));

@@ -2,19 +2,20 @@
 
 use crate::backend::Error;
 use crate::backend::store::encryption::plaintext_path;
-use crate::backend::store::{SnapshotFile, newest_verified, verify};
+use crate::backend::store::{SnapshotFile, verify};
 use crate::cli::flag_groups::Group;
 use crate::domain::base::text::{format_bytes, sanitize};
 use crate::domain::cluster::etcd::discovery::{Discovery, EtcdLocation};
+use crate::domain::cluster::identity::Kinship;
 use crate::domain::health::restore::{
     Peer, RestoreGuide, RestoreSource, RestoreStep, quorum_guard, quorum_warning, restore_guide,
 };
 use crate::domain::{EtcdView, Exit, Failure, FailureKind, NodeName, NodeRow};
-use crate::engine::{Backends, Settings, journal, locate_etcd, node_cache};
+use crate::engine::store::snapshots::Provenance;
+use crate::engine::{Backends, locate_etcd, node_cache};
 use crate::output::{Format, print_json, print_line, print_notice};
 use futures::future::join_all;
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -107,22 +108,21 @@ fn has_quorum(view: &EtcdView) -> bool {
 /// If etcd has quorum, the plan has no steps unless `despite_quorum` is set.
 pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Result<RestorePlan, Failure> {
     let (rows, view, location) = fetch_cluster_state(backends).await;
-    let cluster_id = view.as_ref().and_then(|view| view.cluster_id).map(|id| format!("{id:016x}"));
-    let (settings, id, explicit_path) = (backends.settings.clone(), cluster_id.clone(), request.from.clone());
-    let task = tokio::task::spawn_blocking(move || match explicit_path {
-        Some(path) => verify(&path).map(Some),
-        None => find_newest_snapshot(&settings, id.as_deref()),
+    let task = tokio::task::spawn_blocking({
+        let backends = backends.clone();
+        let from = request.from.clone();
+        move || select_snapshot(&backends, from)
     });
     let found = task.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))??;
-    let Some(file) = found else {
+    let Some((file, kinship)) = found else {
         let dir = backends.settings.snapshot_dir.display();
         return Err(Failure::new(
             FailureKind::NotFound,
             format!("no complete snapshot of this cluster in {dir}"),
         )
         .with_hint(format!(
-            "run {} if any member is running (quorum is not required), or download a snapshot and its .json \
-                 file from the bucket and specify it with --from",
+            "run {} if any member is running (quorum is not required), or specify a snapshot with --from FILE; \
+                 from a bucket, download its .json file too",
             crate::cmd!("pitstop snapshot")
         )));
     };
@@ -138,11 +138,15 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
         &peers,
         location.as_ref(),
     );
-    if cluster_id.is_none() {
+    if kinship != Kinship::Same {
+        let origin = if kinship == Kinship::Different {
+            "another cluster, or an earlier etcd"
+        } else {
+            "an unknown cluster"
+        };
         let note = format!(
-            "etcd is unreachable, so this is the latest complete snapshot in the directory, from any cluster. \
-             Verify that {} is your cluster ID",
-            file.meta.cluster_id
+            "this snapshot is of {origin}. The commands stop etcd on its members, so verify that those are the hosts of {}",
+            backends.settings.context
         );
         recipe.notes.insert(0, note);
     }
@@ -161,17 +165,20 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     Ok(RestorePlan { file, recipe })
 }
 
-/// Finds the cluster's newest valid snapshot in the configured directory and in any directory used by a recent run.
-fn find_newest_snapshot(
-    settings: &Settings,
-    cluster_id: Option<&str>,
-) -> Result<Option<SnapshotFile>, Error> {
-    let history = journal::History::open(&settings.state_dir);
-    let stored = history.recent().filter_map(journal::Entry::skim);
-    let stored = stored.filter_map(|record| Some(record.checkpoint.snapshot?.parent()?.to_owned()));
-    let dirs: BTreeSet<PathBuf> = stored.chain([settings.snapshot_dir.clone()]).collect();
-    let found: Result<Vec<_>, _> = dirs.iter().map(|dir| newest_verified(dir, cluster_id)).collect();
-    Ok(found?.into_iter().flatten().max_by_key(|file| file.meta.taken))
+/// Verifies the snapshot at `from`, or else finds the newest valid one that provably belongs to the cluster.
+fn select_snapshot(
+    backends: &Backends,
+    from: Option<PathBuf>,
+) -> Result<Option<(SnapshotFile, Kinship)>, Error> {
+    let provenance = Provenance::load(backends);
+    let file = match from {
+        Some(path) => Some(verify(&path)?),
+        None => {
+            provenance.list(&backends.settings.snapshot_dir)?.iter().find_map(|file| verify(&file.path).ok())
+        }
+    };
+    let kinship = file.as_ref().map(|file| provenance.kinship(file));
+    Ok(file.zip(kinship))
 }
 
 /// Fetches the nodes and the status and location of etcd, as far as they are available.

@@ -220,6 +220,11 @@ impl Etcd {
         self.inner.slots.lock().keys().cloned().collect()
     }
 
+    /// Returns the cluster ID as a snapshot records it, once a member has responded.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.lock_cache().cluster_id.map(|id| format!("{id:016x}"))
+    }
+
     /// Returns etcd's location if discovery found it.
     pub fn location(&self) -> Option<EtcdLocation> {
         match self.discovery() {

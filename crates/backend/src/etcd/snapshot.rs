@@ -79,7 +79,11 @@ impl Etcd {
             size,
             taken,
             has_quorum: view.leader().is_some(),
-            members: view.members.iter().map(to_member_meta).collect(),
+            members: view
+                .members
+                .iter()
+                .map(|member| to_member_meta(member, self.slot_for_member(member).as_deref()))
+                .collect(),
             place: self.location(),
             sealed: None,
         };
@@ -88,11 +92,12 @@ impl Etcd {
     }
 }
 
-fn to_member_meta(member: &MemberRow) -> MemberMeta {
+fn to_member_meta(member: &MemberRow, slot: Option<&MemberSlot>) -> MemberMeta {
     MemberMeta {
         id: format!("{:x}", member.id),
         name: member.name.clone(),
         node: member.node.clone(),
+        node_uid: slot.and_then(|slot| slot.row.as_ref()).map(|row| row.uid.clone()).unwrap_or_default(),
         peer_urls: member.peer_urls.clone(),
         learner: member.learner,
     }

@@ -94,6 +94,7 @@ impl Hosts {
         let objects = contents.objects.iter().map(|(name, _)| name.clone());
         let describe = |size, sha256| ArchiveMeta {
             node: node.name.0.clone().into(),
+            node_uid: node.uid.clone(),
             boot_id,
             paths: objects.chain(paths.iter().map(|path| (*path).to_owned())).collect(),
             entries,

@@ -4,13 +4,13 @@
 //! same CA and be valid for the original server's name, or for `kubernetes` if the original is an IP address.
 
 use super::Cluster;
+use super::address::ClusterAddress;
 use super::connect::{AuthenticatedClient, ClientFactory, CredentialOrigin, build_client};
 use super::hedge::AttemptVia;
 use super::request::ApiRequest;
 use super::shapes::Slice;
 use super::transport::timed;
 use crate::dial::joined;
-use crate::store::part::hex;
 use crate::{Error, Result};
 use ::kube::{Client, Config};
 use futures::future::join_all;
@@ -77,12 +77,15 @@ impl Route {
         &self.address
     }
 
-    /// Returns an identifier shared by all routes to a cluster: the SHA-256 of its CA certificates, or its address if
-    /// it has none.
-    fn identity(&self) -> String {
-        let roots = self.config.as_ref().and_then(|config| config.root_cert.as_ref());
-        let Some(roots) = roots.filter(|roots| !roots.is_empty()) else { return self.address.clone() };
-        hex(ring::digest::digest(&ring::digest::SHA256, &roots.concat()).as_ref())
+    pub(super) fn cluster_address(&self) -> ClusterAddress {
+        match &self.config {
+            Some(config) => ClusterAddress::of(config),
+            None => ClusterAddress {
+                authority: self.address.clone(),
+                route: self.address.clone(),
+                is_direct: false,
+            },
+        }
     }
 
     /// Returns the `host:port` of the proxy for this route, if any.
@@ -253,11 +256,6 @@ impl Routes {
     /// Returns the preferred route.
     pub(super) fn current(&self) -> Arc<Route> {
         self.state.read().preferred.clone()
-    }
-
-    /// Returns the cluster's identifier, based on the kubeconfig's server.
-    pub(super) fn identity(&self) -> String {
-        self.state.read().all[0].identity()
     }
 
     /// Makes `route` the preferred route.

@@ -17,6 +17,7 @@
 //! - `access`: permission checks
 
 mod access;
+mod address;
 mod admission;
 mod api_error;
 mod backups;
@@ -167,6 +168,7 @@ pub struct Cluster {
     inner: Arc<ClusterInner>,
     maintenance_namespace: Arc<str>,
     target: Arc<CommandTarget>,
+    address: Arc<address::ClusterAddress>,
 }
 
 struct ClusterInner {
@@ -257,6 +259,7 @@ impl Cluster {
         Self {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
             target: CommandTarget::current(),
+            address: route.cluster_address().into(),
             inner: ClusterInner::new(
                 Routes::new(route),
                 identity,
@@ -299,12 +302,6 @@ impl Cluster {
     /// Returns a warning if an API server was seen accepting requests without responding.
     pub fn stall_warning(&self) -> Option<String> {
         self.inner.routes.stall_warning()
-    }
-
-    /// Returns an identifier that distinguishes clusters with the same context name: a digest of the CA, or else the
-    /// server address.
-    pub fn identity(&self) -> String {
-        self.inner.routes.identity()
     }
 
     /// Sets the namespace of the maintenance lease, which may only be known once the context is resolved.

@@ -20,6 +20,7 @@ pub use remote::{Location, S3Options, Upload};
 pub use verify::verify;
 
 use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
+use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
 use pitstop_domain::{NodeName, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -52,6 +53,19 @@ pub struct SnapshotMeta {
     pub sealed: Option<EncryptionMeta>,
 }
 
+impl SnapshotMeta {
+    /// Returns what the sidecar shows of the Kubernetes cluster.
+    pub fn identity(&self) -> ClusterIdentity {
+        ClusterIdentity::default().with_nodes(self.members.iter().map(|member| &member.node_uid))
+    }
+
+    /// Returns whether one of the two snapshots can take the place of the other.
+    pub fn is_of_same_etcd(&self, other: &Self) -> bool {
+        self.cluster_id == other.cluster_id
+            && self.identity().compare(&other.identity()) != Kinship::Different
+    }
+}
+
 /// An etcd member as recorded in a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberMeta {
@@ -59,6 +73,9 @@ pub struct MemberMeta {
     /// The member's name, or empty if it was never started.
     pub name: String,
     pub node: Option<NodeName>,
+    /// The UID of the node on or through which it was reached. Releases up to 0.5.0 did not record it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node_uid: String,
     pub peer_urls: Vec<String>,
     pub learner: bool,
 }
@@ -78,6 +95,8 @@ pub struct SnapshotFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveMeta {
     pub node: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node_uid: String,
     pub boot_id: String,
     /// The requested paths, relative to `/`.
     pub paths: Vec<String>,

@@ -40,6 +40,7 @@ pub async fn store(
     part.write(text.as_bytes()).await?;
     let describe = |size, sha256| ArchiveMeta {
         node: node.0.clone().into(),
+        node_uid: String::new(),
         boot_id: String::new(),
         paths: vec![self::archive_path(namespace, name)],
         entries: 1,

@@ -1,7 +1,7 @@
 //! Finds and removes stored files that exceed the retention count. The last valid snapshot is always kept.
 
 use super::part::{read_sidecar, sidecar_path};
-use super::{ArchiveMeta, SnapshotEntry, list, verify};
+use super::{ArchiveMeta, SnapshotEntry, SnapshotMeta, list, verify};
 use crate::{Error, Result};
 use pitstop_domain::{Change, Permit};
 use std::io;
@@ -24,10 +24,13 @@ pub fn surplus_snapshots(
     if keep == 0 {
         return Ok(Vec::new());
     }
+    // Clusters whose members have the same addresses have the same ID, and can share the directory.
+    let own = verified.and_then(|path| read_sidecar::<SnapshotMeta>(path).ok());
+    let is_own = |meta: &SnapshotMeta| {
+        meta.cluster_id == cluster_id && own.as_ref().is_none_or(|own| own.is_of_same_etcd(meta))
+    };
     let candidates = list(dir)?.into_iter().filter_map(|item| match item {
-        SnapshotEntry::Snapshot(file) if file.meta.cluster_id == cluster_id && file.meta.has_quorum => {
-            Some(file.path)
-        }
+        SnapshotEntry::Snapshot(file) if is_own(&file.meta) && file.meta.has_quorum => Some(file.path),
         _ => None,
     });
     let candidates: Vec<PathBuf> = candidates.collect();
@@ -53,11 +56,15 @@ pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathB
             && meta.node == node
             && path.metadata().is_ok_and(|metadata| metadata.len() == meta.size)
         {
-            candidates.push((meta.taken, path));
+            candidates.push((meta.taken, path, meta.node_uid));
         }
     }
     candidates.sort_by(|a, b| b.cmp(a));
-    Ok(candidates.into_iter().skip(keep).map(|(_, path)| path).collect())
+
+    // A node of another cluster can have the same name.
+    let newest = candidates.first().map(|(.., uid)| uid.clone()).unwrap_or_default();
+    candidates.retain(|(.., uid)| uid.is_empty() || *uid == newest);
+    Ok(candidates.into_iter().skip(keep).map(|(_, path, _)| path).collect())
 }
 
 /// Removes a stored file and then its sidecar, so that a file is never left without one.

@@ -9,6 +9,7 @@ pub mod detail;
 pub mod etcd;
 pub mod feed;
 pub mod host;
+pub mod identity;
 pub mod inspection;
 pub mod job;
 pub mod lock;

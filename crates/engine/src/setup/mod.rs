@@ -5,6 +5,7 @@ pub(crate) mod cancel;
 pub mod datastore;
 pub mod health_options;
 pub mod hosts;
+mod known_cluster;
 pub mod locate;
 pub mod node_cache;
 pub mod overrides;

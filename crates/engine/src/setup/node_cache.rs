@@ -1,24 +1,20 @@
 //! Caches the last known control plane in the state directory, for use while the API server is unavailable.
 //!
-//! Each cluster has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
+//! Each context has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
 //! contains no secrets. Certificates are read again from the configured files or from a host.
 
+use super::known_cluster::{FORMAT_VERSION, KnownCluster};
 use super::settings::Backends;
-use super::watched_updates::write_atomically;
+use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
-use pitstop_backend::dial::{joined, split_port};
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::cluster::etcd::discovery::{Discovery, EtcdLocation};
+use pitstop_domain::cluster::etcd::discovery::Discovery;
+use pitstop_domain::cluster::identity::ClusterIdentity;
 use pitstop_domain::health::assessment::quorum_loss;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, cmd};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Version of the file format. Files with any other version are ignored.
-const FORMAT_VERSION: u32 = 1;
 /// An unchanged cache file is rewritten once it is this old.
 const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// Timeout for listing nodes if there is a fallback.
@@ -26,74 +22,27 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for listing nodes if there is no fallback.
 const LIST_TIMEOUT_NO_FALLBACK: Duration = Duration::from_secs(30);
 const MAX_WORKERS: usize = 200;
-/// The port of the API server under kubeadm, k3s and RKE2.
-const DEFAULT_API_PORT: u16 = 6443;
 const ETCD_TIMEOUT: Duration = Duration::from_secs(8);
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct CachedNodes {
-    format: u32,
-    cluster: String,
-    at: Stamp,
-    nodes: Vec<NodeRow>,
-    place: Option<EtcdLocation>,
-    /// The kubeconfig's server when the file was written.
-    #[serde(default)]
-    server: String,
-    #[serde(default)]
-    api_servers: Vec<String>,
-    /// The first `MAX_WORKERS` other nodes, for display and for a shell.
-    #[serde(default)]
-    workers: Vec<NodeRow>,
+fn load(backends: &Backends) -> Option<KnownCluster> {
+    let cluster = &backends.cluster;
+    KnownCluster::find(&backends.settings.state_dir, &cluster.identity(), cluster.direct_server().as_deref())
 }
 
-impl CachedNodes {
-    fn is_equivalent(&self, other: &Self) -> bool {
-        let hosts = |cached: &Self| -> Vec<_> {
-            cached
-                .nodes
-                .iter()
-                .chain(&cached.workers)
-                .map(|row| (row.uid.clone(), row.address.clone()))
-                .collect()
-        };
-        // Compare the serialized form, because not all of a location is stored.
-        let location = |cached: &Self| serde_json::to_value(&cached.place).ok();
-        hosts(self) == hosts(other)
-            && self.server == other.server
-            && self.api_servers == other.api_servers
-            && location(self) == location(other)
+/// Returns etcd's cluster ID, as a member has reported it now or to an earlier process.
+pub(crate) fn etcd_id(backends: &Backends) -> Option<String> {
+    backends.etcd.as_ref().and_then(Etcd::cluster_id).or_else(|| load(backends)?.etcd_id)
+}
+
+/// Adds etcd's cluster ID to the cache. The nodes are stored before a member has responded.
+pub(crate) fn store_etcd_id(backends: &Backends) {
+    let state_dir = &backends.settings.state_dir;
+    if let Some(id) = backends.etcd.as_ref().and_then(Etcd::cluster_id)
+        && let Some(known) = KnownCluster::read_own(state_dir, &backends.cluster.identity())
+        && known.etcd_id.as_ref() != Some(&id)
+    {
+        KnownCluster { etcd_id: Some(id), ..known }.write(state_dir);
     }
-
-    /// Returns the addresses to try if `server` is down.
-    fn failover_addresses(&self, server: &str) -> Vec<String> {
-        let (host, port) = split_port(server);
-        let hosts = self.nodes.iter().filter(|row| row.is_control_plane());
-        let is_node = hosts.clone().any(|row| row.address.as_deref() == Some(host));
-        // Two clusters can share a certificate authority, and therefore this file.
-        if !is_node && self.server != server && !self.api_servers.iter().any(|known| known == server) {
-            return Vec::new();
-        }
-        let listed_port = self.api_servers.first().and_then(|address| split_port(address).1);
-        let port = listed_port.or(port.filter(|_| is_node)).unwrap_or(DEFAULT_API_PORT);
-        // A server that was down at the time is missing from the list.
-        let of_nodes = hosts.filter_map(|row| Some(joined(row.address.as_deref()?, port)));
-        of_nodes.chain(self.api_servers.clone()).collect::<BTreeSet<_>>().into_iter().collect()
-    }
-}
-
-fn cache_location(backends: &Backends) -> (PathBuf, String) {
-    let identity = backends.cluster.identity();
-    let name: String =
-        identity.chars().map(|ch| if ch.is_ascii_alphanumeric() { ch } else { '_' }).take(64).collect();
-    (backends.settings.state_dir.join("known"), format!("{name}.json"))
-}
-
-fn load(backends: &Backends) -> Option<CachedNodes> {
-    let (dir, name) = cache_location(backends);
-    let text = std::fs::read(dir.join(name)).ok()?;
-    let cached: CachedNodes = serde_json::from_slice(&text).ok()?;
-    (cached.format == FORMAT_VERSION && cached.cluster == backends.cluster.identity()).then_some(cached)
 }
 
 /// Caches the nodes that host the control plane or etcd. Write errors are only logged.
@@ -106,26 +55,32 @@ pub(crate) async fn store(backends: &Backends, nodes: &[NodeRow]) {
     let is_host =
         |row: &&NodeRow| row.is_control_plane() || etcd.is_some_and(|etcd| etcd.may_host(&row.name));
     let api_servers = Box::pin(backends.cluster.failover_addresses()).await;
-    let hosts = nodes.iter().filter(is_host);
-    let cached = CachedNodes {
+    let hosts: Vec<NodeRow> = nodes.iter().filter(is_host).cloned().collect();
+
+    let state_dir = &backends.settings.state_dir;
+    let identity = backends.cluster.identity();
+    // A cluster that was rebuilt at the same address must not inherit the ID of the old etcd.
+    let old = KnownCluster::read_own(state_dir, &identity)
+        .filter(|old| old.nodes.iter().any(|known| hosts.iter().any(|row| row.uid == known.uid)));
+    let ClusterIdentity { authority, route, context, .. } = identity;
+    let cached = KnownCluster {
+        format: FORMAT_VERSION,
+        authority,
+        route,
+        context,
+        etcd_id: etcd.and_then(Etcd::cluster_id).or_else(|| old.as_ref()?.etcd_id.clone()),
+        at: now(),
+        nodes: hosts,
+        place: location,
         server: backends.cluster.configured_server(),
         api_servers,
         workers: nodes.iter().filter(|row| !is_host(row)).take(MAX_WORKERS).cloned().collect(),
-        format: FORMAT_VERSION,
-        cluster: backends.cluster.identity(),
-        at: now(),
-        nodes: hosts.cloned().collect(),
-        place: location,
     };
+
     let is_up_to_date =
-        |old: CachedNodes| old.is_equivalent(&cached) && cached.at.since(old.at) < REFRESH_INTERVAL;
-    if cached.nodes.is_empty() || load(backends).is_some_and(is_up_to_date) {
-        return;
-    }
-    let (dir, name) = cache_location(backends);
-    let text = serde_json::to_vec(&cached).map_err(std::io::Error::from);
-    if let Err(error) = text.and_then(|text| write_atomically(&dir, &name, &text)) {
-        tracing::warn!("could not write {}: {error}", dir.display());
+        old.is_some_and(|old| old.is_equivalent(&cached) && cached.at.since(old.at) < REFRESH_INTERVAL);
+    if !cached.nodes.is_empty() && !is_up_to_date {
+        cached.write(state_dir);
     }
 }
 
@@ -213,31 +168,4 @@ pub async fn diagnose_api_failure(backends: &Backends, failure: Failure) -> Fail
     let hint = lost.next_steps.join("; ");
     let unreachable = failure!(Unreachable, "the API server is unreachable: {}", lost.text);
     unreachable.with_cause(failure.to_line()).with_hint(hint)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fails_over_only_from_a_server_of_the_cached_cluster() {
-        let node = |address: &str| NodeRow {
-            roles: vec!["control-plane".into()],
-            address: Some(address.into()),
-            ..NodeRow::placeholder(address.into())
-        };
-        let cached = CachedNodes {
-            format: FORMAT_VERSION,
-            cluster: String::new(),
-            at: Stamp(0),
-            nodes: vec![node("10.0.0.1"), node("10.0.0.2")],
-            place: None,
-            server: "east:443".into(),
-            api_servers: Vec::new(),
-            workers: Vec::new(),
-        };
-        assert_eq!(cached.failover_addresses("east:443"), ["10.0.0.1:6443", "10.0.0.2:6443"]);
-        assert_eq!(cached.failover_addresses("10.0.0.1:8443"), ["10.0.0.1:8443", "10.0.0.2:8443"]);
-        assert!(cached.failover_addresses("west:443").is_empty());
-    }
 }

@@ -80,6 +80,7 @@ impl PlanInput {
             result => result.unwrap_or_default(),
         };
         cluster.etcd = etcd;
+        node_cache::store_etcd_id(backends);
         Ok(Self::new(backends, cluster))
     }
 

@@ -4,12 +4,13 @@ use super::journal::Record;
 use futures::future::join_all;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::cluster::identity::Kinship;
 use pitstop_domain::cluster::node::condition::NodeCondition;
 use pitstop_domain::cluster::temporary_change::SCHEDULED_TAINT;
 use pitstop_domain::run::leftover::ObjectReading;
 use pitstop_domain::{
-    Change, FailureKind, Leftover, LeftoverChange, LeftoverState, NodeName, NodeRow, RunId, RunView,
-    TemporaryChange,
+    Change, FailureKind, Kind, Leftover, LeftoverChange, LeftoverState, NodeName, NodeRow, Plan, RollAction,
+    RunId, RunView, TemporaryChange,
 };
 use std::time::Duration;
 
@@ -53,19 +54,30 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
     }
 }
 
-/// Returns whether the run took place on this cluster.
-///
-/// Different clusters may share a context name, as all kubeadm clusters do, and one cluster may present two certificate
-/// authorities. A cluster therefore counts as different only if none of the run's nodes matches.
-pub(crate) async fn is_same_cluster(cluster: &Cluster, record: &Record) -> bool {
-    let Some(found) = record.checkpoint.found.as_ref().filter(|found| !found.nodes.is_empty()) else {
-        return true;
-    };
-    if record.header.cluster == cluster.identity() {
-        return true;
+/// Compares the cluster of a run with this one. The result is unknown if that needs the nodes, and they
+/// cannot be listed.
+pub async fn kinship(cluster: &Cluster, record: &Record) -> Kinship {
+    let own = cluster.identity();
+    let mut recorded = record.identity();
+    if record.copy.is_some() || own.has_address_of(&recorded) {
+        return Kinship::Same;
     }
-    let is_known = |row: &NodeRow| found.nodes.get(&row.name).is_some_and(|initial| initial.uid == row.uid);
-    cluster.list_node_objects().await.map_or(true, |rows| rows.iter().any(is_known))
+
+    let Ok(rows) = cluster.list_node_objects().await else { return Kinship::Unknown };
+    let own = own.with_nodes(rows.iter().map(|row| &row.uid));
+    // That its nodes are gone proves nothing if the run may have replaced them, or they have no namesakes.
+    let may_replace = record.header.kind == Kind::Replace
+        || matches!(record.plan().and_then(Plan::roll_action), Some(RollAction::Command(_)));
+    let has_namesake = rows.iter().any(|row| record.header.nodes.contains(&row.name));
+    if !recorded.authority.is_empty() && (may_replace || !has_namesake) {
+        recorded.nodes.retain(|uid| own.nodes.contains(uid));
+    }
+    own.compare(&recorded)
+}
+
+/// Returns whether the run may have taken place on this cluster.
+pub async fn is_same_cluster(cluster: &Cluster, record: &Record) -> bool {
+    kinship(cluster, record).await != Kinship::Different
 }
 
 /// Returns each of the run's leftover changes with its current state. The maintenance lock is looked up in `namespace`.

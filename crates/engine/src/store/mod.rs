@@ -14,5 +14,6 @@ pub mod outage;
 pub mod remote_runs;
 pub mod report;
 pub mod simulations;
+pub mod snapshots;
 pub mod spec;
 pub(crate) mod untrusted;

@@ -31,7 +31,7 @@ pub(super) struct MemberReply<A = MemberResponse> {
 /// State kept between polls so that an unreachable member stays in the view.
 #[derive(Default)]
 pub(super) struct MemberCache {
-    cluster_id: Option<u64>,
+    pub(super) cluster_id: Option<u64>,
     members: Vec<Member>,
     pub(super) statuses: BTreeMap<u64, MemberStatus>,
     pub(super) nodes: BTreeMap<u64, NodeName>,

@@ -388,6 +388,9 @@ impl GateInput {
             scope.is_known_etcd_host || self.node.is_none() || self.target_hosts_control_plane();
 
         let Some(etcd) = &backends.etcd else { return };
+        if matches!(self.purpose, CheckPurpose::Check) {
+            crate::setup::node_cache::store_etcd_id(backends);
+        }
         self.transferred_terms = etcd.transferred_terms();
         // The records of the members' returns may have arrived after the samples.
         if let Some(Samples { second: Ok(view), .. }) = &mut self.etcd {

@@ -15,10 +15,11 @@ use crate::setup::node_cache::{self, NodeListing};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::{Backends, Settings};
 use crate::setup::text::join;
+use crate::store::snapshots::Provenance;
 use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
-use pitstop_backend::store::{self, Location, SnapshotEntry, SnapshotFile, encryption, locality};
+use pitstop_backend::store::{self, Location, SnapshotFile, encryption, locality};
 use pitstop_domain::base::text::{format_bytes, pluralize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
@@ -230,7 +231,7 @@ const REUSE_WINDOW: Duration = Duration::from_mins(30);
 /// Maximum age of the run's snapshot when the node is rebooted. A slow drain or a run left overnight can exceed it.
 const MAX_SNAPSHOT_AGE: Duration = Duration::from_hours(1);
 
-/// Fails unless this run's snapshot, or a newer one in the same directory, is recent enough for the reboot. Passes if
+/// Fails unless this run's snapshot, or a newer one of its cluster, is recent enough for the reboot. Passes if
 /// the user skipped the backup.
 pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
     let Some(taken) = ctx.checkpoint().snapshot_taken else { return Ok(()) };
@@ -238,12 +239,8 @@ pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
     if age <= MAX_SNAPSHOT_AGE {
         return Ok(());
     }
-    let newest = store::list(ctx.settings().backup_dir()).ok().and_then(|list| {
-        list.into_iter().find_map(|item| match item {
-            SnapshotEntry::Snapshot(file) if file.meta.has_quorum => Some(file.meta.taken),
-            _ => None,
-        })
-    });
+    let files = Provenance::load(ctx.backends()).list(ctx.settings().backup_dir()).unwrap_or_default();
+    let newest = files.iter().find(|file| file.meta.has_quorum).map(|file| file.meta.taken);
     if newest.is_some_and(|newest| newest > taken && now().since(newest) <= MAX_SNAPSHOT_AGE) {
         return Ok(());
     }
@@ -277,6 +274,7 @@ async fn snapshot_main_cluster(
         crate::setup::locate::locate_etcd(ctx.backends(), rows).await;
     }
     let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
+    node_cache::store_etcd_id(ctx.backends());
     // In a pod, the snapshot counts only once it has been copied elsewhere.
     let earlier = ctx.checkpoint().snapshot_taken;
     let taken = if job::is_ephemeral(ctx.settings()) { earlier } else { Some(file.meta.taken) };

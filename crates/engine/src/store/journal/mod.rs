@@ -67,9 +67,11 @@ pub struct JournalHeader {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub probes: Vec<String>,
     pub context: String,
-    /// Distinguishes the cluster from others with the same context name. Empty in journals from older versions.
+    /// The authority in the cluster's identity. Like `route`, it is empty in journals from older versions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub route: String,
     /// The flags, such as `--context`, that this process added to the commands in the text it recorded.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub command_flags: String,

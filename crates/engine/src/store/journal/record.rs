@@ -2,6 +2,7 @@
 
 use super::{JournalCopy, JournalHeader, JournalLine, Origin, VERSION, io_failure, legacy, node_runs};
 use crate::store::checkpoint::Checkpoint;
+use pitstop_domain::cluster::identity::ClusterIdentity;
 use pitstop_domain::run::resume::{OnResume, is_upgrading, repeat_presumed_reboot, resume_actions};
 use pitstop_domain::run::undo;
 use pitstop_domain::{
@@ -96,6 +97,20 @@ impl Record {
     /// Returns whether the journal originates from the in-cluster copy, even if it has since been installed locally.
     pub fn is_imported(&self) -> bool {
         self.header.origin == Origin::Imported
+    }
+
+    /// Returns the cluster of the run, as its last process has addressed it.
+    pub fn identity(&self) -> ClusterIdentity {
+        let header = self.last_header();
+        let address = ClusterIdentity {
+            authority: header.cluster.clone(),
+            route: header.route.clone(),
+            context: header.context.clone(),
+            ..ClusterIdentity::default()
+        };
+        address.with_nodes(
+            self.checkpoint.found.iter().flat_map(|found| found.nodes.values()).map(|node| &node.uid),
+        )
     }
 
     /// Returns what a resume does with each step of the plan.

@@ -14,6 +14,7 @@ fn header(run: &str) -> JournalHeader {
         probes: Vec::new(),
         context: "sim".into(),
         cluster: String::new(),
+        route: String::new(),
         command_flags: String::new(),
         holder: "ann@desk".into(),
         job: None,

@@ -17,6 +17,7 @@ fn header(at: i64) -> JournalHeader {
         probes: Vec::new(),
         context: "sim".into(),
         cluster: String::new(),
+        route: String::new(),
         command_flags: String::new(),
         holder: "ann@desk".into(),
         job: None,

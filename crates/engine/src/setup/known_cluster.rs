@@ -1,0 +1,211 @@
+//! A file under `known/`, and the choice of the one that describes the cluster in use.
+
+use super::watched_updates::write_atomically;
+use pitstop_backend::dial::{joined, split_port};
+use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
+use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
+use pitstop_domain::{NodeRow, Stamp};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Files with any other version are ignored.
+pub(super) const FORMAT_VERSION: u32 = 1;
+/// The port of the API server under kubeadm, k3s and RKE2.
+const DEFAULT_API_PORT: u16 = 6443;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct KnownCluster {
+    pub format: u32,
+    #[serde(rename = "cluster")]
+    pub authority: String,
+    pub route: String,
+    pub context: String,
+    pub etcd_id: Option<String>,
+    pub at: Stamp,
+    pub nodes: Vec<NodeRow>,
+    pub place: Option<EtcdLocation>,
+    /// The `host:port` of the kubeconfig's server when the file was written.
+    pub server: String,
+    pub api_servers: Vec<String>,
+    /// Some of the other nodes, for display and for a shell.
+    pub workers: Vec<NodeRow>,
+}
+
+/// Releases up to 0.5.0 had one file with this name for all clusters of a certificate authority.
+fn name_prefix(authority: &str) -> String {
+    authority.chars().map(|ch| if ch.is_ascii_alphanumeric() { ch } else { '_' }).take(64).collect()
+}
+
+fn file_name(identity: &ClusterIdentity) -> String {
+    let digest = Sha256::digest(format!("{}\n{}", identity.route, identity.context));
+    let suffix: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    format!("{}-{suffix}.json", name_prefix(&identity.authority))
+}
+
+impl KnownCluster {
+    fn read(path: &Path) -> Option<Self> {
+        let known: Self = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+        (known.format == FORMAT_VERSION).then_some(known)
+    }
+
+    /// Reads the file that was written for exactly this address.
+    pub(super) fn read_own(state_dir: &Path, own: &ClusterIdentity) -> Option<Self> {
+        Self::read(&state_dir.join("known").join(file_name(own)))
+    }
+
+    /// Like [`Self::read_own`], but falls back to the file of another context or of an earlier release.
+    pub(super) fn find(state_dir: &Path, own: &ClusterIdentity, direct_server: Option<&str>) -> Option<Self> {
+        if let Some(known) = Self::read_own(state_dir, own) {
+            return Some(known);
+        }
+
+        let prefix = name_prefix(&own.authority);
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(state_dir.join("known")).ok()?.flatten() {
+            if entry.file_name().to_string_lossy().starts_with(&prefix) {
+                files.extend(Self::read(&entry.path()).filter(|known| known.authority == own.authority));
+            }
+        }
+        Self::choose(files, &own.route, direct_server)
+    }
+
+    /// Chooses among the files of one certificate authority.
+    fn choose(mut files: Vec<Self>, route: &str, direct_server: Option<&str>) -> Option<Self> {
+        let is_only_file = files.len() == 1;
+        files.retain(|known| match direct_server {
+            _ if known.route == route => true,
+            Some(server) if known.is_served_at(server) => true,
+            // The oldest files lack even the server, and count while nothing suggests a second cluster.
+            Some(server) => {
+                known.route.is_empty() && (known.server == server || known.server.is_empty() && is_only_file)
+            }
+            None => false,
+        });
+
+        files.sort_by_key(|known| known.at);
+        let newest = files.pop()?;
+        let is_unanimous =
+            files.iter().all(|other| other.identity().compare(&newest.identity()) == Kinship::Same);
+        is_unanimous.then_some(newest)
+    }
+
+    /// Writes the file. An error is only logged.
+    pub(super) fn write(&self, state_dir: &Path) {
+        let dir = state_dir.join("known");
+        let text = serde_json::to_vec(self).map_err(std::io::Error::from);
+        if let Err(error) = text.and_then(|text| write_atomically(&dir, &file_name(&self.identity()), &text))
+        {
+            tracing::warn!("could not write {}: {error}", dir.display());
+        }
+    }
+
+    fn identity(&self) -> ClusterIdentity {
+        let nodes = self.nodes.iter().chain(&self.workers).map(|row| row.uid.clone()).collect();
+        ClusterIdentity {
+            authority: self.authority.clone(),
+            route: self.route.clone(),
+            context: self.context.clone(),
+            nodes,
+        }
+    }
+
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        let hosts = |known: &Self| -> Vec<_> {
+            known
+                .nodes
+                .iter()
+                .chain(&known.workers)
+                .map(|row| (row.uid.clone(), row.address.clone()))
+                .collect()
+        };
+        // Compare the serialized form, because not all of a location is stored.
+        let location = |known: &Self| serde_json::to_value(&known.place).ok();
+        hosts(self) == hosts(other)
+            && self.etcd_id == other.etcd_id
+            && self.api_servers == other.api_servers
+            && location(self) == location(other)
+    }
+
+    fn has_control_plane_at(&self, host: &str) -> bool {
+        let mut rows = self.nodes.iter().filter(|row| row.is_control_plane());
+        rows.any(|row| row.address.as_deref() == Some(host) || row.name.as_str() == host)
+    }
+
+    fn listed_port(&self) -> Option<u16> {
+        split_port(self.api_servers.first()?).1
+    }
+
+    /// Returns whether `server` is one of the cluster's own API servers.
+    fn is_served_at(&self, server: &str) -> bool {
+        let (host, port) = split_port(server);
+        let has_port = self.listed_port().is_none_or(|listed| port == Some(listed));
+        self.has_control_plane_at(host) && has_port || self.api_servers.iter().any(|known| known == server)
+    }
+
+    /// Returns the addresses to try if `server` is down.
+    pub(super) fn failover_addresses(&self, server: &str) -> Vec<String> {
+        // A file without a server is only presumed to be this cluster's, which is not enough for sending changes.
+        if self.server != server && !self.is_served_at(server) {
+            return Vec::new();
+        }
+
+        let (host, port) = split_port(server);
+        let port = self
+            .listed_port()
+            .or(port.filter(|_| self.has_control_plane_at(host)))
+            .unwrap_or(DEFAULT_API_PORT);
+        // A server that was down at the time is missing from the list.
+        let hosts = self.nodes.iter().filter(|row| row.is_control_plane());
+        let of_nodes = hosts.filter_map(|row| Some(joined(row.address.as_deref()?, port)));
+        of_nodes.chain(self.api_servers.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn known(name: &str, route: &str, server: &str) -> KnownCluster {
+        let node = |address: &str| NodeRow {
+            uid: format!("{name} {address}"),
+            roles: vec!["control-plane".into()],
+            address: Some(address.into()),
+            ..NodeRow::placeholder(address.into())
+        };
+        let nodes = vec![node("10.0.0.1"), node("10.0.0.2")];
+        KnownCluster {
+            context: name.into(),
+            route: route.into(),
+            server: server.into(),
+            nodes,
+            ..KnownCluster::default()
+        }
+    }
+
+    #[test]
+    fn fails_over_only_from_a_server_of_the_cached_cluster() {
+        let cached = known("prod", "", "east:443");
+        assert_eq!(cached.failover_addresses("east:443"), ["10.0.0.1:6443", "10.0.0.2:6443"]);
+        assert_eq!(cached.failover_addresses("10.0.0.1:8443"), ["10.0.0.1:8443", "10.0.0.2:8443"]);
+        assert!(cached.failover_addresses("west:443").is_empty());
+    }
+
+    #[test]
+    fn file_of_another_context_or_release_needs_a_matching_server() {
+        for (files, server, is_found) in [
+            (vec![known("renamed", "url", "east:443")], None, true),
+            (vec![known("prod", "other", "east:443")], Some("10.0.0.2:6443"), true),
+            (vec![known("", "", "east:443")], Some("east:443"), true),
+            (vec![known("", "", "")], Some("east:443"), true),
+            (vec![known("", "", "west:443")], Some("east:443"), false),
+            (vec![known("", "", "east:443")], None, false),
+            (vec![known("", "", ""), known("staging", "other", "west:443")], Some("east:443"), false),
+            (vec![known("lab", "url", "east:443"), known("staging", "url", "east:443")], None, false),
+        ] {
+            assert_eq!(KnownCluster::choose(files.clone(), "url", server).is_some(), is_found, "{files:?}");
+        }
+    }
+}
