@@ -130,7 +130,7 @@ where
         // A handler lasts as long as its process, which a console without a terminal does not own.
         let mut signals = self.control.shows_frames().then(ShutdownSignals::new).transpose()?;
         let mut has_input = true;
-        while !self.executor.is_finished() {
+        while !self.executor.is_finished(&self.model) {
             self.draw_if_due();
             let deadline = self.next_wakeup();
             tokio::select! {

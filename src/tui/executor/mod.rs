@@ -415,11 +415,15 @@ impl Executor {
     /// Returns `true` once the console is quitting and either all work has stopped or the grace period has expired.
     ///
     /// Also removes finished runs and reloads the run history after them.
-    pub(super) fn is_finished(&mut self) -> bool {
+    pub(super) fn is_finished(&mut self, model: &Model) -> bool {
         let before = self.runs.len();
         self.runs.retain(|_, run| !run.task.is_finished());
         if self.runs.len() < before && self.shutdown_deadline.is_none() {
             self.load_history();
+            // The run may have reverted or taken over what earlier ones have left.
+            if let Some(connection) = &self.connection {
+                connection.verify_unfinished_runs(&model.known.unfinished, &self.tx);
+            }
         }
         let is_idle = self.runs.is_empty() && self.journal_tasks.is_empty();
         self.shutdown_deadline.is_some_and(|deadline| is_idle || Instant::now() >= deadline)

@@ -346,6 +346,12 @@ fn sort_unfinished(model: &mut Model) {
 
 /// Stores the verified state of an unfinished run's leftover changes. The journal only records their state at the time.
 pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<LeftoverChange>) -> Vec<Effect> {
+    // A later run has taken over all of them.
+    if leftovers.is_empty() {
+        model.known.unfinished.retain(|entry| entry.run != *run);
+        model.unfinished_at = 0;
+        model.shows_unfinished_banner &= !model.known.unfinished.is_empty();
+    }
     let Some(entry) = model.known.unfinished.iter_mut().find(|entry| entry.run == *run) else {
         return Vec::new();
     };

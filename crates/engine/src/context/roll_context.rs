@@ -8,7 +8,7 @@ use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::run::policy::WrapUp;
-use pitstop_domain::{Baseline, NodeName, Stamp};
+use pitstop_domain::{Baseline, NodeName, RunId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,6 +23,8 @@ pub struct RollState {
     /// In a resumed roll of reboots, the boot ID of each node when the roll started.
     initial_boots: Mutex<BTreeMap<NodeName, String>>,
     apps: Mutex<ReadyPods>,
+    /// The run whose lock the roll has taken over.
+    pub(crate) took_over: Mutex<Option<RunId>>,
     /// Findings accepted when the roll was resumed, as name and reason.
     accepted: Mutex<BTreeMap<String, String>>,
     /// The number of workers in the roll, to which a percentage of `--max-unavailable` refers.
@@ -108,6 +110,7 @@ impl RollState {
         self.raise_baseline(&mut checkpoint.apps);
         self.apps.lock().endpoints = checkpoint.endpoints;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
+        *self.took_over.lock() = checkpoint.took_over;
     }
 
     pub(crate) fn set_initial_boots(&self, boots: BTreeMap<NodeName, String>) {

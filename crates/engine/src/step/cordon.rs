@@ -2,6 +2,7 @@
 
 use super::own_node;
 use crate::context::{StepContext, StepResult};
+use crate::store::journal;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::node::CordonNote;
@@ -62,9 +63,20 @@ fn is_own_node_run(ctx: &StepContext, run: &RunId) -> bool {
 /// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run must
 /// uncordon it.
 fn is_inherited(ctx: &StepContext, row: &NodeRow) -> bool {
-    let previous_run = ctx.checkpoint().took_over;
-    let is_from_previous_run = |note: &CordonNote| note.run.is_some() && note.run == previous_run;
-    row.cordon.as_ref().is_some_and(|note| is_from_previous_run(note) && note.prior_cordoned == Some(false))
+    let note = row.cordon.as_ref().filter(|note| note.prior_cordoned == Some(false));
+    let Some(owner) = note.and_then(|note| note.run.as_ref()) else { return false };
+    let of_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.took_over.lock().clone());
+    let Some(previous) = ctx.checkpoint().took_over.or(of_roll) else { return false };
+    if *owner == previous {
+        return true;
+    }
+
+    // A roll cordons through its node runs. One that is done has left its cordon on purpose.
+    let node_run =
+        journal::read_node_run(&journal::directory(&ctx.settings().state_dir), owner).ok().flatten();
+    node_run.is_some_and(|run| {
+        run.header.parent == Some(previous) && run.state() != pitstop_domain::RunState::Done
+    })
 }
 
 /// Describes who cordoned the node and why, as a phrase starting with "by".

@@ -123,14 +123,10 @@ impl Entry {
         event.event == "finished" && matches!(event.state, RunState::Done | RunState::Aborted)
     }
 
-    /// Returns whether this run took over the lock of `run`, and then ended cleanly.
-    pub(super) fn has_inherited(&self, run: &RunId) -> bool {
-        let mentions_run = std::fs::read_to_string(self.path()).is_ok_and(|text| text.contains(run.as_str()));
-        mentions_run
-            && self.skim().is_some_and(|record| {
-                record.checkpoint.took_over.as_ref() == Some(run)
-                    && matches!(record.state(), RunState::Done | RunState::Aborted)
-            })
+    /// Reads this run if it took over the lock of `run`.
+    pub(super) fn read_if_heir_of(&self, run: &RunId) -> Option<Record> {
+        std::fs::read_to_string(self.path()).ok().filter(|text| text.contains(run.as_str()))?;
+        self.skim().filter(|record| record.checkpoint.took_over.as_ref() == Some(run))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds the journals that a command needs by their names, so that years of runs do not slow it down.
 
 use super::settled::SettledRuns;
+use super::succession::Succession;
 use super::{Entry, Record, directory};
 use pitstop_domain::{Failure, Kind, RunId, RunState, Stamp, cmd};
 use std::cmp::Reverse;
@@ -69,15 +70,18 @@ impl History {
         roll.is_none_or(|roll| roll.heading().is_none())
     }
 
-    /// Reads a run. It has no leftovers if a later run took over its lock and cordon and ended cleanly.
+    /// Reads a run. Its leftovers omit what a later run has taken over.
     fn read(&self, entry: &Entry) -> Result<Record, Failure> {
         let mut record = entry.read()?;
         if !record.is_alive && !matches!(record.state(), RunState::Done | RunState::Aborted) {
             let later = self.since(record.last_header().at).take(RECENT);
             let later = later.filter(|other| other.is_in(&record.header.context) && self.is_top_level(other));
-            if later.take(MAX_HEIRS).any(|other| other.has_inherited(&record.header.run)) {
-                record.mark_inherited();
-            }
+            let heir = later.take(MAX_HEIRS).find_map(|other| other.read_if_heir_of(&record.header.run));
+            // A run that was resumed since then has taken its lock back.
+            record.succession = heir
+                .filter(|heir| heir.last_activity() >= record.last_header().at)
+                .as_ref()
+                .map(Succession::of);
         }
         Ok(record)
     }
@@ -138,10 +142,10 @@ pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
     };
     let found: Vec<&Entry> = history.all().filter(|entry| entry.id.starts_with(id)).collect();
     if let Some(exact) = found.iter().find(|entry| entry.id == id) {
-        return exact.read();
+        return history.read(exact);
     }
     match found.as_slice() {
-        [one] => one.read(),
+        [one] => history.read(one),
         [] => Err(failure!(NotFound, "run {id:?} not found on this machine").with_hint(format!(
             "list runs with {}; journals are stored on the machine that started the run",
             cmd!("pitstop runs list")

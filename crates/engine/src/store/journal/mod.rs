@@ -20,6 +20,7 @@ mod origin;
 mod packer;
 mod record;
 mod settled;
+mod succession;
 #[cfg(test)]
 mod tests;
 

@@ -1,5 +1,6 @@
 //! Reads journals to determine what a run did, whether it finished and what it left behind.
 
+use super::succession::Succession;
 use super::{JournalCopy, JournalHeader, JournalLine, Origin, VERSION, io_failure, legacy, node_runs};
 use crate::store::checkpoint::Checkpoint;
 use pitstop_domain::cluster::identity::ClusterIdentity;
@@ -59,6 +60,8 @@ pub struct Record {
     pub approval: Option<String>,
     /// The cluster's current nodes, used for the commands shown in a rebuilt plan. Empty if they were not read.
     pub cluster_nodes: Vec<NodeRow>,
+    /// What a later run has taken over, if one has taken this run's lock.
+    pub succession: Option<Succession>,
     /// Length in bytes of the complete lines.
     pub(super) length: u64,
 }
@@ -82,6 +85,7 @@ impl Record {
             is_lock_idle: false,
             approval: None,
             cluster_nodes: Vec::new(),
+            succession: None,
             length: u64::try_from(length).unwrap_or(u64::MAX),
         }
     }
@@ -138,16 +142,6 @@ impl Record {
             && !self.describe_leftovers().is_empty()
     }
 
-    /// Drops what the run left, because a later run took over its lock and cordon and ended cleanly.
-    pub(super) fn mark_inherited(&mut self) {
-        if let Some(view) = &mut self.view {
-            view.ended.get_or_insert(self.header.at);
-            view.left.clear();
-            view.open.clear();
-            self.unanswered.clear();
-        }
-    }
-
     /// Describes the changes that the run left behind.
     pub fn describe_leftovers(&self) -> Vec<String> {
         undo::descriptions(self.leftovers())
@@ -185,6 +179,9 @@ impl Record {
                 |change: &Change| format!("requested, no response received: {}", change.describe());
             let to_leftover = |change| Leftover { description: describe(change), change: None };
             leftovers.extend(self.unanswered.iter().filter(is_relevant).map(to_leftover));
+        }
+        if let Some(succession) = &self.succession {
+            succession.remove_from(&mut leftovers);
         }
         leftovers
     }

@@ -1,0 +1,50 @@
+//! What a later run has taken over from an unfinished one, which no longer counts as left behind by that.
+
+use super::{Record, read_node_runs};
+use pitstop_domain::{Change, Leftover, NodeName, TemporaryChange};
+use std::collections::BTreeSet;
+
+/// The lock, and the marks that the run which took it has made its own.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Succession {
+    cordons: BTreeSet<NodeName>,
+    taints: BTreeSet<NodeName>,
+}
+
+impl Succession {
+    pub(super) fn of(heir: &Record) -> Self {
+        let mut succession = Self::default();
+        let node_runs = read_node_runs(heir);
+        let changes = std::iter::once(heir).chain(&node_runs).flat_map(|record| &record.changes);
+        for announced in changes.filter(|announced| matches!(announced.result, Some((_, true, _)))) {
+            match &announced.change {
+                Change::Cordon(node) | Change::DeleteNode(node) => succession.cordons.insert(node.clone()),
+                Change::Mark(node) => succession.taints.insert(node.clone()),
+                _ => continue,
+            };
+        }
+        succession
+    }
+
+    pub(super) fn remove_from(&self, leftovers: &mut Vec<Leftover>) {
+        leftovers.retain(|leftover| !leftover.change.as_ref().is_some_and(|change| self.covers(change)));
+        // The others are remarks on what was taken over, such as that its pods do not move back.
+        if leftovers.iter().all(|leftover| leftover.change.is_none()) {
+            leftovers.clear();
+        }
+    }
+
+    fn covers(&self, change: &Change) -> bool {
+        match change {
+            // A run deletes the host pods of its predecessor, and one that defragments handles the alarm.
+            Change::TakeLock | Change::Borrow(TemporaryChange::HostPod { .. }) | Change::Defragment(_) => {
+                true
+            }
+            Change::Cordon(node) | Change::Exclude(node) | Change::Tidy(node) => self.cordons.contains(node),
+            Change::Borrow(TemporaryChange::NodesMarked { nodes }) => {
+                nodes.iter().all(|node| self.taints.contains(node))
+            }
+            _ => false,
+        }
+    }
+}
