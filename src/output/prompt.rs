@@ -1,4 +1,4 @@
-//! Interactive prompts on the terminal. An empty line never counts as an answer.
+//! Interactive prompts on the terminal. An empty line never confirms a change.
 
 use crate::domain::{Failure, FailureKind};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -35,21 +35,25 @@ impl LinePrompt {
     ///
     /// The prompt goes to stderr to keep stdout free for the command's output.
     pub(crate) async fn read_line(&mut self, question: &str) -> Result<Option<String>, Failure> {
+        loop {
+            let line = self.read_choice(question).await?;
+            if line.as_deref() != Some("") {
+                return Ok(line);
+            }
+        }
+    }
+
+    /// Prompts once, for a choice whose default is an empty line.
+    pub(crate) async fn read_choice(&mut self, question: &str) -> Result<Option<String>, Failure> {
         let to_failure = |error: std::io::Error| {
             Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
         super::status::clear();
-        loop {
-            {
-                let mut out = std::io::stderr().lock();
-                write!(out, "{question} ").and_then(|()| out.flush()).map_err(to_failure)?;
-            }
-            match self.lines.next_line().await.map_err(to_failure)? {
-                None => return Ok(None),
-                Some(line) if line.trim().is_empty() => {}
-                Some(line) => return Ok(Some(line.trim().to_owned())),
-            }
+        {
+            let mut out = std::io::stderr().lock();
+            write!(out, "{question} ").and_then(|()| out.flush()).map_err(to_failure)?;
         }
+        Ok(self.lines.next_line().await.map_err(to_failure)?.map(|line| line.trim().to_owned()))
     }
 
     /// Prompts for a secret with echo disabled. Returns `None` on an empty line, an interrupt or end of input.

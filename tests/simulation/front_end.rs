@@ -53,6 +53,7 @@ fn options() -> RunOptions {
         context: Some("sim".into()),
         is_dry_run: false,
         is_strict: false,
+        selects_nodes: false,
         format: Format::Text,
         is_verbose: true,
         painter: Painter::detect(true, false),

@@ -120,6 +120,9 @@ pub async fn plan(
     }
     let preparing = Box::pin(prepare_selected(backends, policy, request, &Caller::Plan));
     let prepared = preview::while_waiting(&backends.cluster, request, options.format, preparing).await?;
+    if options.format == Format::Text {
+        Box::pin(super::run::repeated::preview(backends, request)).await;
+    }
     Box::pin(print_prepared(backends, policy, prepared, Vec::new(), options)).await
 }
 

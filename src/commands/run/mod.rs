@@ -9,6 +9,7 @@ mod driver;
 mod hosts;
 mod output;
 mod progress;
+pub(super) mod repeated;
 pub(super) mod request;
 
 use super::r#move::move_request;
@@ -24,7 +25,9 @@ use crate::domain::{
 };
 use crate::engine::plan::select::prepare_selected;
 use crate::engine::session::{self, Admitted, Launch, Proposal};
-use crate::engine::{Backends, Caller, Prepared, Run, fetch_available_upgrades, node_cache};
+use crate::engine::{
+    Backends, Caller, Prepared, Run, fetch_available_upgrades, journal, node_cache, remote_runs,
+};
 use crate::output::prompt::{self, LinePrompt};
 use crate::output::status::Painter;
 use crate::output::summary::Summary;
@@ -53,6 +56,8 @@ pub struct RunOptions {
     pub is_dry_run: bool,
     /// Whether `--strict` was given.
     pub is_strict: bool,
+    /// Whether `--all` or a selector has chosen the nodes.
+    pub selects_nodes: bool,
     pub format: Format,
     /// Whether `--verbose` was given.
     pub is_verbose: bool,
@@ -87,7 +92,8 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
     }
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     let options = run_options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
-    let options = RunOptions { is_strict: start.strict, ..options };
+    let options =
+        RunOptions { is_strict: start.strict, selects_nodes: flags.target.nodes.is_empty(), ..options };
     let backends = connect(&environment).await?;
     let policy = environment.policy(&backends.cluster);
     if let Some(glob) = read_only_glob(&environment.config, &backends.cluster)
@@ -141,6 +147,14 @@ pub(super) async fn run_with_rows(
     if options.is_dry_run {
         return plan::plan(&backends, policy, &request, options.preview()).await;
     }
+    if let Some(id) = Box::pin(repeated::run_to_resume(&backends, &request, options)).await? {
+        let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
+        let mut record =
+            remote_runs::prepare_takeover(&backends, id.as_str(), local, |text| print_notice(&text)).await?;
+        let accept = request.accept.into_iter().collect();
+        return Box::pin(super::runs::takeover::resume(backends, policy, &mut record, options, accept)).await;
+    }
+
     let caller =
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
     let prepared = Box::pin(prepare_selected(&backends, policy, &request, &caller)).await?;
@@ -332,6 +346,7 @@ pub(super) fn run_options(
         context,
         is_dry_run,
         is_strict: false,
+        selects_nodes: false,
         format: output.into(),
         is_verbose: global.verbose,
         painter: Painter::detect(appearance.ascii, appearance.theme != Theme::Mono),

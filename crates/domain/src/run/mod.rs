@@ -13,6 +13,7 @@ pub mod policy;
 pub mod progress;
 pub mod rehearsal;
 pub mod remote;
+pub mod repeat;
 pub mod result;
 pub mod resume;
 pub mod review;

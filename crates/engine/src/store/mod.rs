@@ -16,4 +16,5 @@ pub mod report;
 pub mod simulations;
 pub mod snapshots;
 pub mod spec;
+pub mod unfinished;
 pub(crate) mod untrusted;

@@ -162,7 +162,9 @@ pub async fn prepare_takeover(
 }
 
 /// Repeats a read after a brief fault, which would otherwise end a takeover or hide that someone else has continued the run.
-async fn with_retry<T, F: Future<Output = Result<T, Failure>>>(read: impl Fn() -> F) -> Result<T, Failure> {
+pub(super) async fn with_retry<T, F: Future<Output = Result<T, Failure>>>(
+    read: impl Fn() -> F,
+) -> Result<T, Failure> {
     for tries in 0..2 {
         let started = Instant::now();
         match read().await {

@@ -146,6 +146,13 @@ pub(super) async fn run(
     flags: &DetachFlags,
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
+    if !options.is_dry_run
+        && request.kind.rules().reboots
+        && let Some(id) = Box::pin(super::repeated::run_to_resume(&backends, request, options)).await?
+    {
+        return Box::pin(resume(backends, policy, id.as_str(), Vec::new(), flags, options)).await;
+    }
+
     let detachment = Box::pin(Detachment::prepare(backends, policy, request, flags)).await?;
     let rows = detachment.summary_rows();
     if options.is_dry_run {

@@ -8,11 +8,13 @@ use crate::input::keymap::{Code, Key};
 use crate::input::typing;
 use crate::model::Model;
 use crate::update::msg::Effect;
-use pitstop_domain::{ConfirmLevel, Stamp};
+use pitstop_domain::{ConfirmLevel, Request, Stamp};
 
 pub(crate) enum Action {
     Submit,
     Toggle(Vec<Toggle>),
+    /// Declines the offer to resume, in favor of this request.
+    StartAnew(Box<Request>),
     /// Runs `pitstop rehearse` with these arguments.
     Simulate(Vec<String>),
     /// A letter has cancelled the dialog. It may be the start of a word, whose other letters must not act as commands.
@@ -27,6 +29,11 @@ impl ConfirmDialog {
         }
         if key.repeat && key.code != Code::Backspace {
             return Reply::Stay;
+        }
+        if key.code == Code::Tab
+            && let Some(request) = self.earlier.as_ref().and_then(|earlier| earlier.instead_of.clone())
+        {
+            return Reply::Act(Action::StartAnew(request));
         }
         match key.code {
             Code::Esc => return Reply::Close,
@@ -142,6 +149,10 @@ impl ConfirmDialog {
 pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
     match action {
         Action::Submit => return submit::submit(model),
+        Action::StartAnew(request) => {
+            model.dialogs.pop();
+            super::show(model, super::content::build(model, *request));
+        }
         Action::Simulate(args) => {
             model.simulation = Some((args.clone(), None));
             return vec![Effect::Rehearse(args)];

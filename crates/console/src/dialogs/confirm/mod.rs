@@ -21,7 +21,7 @@ use crate::model::Model;
 use crate::panes::navigation;
 use crate::update::flash;
 use crate::widgets::fact::Fact;
-use content::{build, build_request};
+use content::build_request;
 use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{
     ConfirmLevel, Confirmation, Failure, Level, NodeName, NodeScope, Request, RollAction, RunId, Upgrade,
@@ -144,6 +144,9 @@ pub struct ResumeAction {
     /// The digest of the review that the dialog shows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<String>,
+    /// The request in place of which the resume is offered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instead_of: Option<Box<Request>>,
 }
 
 /// Opens the confirmation dialog for `kind` on the given node or the current selection, or shows why it is not
@@ -166,7 +169,7 @@ pub(crate) fn open(model: &mut Model, kind: Kind, on: Option<NodeName>) {
     if let (Some(roll), Some(action)) = (&mut request.roll, action) {
         roll.action = action;
     }
-    match build(model, request) {
+    match resume::offer_or_build(model, request) {
         Ok(confirm) if kind == Kind::Uncordon && !confirm.targets.iter().any(|target| target.cordoned) => {
             let nodes: Vec<&str> = confirm.targets.iter().map(|target| target.node.as_str()).collect();
             let verb = if nodes.len() == 1 { "is" } else { "are" };
@@ -183,7 +186,7 @@ pub(super) fn open_upgrade(model: &mut Model, to: Version) {
     if let Some(roll) = &mut request.roll {
         roll.action = RollAction::Upgrade(Upgrade { to, reboots: false });
     }
-    show(model, build(model, request));
+    show(model, resume::offer_or_build(model, request));
 }
 
 /// Chooses the kind of run for the selected nodes. Draining or rebooting several nodes becomes a roll.

@@ -8,7 +8,8 @@ use crate::update::msg::UnfinishedRun;
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::run::guard::required_level_for;
-use pitstop_domain::{Failure, FailureKind, PermitPurpose};
+use pitstop_domain::run::repeat::Likeness;
+use pitstop_domain::{Failure, FailureKind, PermitPurpose, Request};
 
 /// Returns the kind of permit needed to undo or resume `run`.
 pub fn permit_purpose(run: &UnfinishedRun, aborts: bool) -> PermitPurpose {
@@ -19,6 +20,23 @@ pub fn permit_purpose(run: &UnfinishedRun, aborts: bool) -> PermitPurpose {
 pub fn conflicting_lock(model: &Model, run: &UnfinishedRun) -> Option<String> {
     let lock = model.known.cluster.lock.as_ref().filter(|lock| lock.run.as_ref() != Some(&run.run))?;
     lock.conflict(&model.setup.holder, run.request.lock, model.now)
+}
+
+/// Builds the dialog that resumes the unfinished run which `request` repeats, or else that of a new run.
+pub(crate) fn offer_or_build(model: &Model, request: Request) -> Result<ConfirmDialog, Failure> {
+    let mut runs: Vec<&UnfinishedRun> = model.known.unfinished.iter().collect();
+    runs.retain(|run| request.likeness_to(&run.request) > Likeness::Unrelated);
+    runs.sort_by_key(|run| (request.likeness_to(&run.request), run.at));
+    let Some(mut dialog) = runs.iter().rev().find_map(|run| build(model, run, false).ok()) else {
+        return super::content::build(model, request);
+    };
+
+    let choice = "It is unfinished. Tab starts a new run instead, which repeats its work";
+    dialog.facts.insert(0, Fact::with_tone(FactTone::Attention, "repeated", choice));
+    if let Some(earlier) = &mut dialog.earlier {
+        earlier.instead_of = Some(Box::new(request));
+    }
+    Ok(dialog)
 }
 
 /// Builds the dialog, or returns why the run cannot be resumed or undone.
@@ -59,7 +77,7 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
         also: Vec::new(),
         prompt: Prompt::new(model.now),
         scroll: 0,
-        earlier: Some(ResumeAction { run: run.run.clone(), aborts, approval }),
+        earlier: Some(ResumeAction { run: run.run.clone(), aborts, approval, instead_of: None }),
         request: run.request.clone(),
     })
 }

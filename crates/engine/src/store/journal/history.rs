@@ -97,6 +97,25 @@ impl History {
         named.flat_map(|entry| self.read(entry)).collect()
     }
 
+    /// Reads the runs among the last few in `context` that are neither done nor aborted.
+    pub fn recent_open(&self, context: &str) -> Vec<Record> {
+        let last =
+            self.recent().filter(|entry| entry.is_in(context) && self.is_top_level(entry)).take(MAX_HEIRS);
+        let has_ended =
+            |entry: &Entry| entry.path().metadata().is_ok_and(|file| entry.has_ended_cleanly(file.len()));
+        last.filter(|entry| !has_ended(entry)).flat_map(|entry| self.read(entry)).collect()
+    }
+
+    /// Reads the next few runs of the same kind that were started after the last event of `record`.
+    pub fn later_like<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = Record> + 'a {
+        let header = &record.header;
+        let later = self.since(record.last_activity()).take(RECENT);
+        later
+            .filter(|entry| entry.is(header.kind) && entry.is_in(&header.context))
+            .take(MAX_HEIRS)
+            .filter_map(Entry::skim)
+    }
+
     /// Reads every run that failed or was interrupted and has left changes behind, however old it is.
     pub fn unsettled(&self) -> Vec<Record> {
         let (mut settled, mut found) = (SettledRuns::load(&self.state_dir), Vec::new());

@@ -25,7 +25,8 @@ use pitstop_domain::{
     Failure, FailureKind, NodeName, Plan, ProbeSpec, ProbeTarget, Request, RollAction, StepKind, cmd,
 };
 use serde::{Deserialize, Serialize};
-use slot::{SpecSlot, SpecValue};
+pub(crate) use slot::SpecSlot;
+use slot::SpecValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,0 +1,137 @@
+//! Finds the unfinished runs of the cluster in use, on this machine and in the in-cluster copy.
+
+use super::change_status::kinship;
+use super::journal::{self, History, Record};
+use super::{remote_runs, spec};
+use crate::setup::settings::Backends;
+use futures::TryFutureExt as _;
+use pitstop_backend::clock::now;
+use pitstop_domain::cluster::identity::Kinship;
+use pitstop_domain::run::repeat::{Likeness, RETRY_PERIOD};
+use pitstop_domain::run::resume::resume_blocker;
+use pitstop_domain::{Change, Failure, NodeName, Request, RunState};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The API server may be down with the node of the very run that is looked for.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct UnfinishedRun {
+    pub record: Record,
+    /// Whether a later run has set about the same work.
+    is_replaced: bool,
+}
+
+/// Lists the runs that are in progress or have stopped after a change, newest first.
+pub async fn list(backends: &Backends) -> Vec<UnfinishedRun> {
+    let read = remote_runs::with_retry(|| remote_runs::list_runs(backends).map_err(Failure::from));
+    // Without the copies, the lock still keeps a new run from starting over another user's.
+    let remote = timeout(CLUSTER_TIMEOUT, Box::pin(read)).await.ok().and_then(Result::ok).unwrap_or_default();
+
+    let settings = &backends.settings;
+    let mut records = remote_runs::merge_open_runs(&settings.state_dir, remote);
+    // A run that has left nothing behind can still have rebooted its nodes.
+    for record in History::open(&settings.state_dir).recent_open(&settings.context) {
+        if records.iter().all(|known| known.header.run != record.header.run) {
+            records.push(record);
+        }
+    }
+    records.sort_by_key(|record| std::cmp::Reverse(record.last_activity()));
+
+    let mut runs = Vec::new();
+    for record in records.iter().filter(|record| is_open(record)) {
+        if timeout(CLUSTER_TIMEOUT, kinship(&backends.cluster, record)).await != Ok(Kinship::Same) {
+            continue;
+        }
+        let is_replaced = records.iter().any(|later| replaces(later, record))
+            || History::open(&settings.state_dir).later_like(record).any(|later| replaces(&later, record));
+        if !is_replaced || record.is_alive || record.is_unsettled() {
+            runs.push(UnfinishedRun { record: record.clone(), is_replaced });
+        }
+    }
+    runs
+}
+
+fn is_open(record: &Record) -> bool {
+    let Some(view) = &record.view else { return false };
+    match record.state() {
+        RunState::Done => false,
+        RunState::Aborted => view.has_failed_undo(),
+        _ => record.is_alive || record.is_unsettled() || has_begun_work(record),
+    }
+}
+
+fn has_begun_work(record: &Record) -> bool {
+    let is_preparation = |change: &Change| match change {
+        Change::File(_) | Change::Publish(_) | Change::TakeLock | Change::ReturnLock => true,
+        Change::Borrow(temporary) | Change::Return(temporary) => temporary.is_host_pod(),
+        _ => false,
+    };
+    record.state() == RunState::Done
+        || record.changes.iter().any(|announced| !is_preparation(&announced.change))
+}
+
+fn replaces(later: &Record, record: &Record) -> bool {
+    later.header.at > record.last_activity()
+        && has_begun_work(later)
+        && later.request().likeness_to(&record.request()) != Likeness::Unrelated
+        && later.identity().compare(&record.identity()) == Kinship::Same
+}
+
+impl UnfinishedRun {
+    /// Compares `request` with what the user of this run has requested.
+    ///
+    /// With `is_selection`, a selector or `--all` has chosen its nodes. Nodes that have joined or left since the
+    /// run started then make no difference.
+    pub async fn likeness(&self, backends: &Backends, request: &Request, is_selection: bool) -> Likeness {
+        let record = &self.record;
+        let Some(plan) = record.plan().filter(|_| self.can_resume(backends)) else {
+            return Likeness::Unrelated;
+        };
+        let mut earlier = Request { nodes: requested_nodes(record), ..spec::request_of(plan) };
+        let mut request = request.clone();
+
+        if is_selection
+            && request.likeness_to(&earlier) == Likeness::Overlapping
+            && let Ok(rows) = backends.cluster.list_node_objects().await
+        {
+            let old = rows.iter().filter(|row| row.created.is_none_or(|created| created <= record.header.at));
+            let old: BTreeSet<&NodeName> = old.map(|row| &row.name).collect();
+            request.nodes.retain(|node| old.contains(node));
+            earlier.nodes.retain(|node| old.contains(node));
+        }
+
+        let has_other_patch = spec::SpecSlot::used_by(plan).any(|slot| slot == spec::SpecSlot::Patch)
+            && !spec::patch_matches(backends, record);
+        request.likeness_to(&earlier).min(if has_other_patch {
+            Likeness::SameWork
+        } else {
+            Likeness::Identical
+        })
+    }
+
+    fn can_resume(&self, backends: &Backends) -> bool {
+        let record = &self.record;
+        !self.is_replaced
+            && record.last_header().context == backends.settings.context
+            && record.view.as_ref().is_some_and(|view| resume_blocker(view).is_none())
+    }
+
+    pub fn was_interrupted_recently(&self) -> bool {
+        let record = &self.record;
+        record.state() == RunState::Interrupted && now().since(record.last_activity()) <= RETRY_PERIOD
+    }
+}
+
+/// Returns the nodes of the run, with those that a roll has left out or found to need no reboot.
+fn requested_nodes(record: &Record) -> Vec<NodeName> {
+    let query =
+        record.copy.is_none().then(|| journal::read(&record.path.with_extension("query")).ok()).flatten();
+    let mut nodes = Vec::new();
+    for plan in std::iter::once(record).chain(&query).filter_map(Record::plan) {
+        nodes.extend(plan.nodes.iter().cloned());
+        nodes.extend(plan.roll.iter().flat_map(|roll| &roll.left_alone).map(|entry| entry.node.clone()));
+    }
+    nodes
+}
