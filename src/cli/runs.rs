@@ -117,9 +117,9 @@ pub struct DecisionArgs {
 /// Arguments of `pitstop runs resume` and `pitstop runs abort`.
 #[derive(Debug, Clone, Args)]
 pub struct EarlierRunArgs {
-    /// Run ID or a prefix of it
+    /// Run ID or a prefix of it [default: the cluster's only unfinished run]
     #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
-    pub id: String,
+    pub id: Option<String>,
     /// Run without prompting; a protected context also requires --context
     #[arg(short, long)]
     pub yes: bool,

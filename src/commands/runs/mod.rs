@@ -7,6 +7,7 @@ pub mod handover;
 pub mod listing;
 pub mod pause;
 pub mod report;
+mod selection;
 pub mod takeover;
 
 use super::run::{self, detach, run_options};
@@ -134,7 +135,11 @@ async fn query_cluster<T>(
 ///
 /// Also queries the cluster unless the local journal shows the run as active, done or aborted.
 async fn find_run(global: &GlobalFlags, id: Option<&str>) -> Result<Record, Failure> {
-    let local = journal::find(&config::state_dir(), id);
+    let mut local = journal::find(&config::state_dir(), id);
+    if let (Some(prefix), Err(Failure { kind: FailureKind::Local, .. })) = (id, &local) {
+        local =
+            journal::find(&config::state_dir(), Some(&selection::prefer_unfinished(global, prefix).await));
+    }
     let is_settled =
         |local: &Record| local.is_alive || matches!(local.state(), RunState::Done | RunState::Aborted);
     if local.as_ref().is_ok_and(is_settled) {
@@ -183,7 +188,12 @@ async fn take_over(
     accept: Vec<(String, String)>,
     detach: &DetachFlags,
 ) -> Result<Exit, Failure> {
-    let record = journal::find(&config::state_dir(), Some(&args.id));
+    let id = match args.id.as_deref() {
+        Some(prefix) => selection::prefer_unfinished(global, prefix).await,
+        None => selection::only_unfinished(global).await?,
+    };
+
+    let record = journal::find(&config::state_dir(), Some(&id));
     let mut run_global = global.clone();
     if let (Ok(record), None) = (&record, &run_global.context) {
         // Default to the context that the run was started in.
@@ -194,7 +204,7 @@ async fn take_over(
     let backends = build_backends(&environment).await?;
     let policy = environment.policy(&backends.cluster);
     let options = run_options(global, &environment, args.yes, false, args.output)?;
-    if let Some(view) = Box::pin(attach::reach(&backends, &args.id, |text| print_notice(&text))).await {
+    if let Some(view) = Box::pin(attach::reach(&backends, &id, |text| print_notice(&text))).await {
         let command = if aborts {
             RunCommand::Abort
         } else {
@@ -203,23 +213,21 @@ async fn take_over(
         return Box::pin(control::send(&backends, &policy, &view, command, &options)).await;
     }
     let may_be_waiting = !aborts && record.as_ref().ok().is_none_or(|record| record.is_alive);
-    if may_be_waiting
-        && let Some(exit) = Box::pin(pause::unpause(&backends, &policy, &args.id, &options)).await?
-    {
+    if may_be_waiting && let Some(exit) = Box::pin(pause::unpause(&backends, &policy, &id, &options)).await? {
         return Ok(exit);
     }
     if may_be_waiting
-        && let Some(exit) = Box::pin(approval::approve(&backends, &policy, &args.id, &options)).await?
+        && let Some(exit) = Box::pin(approval::approve(&backends, &policy, &id, &options)).await?
     {
         return Ok(exit);
     }
     if detach.detach {
-        return Box::pin(detach::resume(backends, &policy, &args.id, accept, detach, &options)).await;
+        return Box::pin(detach::resume(backends, &policy, &id, accept, detach, &options)).await;
     }
     let mut record =
-        match remote_runs::prepare_takeover(&backends, &args.id, record, |text| print_notice(&text)).await {
+        match remote_runs::prepare_takeover(&backends, &id, record, |text| print_notice(&text)).await {
             Err(failure) if failure.kind == FailureKind::NotFound => {
-                return Err(takeover::explain_missing_journal(&backends, &args.id).await.unwrap_or(failure));
+                return Err(takeover::explain_missing_journal(&backends, &id).await.unwrap_or(failure));
             }
             record => record?,
         };
