@@ -36,6 +36,9 @@ pub struct Cluster {
     /// Whether users have BMCs, a provisioner and a command for rolls.
     #[serde(skip_serializing_if = "is_default")]
     pub programs: bool,
+    /// Whether the first user also works on a second cluster that resembles this one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_twin: bool,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,
@@ -98,7 +101,7 @@ pub enum Distribution {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Invocation {
-    /// `resume` or `abort` for the case's first run, or the arguments that start a run.
+    /// `resume`, `abort` or `repeat` for the case's first run, or the arguments that start a run.
     pub command: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub front_end: FrontEnd,
@@ -164,6 +167,23 @@ pub enum Trigger {
     Step(StepKind, usize),
     /// The process is about to send its nth write to the API server, counting from 1.
     Write(usize),
+    /// The same, counting only the writes to one kind of object.
+    WriteTo(Written, usize),
+    /// Stands for a point that the `aim` module has yet to choose.
+    Anywhere,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Written {
+    Node,
+    NodeStatus,
+    /// An eviction or a host pod.
+    Pod,
+    Budget,
+    Workload,
+    Lock,
+    Journal,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! Plays one case through `--yes` and through a Job, and requires the same result unless a documented rule differs.
 
+use crate::aim::aim;
 use crate::case::{Case, Fault, FrontEnd, ScheduledFault, Trigger};
 use crate::play::{Played, play};
 use pitstop_testkit::history::Fact;
@@ -35,12 +36,11 @@ pub fn comparable(case: &Case) -> Option<Case> {
     }
     let mut process = case.processes.first().filter(|it| it.front_end == FrontEnd::Job)?.clone();
     process.faults.retain(|it| {
-        let is_external = matches!(
-            it.fault,
-            Fault::NodeFails { .. } | Fault::Uncordon | Fault::Cordon | Fault::Recordon | Fault::Exclude
-        );
-        (is_external || it.fault == Fault::LostRebootResponse) && matches!(it.at, Trigger::Step(..))
+        use Fault::{Cordon, Exclude, LostRebootResponse, NodeFails, Recordon, Uncordon};
+        matches!(it.fault, NodeFails { .. } | Uncordon | Cordon | Recordon | Exclude | LostRebootResponse)
     });
+    let mut process = aim(Case { processes: vec![process], ..case.clone() }).processes.remove(0);
+    process.faults.retain(|it| matches!(it.at, Trigger::Step(..)));
     // Half a second into a step, a few more requests make no difference.
     for fault in &mut process.faults {
         fault.after_ms += 500;

@@ -1,6 +1,6 @@
 //! The real console as a front end. Its user reads the model, presses keys, and takes anything from a second to minutes.
 
-use crate::generate::Dice;
+use crate::dice::Dice;
 use crate::process::Process;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
 use futures::{FutureExt as _, StreamExt as _};
@@ -15,10 +15,11 @@ use pitstop::console::{Key, Model, Msg, panes, view};
 use pitstop::domain::cluster::feed::SourceState;
 use pitstop::domain::{ConfirmLevel, RunState, Source, TableKind};
 use pitstop::engine::Backends;
+use pitstop::engine::journal::History;
 use pitstop::output::embedding::Embedder as _;
-use pitstop::tui::ConsoleOptions;
 use pitstop::tui::app::run_event_loop;
 use pitstop::tui::control::{FrameBoundary, TerminalControl};
+use pitstop::tui::{ConsoleOptions, unfinished_run};
 use pitstop_testkit::facts::has_journaled;
 use pitstop_testkit::history::{Fact, Screen};
 use ratatui::Terminal;
@@ -65,7 +66,7 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
     let options = ConsoleOptions {
         setup,
         connect: Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed()),
-        unfinished: Vec::new(),
+        unfinished: History::open(&process.state_dir).unsettled().iter().map(unfinished_run).collect(),
         notifier: Notifier::default(),
         kubeconfig: None,
         config: None,

@@ -2,13 +2,36 @@
 
 use crate::generate::generate;
 use pitstop::domain::StepKind;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// In how many cases each invariant must have had something to compare.
+const COMPARISONS: [(&str, usize); 12] = [
+    ("control-plane", 20),
+    ("drained", 40),
+    ("one-reboot", 40),
+    ("one-reboot/retry", 4),
+    ("own-cluster", 5),
+    ("recovered", 2),
+    ("report", 80),
+    ("screen/all-clear", 3),
+    ("stable-peers", 4),
+    ("summary/outage", 2),
+    ("verified", 25),
+    ("verified/relapse", 1),
+];
+
+/// Returns the least value of each counter.
+pub fn minimums() -> BTreeMap<String, usize> {
+    let comparisons = COMPARISONS.map(|(invariant, count)| (format!("compared {invariant}"), count));
+    expected().into_iter().map(|name| (name, 1)).chain(comparisons).collect()
+}
 
 /// Returns the names of the counters that must not be zero.
-pub fn expected() -> BTreeSet<String> {
+fn expected() -> BTreeSet<String> {
     let mut names: BTreeSet<String> =
         StepKind::ALL.into_iter().map(|kind| format!("step {kind:?}")).collect();
     names.insert("reboot prompt".to_owned());
+    names.extend(["Node", "Pod", "Budget", "Lock", "Journal"].map(|object| format!("faulty write {object}")));
     for case in (0..2000).map(generate) {
         names.insert(format!("cluster {:?}", case.cluster.distribution));
         for process in &case.processes {

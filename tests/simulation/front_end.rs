@@ -1,7 +1,7 @@
 //! Runs a process through one of pitstop's front ends: `--yes`, a Job's runner, the console, or a user who presses any key.
 
 use crate::case::FrontEnd;
-use crate::generate::Dice;
+use crate::dice::Dice;
 use crate::job;
 use crate::process::Process;
 use pitstop::backend::notifier::Notifier;
@@ -74,6 +74,10 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
                 Ok(Exit::Stopped)
             }
             (_, "unlock") => Box::pin(run::unlock(backends, &policy(), &options())).await,
+            (_, "snapshot") => {
+                Box::pin(run::run(backends, &policy(), Request::new(Kind::Snapshot, Vec::new()), &options()))
+                    .await
+            }
             (_, "resume") => Box::pin(take_over(backends, id, false)).await,
             (_, "abort") => Box::pin(take_over(backends, id, true)).await,
             (FrontEnd::Yes, _) => Box::pin(run_with_yes(process, backends, command)).await,

@@ -1,166 +1,193 @@
-//! Turns a seed into a case.
+//! Turns a seed into a case. The command, the front end, the mess and the faults are independent choices.
 //!
-//! Most bugs need two or three particular faults, which independent choices rarely combine. So each seed first picks a
-//! theme, which concentrates on one family of faults and widens the intervals in which they matter.
+//! Most bugs need two or three particular faults, so a theme concentrates each seed on one family of them.
+//! The `aim` module decides when they strike.
 
 use crate::case::{
-    Case, Cluster, Distribution, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User,
+    Case, Cluster, CommandEffect, Distribution, Effect, Fault, FrontEnd, Invocation, Mess, ScheduledFault,
+    Target, Trigger, User,
 };
+use crate::dice::Dice;
 use pitstop::domain::StepKind;
-use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{RngExt as _, SeedableRng as _};
 
-/// A seeded source of choices.
-pub struct Dice(StdRng);
-
-impl Dice {
-    pub fn new(seed: u64) -> Self {
-        Self(StdRng::seed_from_u64(seed))
-    }
-
-    pub fn chance(&mut self, percent: u32) -> bool {
-        self.0.random_ratio(percent, 100)
-    }
-
-    /// Returns one of `options`. An option that is listed twice is twice as likely.
-    pub fn pick<T: Clone>(&mut self, options: &[T]) -> T {
-        options.choose(&mut self.0).expect("an option").clone()
-    }
-
-    fn some(&mut self, nodes: &[String], count: usize) -> String {
-        let mut nodes = nodes.to_vec();
-        nodes.shuffle(&mut self.0);
-        nodes.truncate(count);
-        nodes.join(" ")
-    }
-}
+const PACE: &str = "--no-canary --node-interval 1s --control-plane-interval 1s";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Theme {
-    /// Any fault, with any front end.
     Mixed,
     /// A run is stopped, and another one starts.
     Rivals,
-    /// Another user edits the nodes.
+    /// Another user edits the cluster.
     Edits,
-    /// Other nodes fail while the control plane is serviced.
+    /// Other nodes or etcd members fail.
     Failures,
     /// A run changes hands several times, while requests fail.
     Takeovers,
+    /// A command is refused or interrupted, and its user repeats it.
+    Retries,
 }
 
-/// A run that starts programs. Every eighth seed has one of these in turn, under any theme, so that few seeds reach them all.
+/// What the first command does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WithPrograms {
-    Hooks,
+enum Work {
+    Drain,
+    RebootWorker,
+    RebootControlPlane,
+    RollWorkers,
+    RollControlPlanes,
+    RollBoth,
+    RollCommand,
+    Resolve,
+    Upgrade,
+    Defrag,
     Replace,
-    Command,
     PowerCycle,
     Migrate,
 }
 
-impl WithPrograms {
-    fn of_seed(seed: u64) -> Option<Self> {
-        use WithPrograms::{Command, Hooks, Migrate, PowerCycle, Replace};
-        let turns = [Hooks, Replace, Command, PowerCycle, Hooks, Replace, Migrate];
-        (seed % 8 == 3).then(|| turns[(seed / 8 % 7) as usize])
+impl Work {
+    /// Seeds take turns, so that few of them reach every kind of work.
+    fn of_seed(seed: u64) -> Self {
+        let shares = [
+            (Self::Drain, 1),
+            (Self::RebootWorker, 5),
+            (Self::RebootControlPlane, 6),
+            (Self::RollWorkers, 5),
+            (Self::RollControlPlanes, 2),
+            (Self::RollBoth, 1),
+            (Self::RollCommand, 1),
+            (Self::Resolve, 3),
+            (Self::Upgrade, 1),
+            (Self::Defrag, 1),
+            (Self::Replace, 1),
+            (Self::PowerCycle, 1),
+            (Self::Migrate, 1),
+        ];
+        let turns: Vec<Self> = shares.into_iter().flat_map(|(work, share)| vec![work; share]).collect();
+        // The stride mixes the kinds within a short range of seeds.
+        turns[usize::try_from(seed * 12).expect("a small seed") % turns.len()]
+    }
+
+    fn needs_programs(self) -> bool {
+        matches!(self, Self::RollCommand | Self::Replace | Self::PowerCycle | Self::Migrate)
+    }
+
+    fn is_on_workers(self) -> bool {
+        matches!(self, Self::Drain | Self::RebootWorker | Self::RollWorkers | Self::Resolve | Self::Migrate)
+    }
+
+    fn is_roll(self) -> bool {
+        matches!(self, Self::RollWorkers | Self::RollControlPlanes | Self::RollBoth | Self::RollCommand)
+    }
+
+    fn suits_job(self) -> bool {
+        self.is_roll() || matches!(self, Self::Drain | Self::RebootWorker | Self::RebootControlPlane)
     }
 }
 
 struct Generator {
     dice: Dice,
     theme: Theme,
+    work: Work,
     cluster: Cluster,
-    programs: Option<WithPrograms>,
-    /// Whether the first run is a roll.
-    is_roll: bool,
 }
 
 pub fn generate(seed: u64) -> Case {
-    use Theme::{Edits, Failures, Mixed, Rivals, Takeovers};
+    use Theme::{Edits, Failures, Mixed, Retries, Rivals, Takeovers};
     let mut dice = Dice::new(seed);
-    let theme = dice.pick(&[Mixed, Mixed, Mixed, Rivals, Edits, Failures, Takeovers, Takeovers]);
-    let programs = WithPrograms::of_seed(seed);
-    let needs_etcd = matches!(programs, Some(WithPrograms::Replace | WithPrograms::PowerCycle));
-    let control_planes = match theme {
-        _ if needs_etcd => dice.pick(&[3, 3, 5]),
-        Mixed => dice.pick(&[1, 1, 3, 3, 5]),
-        Rivals | Failures => dice.pick(&[3, 3, 3, 5]),
-        Edits | Takeovers => dice.pick(&[1, 1, 1, 3]),
+    let work = Work::of_seed(seed);
+    let theme =
+        dice.pick(&[Mixed, Mixed, Mixed, Rivals, Edits, Failures, Takeovers, Takeovers, Retries, Retries]);
+    let cluster = cluster(&mut dice, work, theme);
+
+    let mut generator = Generator { dice, theme, work, cluster };
+    let mut processes = generator.processes();
+    generator.add_mess(&mut processes);
+
+    // A roll that may not read the pause annotation warns and continues, so that older roles keep working.
+    let mut faults = processes.iter().flat_map(|process| &process.faults);
+    if faults.any(|it| matches!(it.fault, Fault::Requests { effect: Effect::Forbidden, .. })) {
+        for process in &mut processes {
+            process.faults.retain(|it| !matches!(it.fault, Fault::Pause { .. }));
+        }
+    }
+
+    let resumes = generator.dice.chance(40);
+    Case { seed, violates: None, resumes, cluster: generator.cluster, processes }
+}
+
+/// Returns a cluster on which `work` is possible. The theme widens the intervals in which its faults matter.
+fn cluster(dice: &mut Dice, work: Work, theme: Theme) -> Cluster {
+    use Distribution::{K3s, Kubeadm, Managed, Microk8s};
+    let control_planes = match work {
+        Work::Replace | Work::PowerCycle | Work::RollControlPlanes => dice.pick(&[3, 3, 3, 5]),
+        _ if work.is_on_workers() => dice.pick(&[1, 1, 1, 3]),
+        _ => dice.pick(&[1, 3, 3, 3, 5]),
     };
     let distribution = match control_planes {
-        _ if programs.is_some() => Distribution::Kubeadm,
-        1 if dice.chance(35) => {
-            dice.pick(&[Distribution::K3s, Distribution::Microk8s, Distribution::Managed])
-        }
-        3 if dice.chance(10) => Distribution::Microk8s,
-        _ => Distribution::Kubeadm,
+        _ if work.needs_programs() || matches!(work, Work::Upgrade | Work::Defrag) => Kubeadm,
+        1 if work.is_on_workers() && dice.chance(12) => Managed,
+        1 if dice.chance(25) => dice.pick(&[K3s, Microk8s]),
+        3 if dice.chance(8) => Microk8s,
+        _ => Kubeadm,
     };
-    let is_single_node = programs.is_none()
-        && theme == Mixed
-        && control_planes == 1
-        && distribution != Distribution::Managed
-        && dice.chance(20);
-    let cluster = Cluster {
+    let is_single_node = work == Work::RebootControlPlane && control_planes == 1 && dice.chance(40);
+
+    Cluster {
         distribution,
         control_planes,
         workers: if is_single_node { 0 } else { dice.pick(&[2, 2, 2, 3]) },
         host_pods: dice.chance(12),
         load_balancer: dice.chance(20),
-        hooks: programs == Some(WithPrograms::Hooks)
-            || programs == Some(WithPrograms::Command) && dice.chance(50),
-        programs: programs.is_some(),
-        patch_seconds: if dice.chance(if theme == Edits { 75 } else { 15 }) { 60 } else { 0 },
-        shutdown_seconds: if dice.chance(if theme == Rivals { 75 } else { 10 }) { 200 } else { 0 },
+        hooks: work.suits_job() && work != Work::Drain && dice.chance(10),
+        programs: work.needs_programs(),
+        has_twin: distribution == Kubeadm && dice.chance(12),
+        patch_seconds: if dice.chance(if theme == Theme::Edits { 75 } else { 15 }) { 60 } else { 0 },
+        shutdown_seconds: if dice.chance(if theme == Theme::Rivals { 75 } else { 10 }) { 200 } else { 0 },
         slow_boot_seconds: if dice.chance(20) { 90 } else { 0 },
         ..Cluster::default()
-    };
-    let mut generator = Generator { dice, theme, cluster, programs, is_roll: false };
-    let mut processes = generator.processes();
-    // A roll that may not read the pause annotation warns and continues, so that older roles keep working.
-    let faults = || processes.iter().flat_map(|process| &process.faults);
-    if faults().any(|it| matches!(it.fault, Fault::Requests { effect: Effect::Forbidden, .. })) {
-        for process in &mut processes {
-            process.faults.retain(|it| !matches!(it.fault, Fault::Pause { .. }));
-        }
     }
-    let resumes = generator.dice.chance(40);
-    crate::roughen::roughen(Case { seed, violates: None, resumes, cluster: generator.cluster, processes })
 }
 
 fn names(prefix: &str, count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("{prefix}-{number}")).collect()
 }
 
+fn anywhere(fault: Fault) -> ScheduledFault {
+    ScheduledFault { at: Trigger::Anywhere, after_ms: 0, fault }
+}
+
+fn at_start(fault: Fault) -> ScheduledFault {
+    ScheduledFault { at: Trigger::Start, after_ms: 0, fault }
+}
+
+fn at_step(step: StepKind, after_ms: u64, fault: Fault) -> ScheduledFault {
+    ScheduledFault { at: Trigger::Step(step, 1), after_ms, fault }
+}
+
 impl Generator {
     fn processes(&mut self) -> Vec<Invocation> {
         let command = self.command();
-        self.is_roll = command.starts_with("roll");
-        let front_end = match self.dice.pick(&[FrontEnd::Yes, FrontEnd::Job, FrontEnd::Keys]) {
-            // Each step of a migration needs a user.
-            _ if command.starts_with("move") => FrontEnd::Keys,
-            _ if command.starts_with("resolve") || self.theme != Theme::Mixed && self.dice.chance(75) => {
-                FrontEnd::Yes
-            }
-            FrontEnd::Job
-                if ["upgrade", "defrag", "replace", "power"].iter().any(|kind| command.starts_with(kind)) =>
-            {
-                FrontEnd::Yes
-            }
-            front_end => front_end,
-        };
-        let steps = self.steps_of(&command);
+        let mut first =
+            Invocation { front_end: self.front_end(&command), ..Invocation::new(&command, User::First) };
+        if self.theme == Theme::Retries && self.work != Work::Migrate {
+            return self.retries(first);
+        }
+
         let (disturbances, is_stopped) = match self.theme {
             Theme::Mixed => (self.dice.pick(&[0, 1, 2, 3]), self.dice.chance(60)),
             Theme::Edits | Theme::Failures => (self.dice.pick(&[1, 2]), self.dice.chance(15)),
-            Theme::Rivals | Theme::Takeovers => (self.dice.pick(&[0, 0, 1]), true),
+            Theme::Rivals | Theme::Takeovers | Theme::Retries => (self.dice.pick(&[0, 0, 1]), true),
         };
-        let mut first = Invocation { front_end, ..Invocation::new(&command, User::First) };
-        first.faults = (0..disturbances).map(|_| self.disturbance(&steps)).collect();
-        if is_stopped {
-            first.faults.push(self.stop(&steps));
+        if !is_stopped && let Some(processes) = self.absence(&first) {
+            return processes;
         }
+        first.faults = (0..disturbances).map(|_| anywhere(self.disturbance())).collect();
+        first.faults.extend(self.faults_of_steps());
+        if is_stopped {
+            first.faults.push(self.stop());
+        }
+
         let mut processes = vec![first.clone()];
         let takeovers = match self.theme {
             Theme::Takeovers => self.dice.pick(&[2, 2, 3]),
@@ -170,187 +197,252 @@ impl Generator {
         };
         for _ in 0..takeovers {
             let previous = processes.last().map(|process| process.user);
-            processes.push(self.takeover(&first, previous, &steps));
+            processes.push(self.takeover(&first, previous));
         }
+
         if self.theme == Theme::Rivals || self.theme == Theme::Mixed && self.dice.chance(20) {
             if is_stopped && self.dice.chance(20) {
                 processes.push(Invocation::new("unlock", User::Second));
             }
             processes.push(self.rival(&first));
         }
+
+        for process in processes.iter_mut().skip(1).filter(|_| first.front_end == FrontEnd::Console) {
+            if crate::console::can_start(&process.command) && self.dice.chance(40) {
+                process.front_end = FrontEnd::Console;
+            }
+        }
         processes
     }
 
     fn command(&mut self) -> String {
-        let (dice, cluster) = (&mut self.dice, &self.cluster);
-        let (control_planes, workers) =
-            (names("cp", cluster.control_planes), names("worker", cluster.workers));
-        let outage = if cluster.control_planes == 1 { " --accept-outage" } else { "" };
-        let pace = "--no-canary --node-interval 1s --control-plane-interval 1s";
+        let dice = &mut self.dice;
+        let control_planes = names("cp", self.cluster.control_planes);
+        let workers = names("worker", self.cluster.workers);
+        let outage = if control_planes.len() == 1 { " --accept-outage" } else { "" };
         if workers.is_empty() {
             return format!("reboot cp-1 --no-drain{outage}");
         }
-        let mut any_node = || {
-            let role = if dice.chance(70) { &control_planes } else { &workers };
-            dice.some(role, 1)
-        };
-        match self.programs {
-            Some(WithPrograms::Replace) => return format!("replace {}", any_node()),
-            Some(WithPrograms::PowerCycle) => return format!("power-cycle {}", any_node()),
-            Some(WithPrograms::Migrate) => return "move next".to_owned(),
-            Some(WithPrograms::Command) => {
-                let node = any_node();
-                let other = if node == "worker-1" { "worker-2" } else { "worker-1" };
-                return format!("roll {node} {other} --action command:service {pace}{outage}");
-            }
-            Some(WithPrograms::Hooks) | None => {}
-        }
-        let kinds: &[&str] = match self.theme {
-            _ if self.programs.is_some() => &["worker", "cp", "workers", "workers"],
-            Theme::Mixed => &[
-                "drain", "worker", "worker", "cp", "cp", "workers", "workers", "cps", "both", "resolve",
-                "upgrade", "defrag",
-            ],
-            Theme::Rivals => &["worker", "cp", "cp", "cp"],
-            Theme::Edits => &["drain", "worker", "worker", "worker", "workers", "workers", "resolve"],
-            Theme::Failures => &["cp", "cp", "upgrade", "upgrade", "defrag"],
-            Theme::Takeovers => &["worker", "workers", "workers", "workers", "workers", "resolve"],
-        };
-        let kind = match (dice.pick(kinds), cluster.distribution) {
-            ("cp" | "upgrade" | "defrag", Distribution::Managed) => "worker",
-            ("cps" | "both", Distribution::Managed) => "workers",
-            ("upgrade" | "defrag", Distribution::K3s | Distribution::Microk8s) => "both",
-            (kind, _) => kind,
-        };
-        match kind {
-            "drain" => {
+
+        let control_plane = dice.pick(&control_planes);
+        let worker = dice.pick(&workers);
+        let node = if dice.chance(70) { &control_plane } else { &worker };
+        match self.work {
+            Work::Drain => {
                 let option = dice.pick(&["", " --wait-for-pods app=web --wait-for-pods-timeout 10s"]);
-                format!("drain {} --timeout 2m{option}", dice.some(&workers, 1))
+                format!("drain {worker} --timeout 2m{option}")
             }
-            "worker" => format!("reboot {}", dice.some(&workers, 1)),
-            "cp" => format!("reboot {}{outage}", dice.some(&control_planes, 1)),
-            "workers" => {
+            Work::RebootWorker => format!("reboot {worker}"),
+            Work::RebootControlPlane => format!("reboot {control_plane}{outage}"),
+            Work::RollWorkers if dice.chance(15) => {
+                self.cluster.workers = 5;
+                let canary = dice.pick(&["--no-canary", "--canary-pause 5s"]);
+                format!(
+                    "roll {} --max-unavailable 2 --node-interval 1s {canary}",
+                    names("worker", 4).join(" ")
+                )
+            }
+            Work::RollWorkers => {
                 let option =
                     dice.pick(&["", "", "", "", " --keep-going", " --max-unavailable 2", " --if-needed"]);
-                format!("roll {} {pace}{option}", dice.some(&workers, 2))
+                format!("roll {} {PACE}{option}", dice.some(&workers, 2))
             }
-            "cps" => format!("roll {} {pace}{outage}", dice.some(&control_planes, 2)),
-            "both" => {
-                format!("roll {} {} {pace}{outage}", dice.some(&control_planes, 1), dice.some(&workers, 1))
+            Work::RollControlPlanes => format!("roll {} {PACE}", dice.some(&control_planes, 2)),
+            Work::RollBoth => format!("roll {control_plane} {worker} {PACE}{outage}"),
+            Work::RollCommand => {
+                use CommandEffect::{DeclaredReboot, LateReboot, Nothing};
+                self.cluster.command = dice.pick(&[LateReboot, DeclaredReboot, Nothing]);
+                let other = if node == "worker-1" { "worker-2" } else { "worker-1" };
+                format!("roll {node} {other} --action command:service {PACE}{outage}")
             }
-            "resolve" => format!("resolve shop/ledger --remedy {}", dice.pick(&["relax", "relax", "surge"])),
-            "defrag" => format!("defrag {}", dice.some(&control_planes, 2)),
-            _ => format!("upgrade cp-1 --to v1.35.1 {pace}{outage}"),
+            Work::Resolve => {
+                format!("resolve shop/ledger --remedy {}", dice.pick(&["relax", "relax", "surge"]))
+            }
+            Work::Upgrade => format!("upgrade cp-1 --to v1.35.1 {PACE}{outage}"),
+            Work::Defrag => format!("defrag {}", dice.some(&control_planes, 2)),
+            Work::Replace => format!("replace {node}"),
+            Work::PowerCycle => format!("power-cycle {node}"),
+            Work::Migrate => "move next".to_owned(),
         }
     }
 
-    /// Returns the steps at which faults are scheduled. Those that last long are listed more often.
-    fn steps_of(&self, command: &str) -> Vec<StepKind> {
-        use StepKind::{
-            Back, Backup, Cordon, Defragment, Diagnose, Down, Drain, Fetch, Kubeadm, Kubelet, Patch,
-            Preflight, Reboot, Recheck, Remedy, Settle, Uncordon, Verify,
+    /// Picks among the front ends that can start `command`.
+    fn front_end(&mut self, command: &str) -> FrontEnd {
+        let mut options = match self.work {
+            // Each step of a migration needs a user.
+            Work::Migrate => vec![FrontEnd::Keys],
+            Work::Resolve => vec![FrontEnd::Yes],
+            _ => vec![FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Keys],
         };
-        let mut steps = match command.split(' ').next() {
-            Some("replace") => {
-                use StepKind::{DeleteNode, Join, Provision, RemoveMember};
-                return vec![Preflight, Backup, Recheck, RemoveMember, DeleteNode, Provision, Join, Verify];
-            }
-            Some("power-cycle") => return vec![StepKind::Lock, StepKind::Power, StepKind::Power],
-            Some("move") => return vec![StepKind::Inspect, StepKind::ByHand, StepKind::Measure],
-            Some("drain") => return vec![Cordon, Drain, Drain],
-            Some("resolve") => return vec![Diagnose, Remedy, Remedy, Remedy],
-            Some("defrag") => return vec![Preflight, Backup, Defragment, Defragment],
-            Some("upgrade") => {
-                return [&[Fetch, Drain, Recheck, Kubelet, Verify][..], &[Kubeadm; 5]].concat();
-            }
-            _ => vec![Preflight, Cordon, Drain, Drain, Recheck, Reboot, Down, Back, Verify, Uncordon, Settle],
+        // The successor of a pod is a Job's retry, which the other themes play.
+        if self.work.suits_job() && self.theme != Theme::Retries {
+            options.extend([FrontEnd::Job; 2]);
+        }
+        if crate::console::can_start(command) {
+            options.extend([FrontEnd::Console; 4]);
+        }
+        self.dice.pick(&options)
+    }
+
+    fn add_mess(&mut self, processes: &mut [Invocation]) {
+        use Mess::{
+            BrokenSafeguard, CrashingScheduler, DeadWorker, EmptyDir, OldCordon, SingleReplicas,
+            SlowApplication,
         };
-        if self.programs == Some(WithPrograms::Command) {
-            steps.retain(|step| !matches!(step, Reboot | Down | Back));
-            steps.extend([StepKind::Command; 4]);
+        let cluster = &mut self.cluster;
+        if cluster.workers == 0 || self.dice.chance(50) {
+            return;
         }
-        if self.cluster.hooks {
-            use StepKind::{After, AfterNode, Before, BeforeNode, Health, HealthAfter};
-            steps.extend([Before, After, BeforeNode, AfterNode, Health, HealthAfter]);
+
+        let mut options = vec![SingleReplicas; 3];
+        if cluster.distribution == Distribution::Kubeadm && !cluster.programs {
+            options.extend([CrashingScheduler, DeadWorker, OldCordon, EmptyDir, BrokenSafeguard]);
+            options.extend([SlowApplication; 2]);
         }
-        for (step, seconds) in [
-            (Patch, self.cluster.patch_seconds),
-            (Down, self.cluster.shutdown_seconds),
-            (Back, self.cluster.slow_boot_seconds),
-        ] {
-            if seconds > 0 {
-                steps.extend([step; 8]);
+        let mess = self.dice.pick(&options);
+        cluster.mess = Some(mess);
+
+        if matches!(mess, DeadWorker | OldCordon) {
+            cluster.workers += 1;
+        }
+        for process in processes.iter_mut().filter(|_| mess == EmptyDir) {
+            if matches!(process.command.split(' ').next(), Some("reboot" | "drain" | "roll" | "upgrade")) {
+                process.command += " --delete-emptydir-data";
             }
         }
-        steps
     }
 
-    fn schedule(&mut self, steps: &[StepKind], fault: Fault) -> ScheduledFault {
-        let dice = &mut self.dice;
-        if dice.chance(if self.theme == Theme::Mixed { 35 } else { 10 }) {
-            // A delay of 2ms falls between the request and its response.
-            let at = Trigger::Write(dice.0.random_range(1..40));
-            return ScheduledFault { at, after_ms: dice.pick(&[0, 2]), fault };
-        }
-        let step = dice.pick(steps);
-        let delays: &[u64] =
-            if step == StepKind::Kubeadm { &[0, 3000, 15_000] } else { &[0, 4, 20, 1000, 3000] };
-        ScheduledFault { at: Trigger::Step(step, 1), after_ms: dice.pick(delays), fault }
+    fn has_peer_members(&self) -> bool {
+        self.cluster.distribution == Distribution::Kubeadm && self.cluster.control_planes > 1
     }
 
-    fn stop(&mut self, steps: &[StepKind]) -> ScheduledFault {
-        let fault =
-            self.dice.pick(&[Fault::Kill, Fault::Kill, Fault::Interrupt, Fault::Stall { seconds: 100 }]);
-        self.schedule(steps, fault)
+    fn stop(&mut self) -> ScheduledFault {
+        anywhere(self.dice.pick(&[Fault::Kill, Fault::Kill, Fault::Interrupt, Fault::Stall { seconds: 100 }]))
+    }
+
+    fn member_fault(&mut self) -> Fault {
+        Fault::MemberFails { seconds: self.dice.pick(&[15, 40]), times: self.dice.pick(&[1, 2]) }
     }
 
     fn request_fault(&mut self) -> Fault {
         use Effect::{Error, Forbidden, Late, LostResponse, Slow, Throttled};
         use Target::{JournalReads, JournalWrites, Lock, NodeWrites, Reads, Writes};
         let dice = &mut self.dice;
-        if self.theme == Theme::Takeovers && dice.chance(75) {
+        if self.theme == Theme::Takeovers && dice.chance(60) {
             // The user lacks a permission.
             let target = dice.pick(&[NodeWrites, JournalReads, JournalWrites]);
             return Fault::Requests { target, effect: Forbidden, times: 100 };
         }
-        let target =
-            dice.pick(&[Reads, Writes, Writes, NodeWrites, NodeWrites, JournalReads, JournalWrites, Lock]);
+
+        let target = if dice.chance(50) {
+            Writes
+        } else {
+            dice.pick(&[Reads, Reads, NodeWrites, JournalReads, JournalWrites, Lock])
+        };
         let effect = dice.pick(&[LostResponse, LostResponse, Error, Forbidden, Throttled, Slow, Late]);
         Fault::Requests { target, effect, times: dice.pick(&[1, 1, 3]) }
     }
 
-    fn disturbance(&mut self, steps: &[StepKind]) -> ScheduledFault {
+    fn disturbance(&mut self) -> Fault {
         let families: &[&str] = match self.theme {
-            Theme::Edits => &["edit"],
+            Theme::Edits => &["edit", "edit", "edit", "edit", "request", "outage"],
             Theme::Failures => &["node"],
             Theme::Takeovers => &["request"],
-            Theme::Mixed | Theme::Rivals => &["request", "request", "request", "outage", "edit", "node"],
-        };
-        let dice = &mut self.dice;
-        let fault = match dice.pick(families) {
-            "edit" | "node" if steps.contains(&StepKind::RemoveMember) && dice.chance(60) => {
-                Fault::LostNodeReturns
+            Theme::Mixed | Theme::Rivals | Theme::Retries => {
+                &["request", "request", "request", "outage", "edit", "node"]
             }
-            "edit" if steps.contains(&StepKind::Remedy) => Fault::EditSettings,
-            "edit" if self.is_roll && dice.chance(50) => {
+        };
+
+        let has_peers = self.has_peer_members();
+        let dice = &mut self.dice;
+        match dice.pick(families) {
+            "edit" | "node" if self.work == Work::Replace && dice.chance(60) => Fault::LostNodeReturns,
+            "edit" if self.work == Work::Resolve => Fault::EditSettings,
+            "edit" if self.work.is_roll() && dice.chance(50) => {
                 dice.pick(&[Fault::Pause { seconds: 400 }, Fault::Exclude])
             }
             "edit" => dice.pick(&[Fault::Uncordon, Fault::Cordon, Fault::Recordon, Fault::Recordon]),
+            "node" if has_peers && dice.chance(30) => self.member_fault(),
             "node" => {
-                Fault::NodeFails { control_plane: dice.chance(75), seconds: dice.pick(&[30, 150, 150]) }
+                Fault::NodeFails { control_plane: dice.chance(70), seconds: dice.pick(&[30, 150, 150]) }
             }
-            "outage" => dice.pick(&[
-                Fault::ApiDown { seconds: 10 },
-                Fault::ApiDown { seconds: 80 },
-                Fault::LostRebootResponse,
-            ]),
+            "outage" if dice.chance(33) => Fault::LostRebootResponse,
+            "outage" => Fault::ApiDown { seconds: dice.pick(&[10, 80]) },
             _ => self.request_fault(),
+        }
+    }
+
+    /// Returns the faults that have their meaning only at a particular step.
+    fn faults_of_steps(&mut self) -> Vec<ScheduledFault> {
+        use StepKind::{Cordon, Drain, Preflight, Recheck, Residual, Verify};
+        let mut faults = Vec::new();
+        if self.has_peer_members() && self.dice.chance(25) {
+            // A second after these steps, the next prompt is open.
+            faults.push(at_step(
+                self.dice.pick(&[Drain, Residual, Recheck, Recheck]),
+                1000,
+                self.member_fault(),
+            ));
+        }
+        if self.dice.chance(12) {
+            let fault = Fault::OwnNodeFails { seconds: self.dice.pick(&[5, 55, 70]) };
+            faults.push(at_step(Verify, self.dice.pick(&[3000, 20_000]), fault));
+        }
+        if self.cluster.hooks && self.dice.chance(50) {
+            faults.push(at_step(self.dice.pick(&[Preflight, Cordon, Recheck]), 0, Fault::ProgramFails));
+        }
+        faults
+    }
+
+    /// Sometimes kills a run near its irreversible request. A colleague resumes it after the machine has booted.
+    fn absence(&mut self, first: &Invocation) -> Option<Vec<Invocation>> {
+        use StepKind::{Back, Lock, Recheck};
+        let faults = match self.work {
+            _ if first.front_end == FrontEnd::Job => return None,
+            Work::RebootWorker | Work::RebootControlPlane if self.dice.chance(15) => {
+                // The journal's copy then lacks the request.
+                let outdated =
+                    Fault::Requests { target: Target::JournalWrites, effect: Effect::Forbidden, times: 100 };
+                vec![at_step(Recheck, 0, outdated), at_step(Back, 1000, Fault::Kill)]
+            }
+            Work::Replace if self.dice.chance(40) => {
+                vec![at_step(Lock, 0, Fault::LostNodeReturns), at_step(Recheck, 4, Fault::Kill)]
+            }
+            _ => return None,
         };
-        self.schedule(steps, fault)
+        let resume = Invocation { wait_seconds: 150, ..Invocation::new("resume", User::Second) };
+        Some(vec![Invocation { faults, ..first.clone() }, resume])
+    }
+
+    /// Has `first` refused or interrupted, and repeated until it succeeds.
+    fn retries(&mut self, mut first: Invocation) -> Vec<Invocation> {
+        let stop = anywhere(self.dice.pick(&[Fault::Kill, Fault::Interrupt, Fault::Interrupt]));
+        if self.has_peer_members() && !self.work.is_on_workers() && self.dice.chance(50) {
+            first.faults.push(at_start(self.member_fault()));
+        } else {
+            first.faults.push(stop.clone());
+        }
+        if self.dice.chance(25) {
+            first.faults.push(anywhere(self.disturbance()));
+        }
+
+        let front_end = if first.front_end == FrontEnd::Console { FrontEnd::Console } else { FrontEnd::Yes };
+        let mut processes = vec![first];
+        for _ in 0..3 {
+            let wait_seconds = self.dice.pick(&[1, 10, 20, 20, 45]);
+            let faults = if self.dice.chance(20) { vec![stop.clone()] } else { Vec::new() };
+            processes.push(Invocation {
+                front_end,
+                wait_seconds,
+                faults,
+                ..Invocation::new("repeat", User::First)
+            });
+        }
+        processes
     }
 
     /// Returns a resume or an abort of the first run, most often by another user than the `previous` one.
-    fn takeover(&mut self, first: &Invocation, previous: Option<User>, steps: &[StepKind]) -> Invocation {
+    fn takeover(&mut self, first: &Invocation, previous: Option<User>) -> Invocation {
         let dice = &mut self.dice;
         let user =
             if (previous == Some(User::First)) == dice.chance(75) { User::Second } else { User::First };
@@ -361,16 +453,14 @@ impl Generator {
         } else {
             Invocation::new("abort", user)
         };
-        (process.wait_seconds, process.overlaps) = (dice.pick(&[0, 5, 30]), dice.chance(5));
+        process.wait_seconds = dice.pick(&[0, 5, 30]);
+        process.overlaps = dice.chance(5);
+
         if dice.chance(if self.theme == Theme::Takeovers { 65 } else { 25 }) {
-            process.faults.push(ScheduledFault {
-                at: Trigger::Start,
-                after_ms: 0,
-                fault: self.request_fault(),
-            });
+            process.faults.push(at_start(self.request_fault()));
         }
         if self.dice.chance(12) {
-            process.faults.push(self.stop(steps));
+            process.faults.push(self.stop());
         }
         process
     }
@@ -382,13 +472,17 @@ impl Generator {
             _ => names("worker", self.cluster.workers),
         };
         others.retain(|node| !first.command.contains(node));
+
         let dice = &mut self.dice;
         let first_node = if self.cluster.workers == 0 { "cp-1" } else { "worker-1" };
         let node = if others.is_empty() { first_node.to_owned() } else { dice.pick(&others) };
         let has_etcd = node.starts_with("cp-") && self.cluster.distribution == Distribution::Kubeadm;
         let kind = if has_etcd && dice.chance(25) { "defrag" } else { "reboot" };
         let command = format!("{kind} {node}{}", dice.pick(&["", " --adopt-lock", " --adopt-lock"]));
-        let (wait_seconds, overlaps) = (dice.pick(&[5, 40, 40]), dice.chance(15));
-        Invocation { wait_seconds, overlaps, ..Invocation::new(&command, User::Second) }
+        Invocation {
+            wait_seconds: dice.pick(&[5, 40, 40]),
+            overlaps: dice.chance(15),
+            ..Invocation::new(&command, User::Second)
+        }
     }
 }

@@ -6,10 +6,12 @@
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
 mod admission;
+mod aim;
 mod case;
 mod compare;
 mod console;
 mod coverage;
+mod dice;
 mod front_end;
 mod generate;
 mod job;
@@ -18,10 +20,11 @@ mod nights;
 mod play;
 mod process;
 mod programs;
-mod roughen;
 mod shrink;
+mod twin;
 mod world;
 
+use aim::aim;
 use case::Case;
 use generate::generate;
 use pitstop_testkit::history;
@@ -124,6 +127,7 @@ fn random_cases_violate_only_open_findings() {
         return cases.iter().for_each(|(name, case)| println!("# {name}\n{}", case.to_toml()));
     }
     let results = in_parallel(&cases, |(name, case)| {
+        let case = &aim(case.clone());
         let played = play(case);
         if option("HISTORY") == Some(true) {
             println!("{}\n{}", case.to_toml(), played.transcript());
@@ -150,9 +154,9 @@ fn random_cases_violate_only_open_findings() {
     let problems: usize = results.iter().map(|(problems, _)| problems).sum();
     assert_eq!(problems, 0, "to reduce a case, run tests/simulate --seed SEED --shrink");
     if is_default {
-        let mut missed = coverage::expected();
-        missed.retain(|item| !reached.contains_key(item.as_str()));
-        assert!(missed.is_empty(), "no case reached {missed:?}; adjust the generator");
+        let mut missed = coverage::minimums();
+        missed.retain(|item, minimum| reached.get(item.as_str()).is_none_or(|count| count < minimum));
+        assert!(missed.is_empty(), "too few cases reached {missed:?}; adjust the generator");
     }
 }
 
@@ -161,7 +165,7 @@ fn random_cases_violate_only_open_findings() {
 fn a_few_seeds_keep_every_guarantee() {
     let seeds: Vec<u64> = (DEFAULT_SEEDS..DEFAULT_SEEDS + 16).collect();
     let problems =
-        in_parallel(&seeds, |seed| print_violations(&format!("seed {seed}"), &play(&generate(*seed))));
+        in_parallel(&seeds, |seed| print_violations(&format!("seed {seed}"), &play(&aim(generate(*seed)))));
     assert_eq!(problems.iter().sum::<usize>(), 0, "run tests/simulate --seed SEED --history");
 }
 

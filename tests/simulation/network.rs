@@ -1,6 +1,6 @@
 //! The network of one process. It carries the API requests, SSH and etcd, injects faults, and records the writes.
 
-use crate::case::{Effect, Target, Trigger};
+use crate::case::{Effect, Target, Trigger, Written};
 use crate::process::Process;
 use axum::response::Response;
 use http::{Method, Request};
@@ -106,6 +106,9 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
     let write = write_of(&parts, &body);
     if write.is_some() {
         process.reach(Trigger::Write(network.writes.fetch_add(1, Ordering::Relaxed) + 1));
+        if let Some(object) = written_object(&path) {
+            process.reach_write_to(object);
+        }
     }
     let sent = process.world.history.elapsed();
     // This watch only brings a renewal forward, and must not use up the faults that are meant for other requests.
@@ -115,6 +118,12 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
     let effect = if is_lock_watch { None } else { network.take_effect(&path, write.is_some()) };
     sleep(Duration::from_millis(if effect == Some(Effect::Slow) { 8000 } else { 1 })).await;
     network.pass().await?;
+    if write.is_some()
+        && effect.is_some()
+        && let Some(object) = written_object(&path)
+    {
+        process.world.reached.lock().insert(format!("faulty write {object:?}"));
+    }
     let (world, number) = (process.world.clone(), process.number);
     let deliver = async move {
         let response = endpoint.oneshot(Request::from_parts(parts, Body::from(body))).await?;
@@ -141,6 +150,19 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
     sleep(Duration::from_millis(2)).await;
     network.pass().await?;
     Ok(response)
+}
+
+fn written_object(path: &str) -> Option<Written> {
+    let parts = [
+        ("/status", Written::NodeStatus),
+        ("/nodes", Written::Node),
+        ("/pods", Written::Pod),
+        ("/poddisruptionbudgets", Written::Budget),
+        ("/deployments", Written::Workload),
+        ("/leases", Written::Lock),
+        ("/configmaps", Written::Journal),
+    ];
+    parts.into_iter().find(|(part, _)| path.contains(part)).map(|(_, object)| object)
 }
 
 fn status(code: u16, reason: &str) -> Response {

@@ -3,8 +3,8 @@
 //! Each night has one Job. The days are omitted, because an idle cluster costs CPU time too.
 
 use crate::case::{Cluster, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User};
+use crate::dice::Dice;
 use crate::front_end::{flags, parse, policy};
-use crate::generate::Dice;
 use crate::job;
 use crate::network::Link;
 use crate::play::{Played, final_history, in_virtual_time};
@@ -408,7 +408,12 @@ impl Month {
             }
         }
         self.violations.extend(invariants::check(&history));
-        Played { history, violations: self.violations, reached: self.world.reached.lock().clone() }
+        Played {
+            history,
+            violations: self.violations,
+            reached: self.world.reached.lock().clone(),
+            trace: Vec::new(),
+        }
     }
 }
 

@@ -1,10 +1,12 @@
 //! Plays a case in virtual time: runs its processes, heals the faults, recovers every run, and checks the history.
 
+use crate::aim::Trace;
 use crate::case::{Case, FrontEnd, Invocation, Trigger, User};
 use crate::front_end::{self, job_run_id};
 use crate::process::Process;
+use crate::twin;
 use crate::world::World;
-use pitstop::domain::{RunId, Stamp};
+use pitstop::domain::{RunId, RunState, RunView, Stamp};
 use pitstop::{backend, sim};
 use pitstop_testkit::history::{Entry, Fact, Goal, RunNumber, Write};
 use pitstop_testkit::invariants::{self, Violation};
@@ -40,6 +42,8 @@ pub struct Played {
     pub history: Vec<Entry>,
     pub violations: Vec<Violation>,
     pub reached: BTreeSet<String>,
+    /// The course of the first process.
+    pub trace: Trace,
 }
 
 impl Played {
@@ -92,6 +96,10 @@ pub fn play(case: &Case) -> Played {
     let played = in_virtual_time(case.seed, || async {
         let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve")).await;
         world.reached.lock().insert(format!("cluster {:?}", case.cluster.distribution));
+        let mut run_of_twin = None;
+        if case.cluster.has_twin {
+            run_of_twin = Box::pin(twin::leave_unfinished_run(&world, &case.processes[0].command)).await;
+        }
         crate::programs::install(&world);
         if let Some(node) = case.processes[0].command.strip_prefix("replace ") {
             world.sim.machine(node).expect("a machine").power_off();
@@ -105,9 +113,16 @@ pub fn play(case: &Case) -> Played {
         stage.run_processes().await;
         stage.heal().await;
         stage.recover().await;
+        if case.cluster.has_twin {
+            Box::pin(twin::check_outage(&stage.world, run_of_twin)).await;
+        }
+
         let history = final_history(&stage.world);
-        let reached = stage.world.reached.lock().clone();
-        let mut played = Played { violations: invariants::check(&history), history, reached };
+        let verdict = invariants::judge(&history);
+        let mut reached = stage.world.reached.lock().clone();
+        reached.extend(verdict.compared.iter().map(|invariant| format!("compared {invariant}")));
+        let mut played =
+            Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };
         played.violations.extend(crate::admission::check(case, &played));
         played
     });
@@ -130,11 +145,40 @@ impl Stage<'_> {
                     timeout(PATIENCE, previous.stalled.run_until_cancelled(previous.ended.cancelled())).await;
             }
             sleep(Duration::from_secs(invocation.wait_seconds)).await;
+            if invocation.command == "repeat" {
+                self.repeat(invocation);
+                continue;
+            }
             let run = if invocation.is_takeover() { 0 } else { self.confirm(&invocation.command) };
             self.spawn(run, invocation.clone());
         }
         let all = futures::future::join_all(self.processes.iter().map(|process| process.ended.cancelled()));
         let _ = timeout(Duration::from_mins(20), all).await;
+    }
+
+    /// Repeats the last command, unless its run is over.
+    ///
+    /// After a refusal or an interruption, the user still wants the work done once, so nothing more is
+    /// confirmed. Only a run that has failed or is partly undone starts anew.
+    fn repeat(&mut self, invocation: &Invocation) {
+        let mut run = self.commands.len() - 1;
+        let command = self.commands[run].clone();
+        if self.is_over(run) {
+            return;
+        }
+
+        let starts_anew = |view: &RunView| {
+            let has_failed = view.state == RunState::Failed && view.ended.is_some();
+            // The console offers to resume a failed run that has left something.
+            let is_offered = invocation.front_end == FrontEnd::Console && !view.left.is_empty();
+            has_failed && !is_offered || view.steps.iter().any(|step| step.is_undo)
+        };
+        if self.last_driver(run).and_then(|process| process.with_view(starts_anew)) == Some(true) {
+            run = self.confirm(&command);
+        } else {
+            self.world.history.add(Fact::Repeated { run });
+        }
+        self.spawn(run, Invocation { command, ..invocation.clone() });
     }
 
     /// Records what the user asks for, from the command line alone.
@@ -172,7 +216,8 @@ impl Stage<'_> {
         if first.invocation.front_end == FrontEnd::Job {
             return Some(job_run_id(&self.commands[run]));
         }
-        first.with_view(|view| view.id.clone())
+        // A command that is repeated before its first change gets a new ID.
+        self.processes_of(run).rev().find_map(|process| process.with_view(|view| view.id.clone()))
     }
 
     fn spawn(&mut self, run: RunNumber, invocation: Invocation) -> Arc<Process> {

@@ -1,6 +1,7 @@
 //! One simulated process of pitstop: what it has done so far, and the faults that wait for it.
 
-use crate::case::{Distribution, Fault, FrontEnd, Invocation, ScheduledFault, Trigger};
+use crate::aim::Trace;
+use crate::case::{Distribution, Fault, FrontEnd, Invocation, ScheduledFault, Trigger, Written};
 use crate::network::{Link, Network};
 use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
@@ -44,6 +45,8 @@ pub struct Process {
 struct Progress {
     view: Option<RunView>,
     steps: Vec<StepKind>,
+    writes: Vec<Written>,
+    trace: Trace,
     node: Option<String>,
     report: Option<Report>,
 }
@@ -84,6 +87,9 @@ impl Process {
         let (world, dir) = (&self.world, scratch_dir());
         let mut backends = build_backends(&world.sim, dir.path(), None, crate::network::dialer(self));
         backends.cluster = crate::network::cluster(self);
+        if world.is_twin.load(Ordering::Relaxed) {
+            backends.cluster = backends.cluster.with_route("twin");
+        }
         if world.spec.distribution != Distribution::Kubeadm {
             let dialer = crate::network::dialer(self);
             backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer, backends.hosts.clone()));
@@ -91,13 +97,14 @@ impl Process {
         let settings = &mut backends.settings;
         settings.holder = format!("{:?}@desk", self.invocation.user).to_lowercase();
         settings.state_dir = self.state_dir.clone();
-        settings.snapshot_dir = world.dir.path().join("snapshots");
+        settings.snapshot_dir = world.snapshot_dir.lock().clone();
         // Short timeouts keep cases cheap.
         settings.timing.lease = Duration::from_secs(30);
         settings.timing.poll = Duration::from_secs(4);
         settings.timing.boot_timeout = Duration::from_mins(4);
         settings.timing.ready_timeout = Duration::from_mins(2);
-        settings.timing.verify_timeout = Duration::from_mins(2);
+        // A node that fails again must then be Ready for 2m.
+        settings.timing.verify_timeout = Duration::from_mins(4);
         settings.timing.load_balancer_delay = Duration::from_secs(5);
         if world.spec.patch_seconds > 0 {
             let argv = vec!["sleep".to_owned(), world.spec.patch_seconds.to_string()];
@@ -116,8 +123,21 @@ impl Process {
         self.progress.lock().report.clone()
     }
 
+    pub fn trace(&self) -> Trace {
+        self.progress.lock().trace.clone()
+    }
+
+    pub fn reach_write_to(&self, object: Written) {
+        let mut progress = self.progress.lock();
+        progress.writes.push(object);
+        let count = progress.writes.iter().filter(|other| **other == object).count();
+        drop(progress);
+        self.reach(Trigger::WriteTo(object, count));
+    }
+
     /// Injects or schedules the faults that wait for `trigger`.
     pub fn reach(&self, trigger: Trigger) {
+        self.progress.lock().trace.push((trigger, self.world.history.elapsed()));
         for ScheduledFault { after_ms, fault, .. } in
             self.invocation.faults.iter().filter(|it| it.at == trigger).cloned()
         {
@@ -270,11 +290,14 @@ impl Embedder for Process {
         }
         let (Some(view), RunChange::StepStarted { step, .. }) = (view, change) else { return };
         let Some(step) = view.steps.get(*step).map(|step| step.step.clone()) else { return };
-        progress.node = step.node.map(|node| node.to_string()).or(progress.node.take());
+        progress.node = step.node.as_ref().map(|node| node.to_string()).or(progress.node.take());
         progress.steps.push(step.kind);
         let count = progress.steps.iter().filter(|kind| **kind == step.kind).count();
         drop(progress);
         self.world.reached.lock().insert(format!("step {:?}", step.kind));
+        if let (StepKind::Verify, Some(node)) = (step.kind, step.node) {
+            self.world.history.add(Fact::Verifying { process: self.number, node: node.to_string() });
+        }
         self.reach(Trigger::Step(step.kind, count));
     }
 

@@ -41,7 +41,8 @@ fn simplifications(case: &Case) -> Vec<Case> {
             add(&|case| _ = case.processes[index].faults.remove(fault));
         }
     }
-    let options: [fn(&mut Cluster); 8] = [
+    let options: [fn(&mut Cluster); 9] = [
+        |cluster| cluster.has_twin = false,
         |cluster| cluster.distribution = Distribution::Kubeadm,
         |cluster| cluster.shutdown_seconds = 0,
         |cluster| cluster.slow_boot_seconds = 0,

@@ -31,6 +31,8 @@ pub struct World {
     pub has_job: AtomicBool,
     pub next_program_fails: AtomicBool,
     state_dirs: Mutex<BTreeMap<User, PathBuf>>,
+    pub snapshot_dir: Mutex<PathBuf>,
+    pub is_twin: AtomicBool,
     pub dir: tempfile::TempDir,
 }
 
@@ -106,6 +108,7 @@ impl World {
             // Let its pods be collected.
             tokio::time::sleep(Duration::from_mins(2)).await;
         }
+        let dir = scratch_dir();
         let world = Arc::new(Self {
             spec: spec.clone(),
             history: History::record(&sim),
@@ -116,7 +119,9 @@ impl World {
             has_job: AtomicBool::default(),
             next_program_fails: AtomicBool::default(),
             state_dirs: Mutex::default(),
-            dir: scratch_dir(),
+            snapshot_dir: dir.path().join("snapshots").into(),
+            is_twin: AtomicBool::default(),
+            dir,
         });
         for machine in world.sim.machines() {
             let (world, node) = (Arc::downgrade(&world), machine.name().to_owned());
@@ -142,10 +147,21 @@ impl World {
             });
         }
         world.history.add(Fact::StabilityWindow(Duration::from_secs(30)));
+        world.history.add(Fact::HasEtcd(spec.distribution == Distribution::Kubeadm));
         if let Some(mess) = spec.mess {
             world.make_mess(mess).await;
         }
         world
+    }
+
+    /// Makes the first user keep the files of this cluster with those of `other`.
+    pub fn become_twin_of(&self, other: &Self) {
+        self.is_twin.store(true, Ordering::Relaxed);
+        self.state_dirs.lock().insert(User::First, other.state_dir(User::First));
+        // Until the runs of `other` are over, any snapshot there would count as their backup.
+        if other.healed.is_cancelled() {
+            *self.snapshot_dir.lock() = other.snapshot_dir.lock().clone();
+        }
     }
 
     fn expect_snapshot(&self, node: &str) {

@@ -29,6 +29,7 @@ pub enum Mark {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeState {
     pub is_cordoned: bool,
+    pub is_ready: bool,
     pub marks: BTreeSet<Mark>,
     /// The ID of the run that has annotated the node.
     pub run: Option<String>,
@@ -208,6 +209,19 @@ pub enum Fact {
     Undisturbed(bool),
     /// The stability window that the users have configured.
     StabilityWindow(Duration),
+    /// Whether the control-plane machines run an etcd that pitstop can query.
+    HasEtcd(bool),
+    /// A process has seen the node return, and starts to verify it.
+    Verifying {
+        process: ProcessNumber,
+        node: String,
+    },
+    /// The user repeats the command of a run that was refused or interrupted.
+    Repeated {
+        run: RunNumber,
+    },
+    /// What pitstop has offered or changed for this cluster although it belongs to another.
+    UsedOfTwin(Vec<String>),
     /// The Node object or the etcd member of a machine has been removed.
     Removed {
         node: String,
@@ -433,6 +447,7 @@ fn node_state(node: &Value) -> NodeState {
     let is_own = |value: &Value, prefix: &str| value.as_str().is_some_and(|text| text.starts_with(prefix));
     let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    let is_ready = conditions.clone().any(|it| it["type"] == "Ready" && it["status"] == "True");
     let is_annotated = metadata["annotations"]["pitstop.dev/run"].is_string();
     let marks = [
         (Mark::Cordon, is_cordoned && is_annotated),
@@ -446,6 +461,7 @@ fn node_state(node: &Value) -> NodeState {
     ];
     NodeState {
         is_cordoned,
+        is_ready,
         run: run_of(node),
         marks: marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark).collect(),
     }

@@ -12,13 +12,18 @@ pub struct ServedCluster {
 
 impl Drop for ServedCluster {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.stop();
     }
 }
 
 impl ServedCluster {
+    /// Takes the cluster down, and keeps its files.
+    pub fn stop(&mut self) {
+        // The process may have exited already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
     /// Starts the scenario at 50 times real speed and waits until it is ready.
     pub fn start(scenario: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");

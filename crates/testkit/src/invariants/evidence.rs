@@ -9,9 +9,17 @@ use std::time::Duration;
 /// How long the console may take to notice that an etcd member is down.
 const CONSOLE_DELAY: Duration = Duration::from_secs(10);
 
+/// How many stability windows a node must be Ready after it has become NotReady during its verification.
+const RELAPSE_WINDOWS: u32 = 4;
+
 #[derive(Default)]
 pub(super) struct Evidence {
     pub is_undisturbed: bool,
+    pub has_etcd: bool,
+    /// The process that verifies each node.
+    pub verifiers: BTreeMap<String, ProcessNumber>,
+    /// The nodes that have become NotReady during a verification, with its process and their return.
+    relapses: BTreeMap<String, Since<ProcessNumber>>,
     pub is_application_whole: BTreeMap<String, bool>,
     /// How long a rebooted node must have been up before its uncordon.
     pub stability_window: Duration,
@@ -49,6 +57,13 @@ impl Checker {
         }
     }
 
+    pub(super) fn note_readiness(&mut self, node: &str, is_ready: bool) {
+        let has_returned = is_ready && self.nodes.get(node).is_some_and(|before| !before.is_ready);
+        if has_returned && let Some(process) = self.evidence.verifiers.get(node) {
+            self.evidence.relapses.insert(node.to_owned(), Since(*process, self.now));
+        }
+    }
+
     pub(super) fn queue_reboot(&mut self, node: &str) {
         self.reboot_requests.entry(node.to_owned()).or_default().insert(self.machines[node].0.reboots);
     }
@@ -62,7 +77,23 @@ impl Checker {
         // After another user's uncordon, the request only removes annotations.
         let has_uncordoned = self.schedulable_since.get(node) == Some(&self.now);
         let is_verified = self.evidence.stable_boots.get(node).is_some_and(|stable| stable > boot);
-        if reboots && has_uncordoned && !is_verified && self.runs_of(node).count() == 1 {
+        if !reboots || !has_uncordoned || self.runs_of(node).count() != 1 {
+            return;
+        }
+
+        self.compared.insert("verified");
+        if let Some(Since(verifier, since)) = self.evidence.relapses.remove(node)
+            && verifier == process
+        {
+            self.compared.insert("verified/relapse");
+            if self.now + Duration::from_secs(1) < since + self.evidence.stability_window * RELAPSE_WINDOWS {
+                self.violate(
+                    "verified/relapse",
+                    format!("{node} is uncordoned too soon after it failed again"),
+                );
+            }
+        }
+        if !is_verified {
             self.violate(
                 "verified/uncordon",
                 format!("{node} is uncordoned before it is stable after its reboot"),
@@ -84,6 +115,7 @@ impl Checker {
         if !self.evidence.is_undisturbed || !is_next || run.has_skipped {
             return;
         }
+        self.compared.insert("recovered");
         if let Some((name, _)) = self.evidence.is_application_whole.iter().find(|(_, is_whole)| !**is_whole) {
             self.violate("recovered/next-node", format!("{node} is started before {name} has recovered"));
         }

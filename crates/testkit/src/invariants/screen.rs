@@ -25,12 +25,12 @@ impl Checker {
                 }
                 continue;
             }
-            let is_visible = if screen.sees_etcd {
+            let is_visible = if state.is_control_plane && screen.sees_etcd {
                 down_for > ETCD_DELAY
             } else {
                 !state.is_serving && down_for > NODE_DELAY
             };
-            if state.is_control_plane && is_visible {
+            if is_visible {
                 unexpected.push(name.clone());
             }
         }
@@ -38,13 +38,18 @@ impl Checker {
             self.violate("screen/expected", format!("the console presents a failure of {node} as expected"));
         }
         let Some(node) = unexpected.first() else { return };
+        self.compared.insert("screen/all-clear");
         if screen.is_all_clear {
             self.violate("screen/all-clear", format!("! finds no problem while {node} is down"));
         }
         let banner = screen.banner.as_deref().unwrap_or_default();
         let names_cause =
             self.machines.iter().any(|(name, machine)| !machine.0.is_up && banner.contains(name.as_str()));
+        // Any problem of the control plane takes precedence over a worker's.
+        let is_outranked =
+            !banner.is_empty() && unexpected.iter().all(|node| !self.machines[node].0.is_control_plane);
         if !names_cause
+            && !is_outranked
             && !["no quorum", "unknown", "unreachable", "No response"]
                 .iter()
                 .any(|word| banner.contains(word))

@@ -24,13 +24,13 @@ struct Happened {
     has_other_causes: bool,
 }
 
-pub(super) fn check(history: &[Entry]) -> Vec<Violation> {
+pub(super) fn check(history: &[Entry], compared: &mut BTreeSet<&'static str>) -> Vec<Violation> {
     let mut happened = Happened::default();
     for entry in history {
         match &entry.fact {
             // A later process also reports what it has read in a journal, which can be outdated.
             Fact::Started { process: 1.., .. } => break,
-            Fact::Summarized { statements, .. } => return happened.compare(statements, entry.at),
+            Fact::Summarized { statements, .. } => return happened.compare(statements, entry.at, compared),
             fact => happened.apply(fact, entry.at),
         }
     }
@@ -76,7 +76,12 @@ impl Happened {
         }
     }
 
-    fn compare(mut self, statements: &[String], at: Duration) -> Vec<Violation> {
+    fn compare(
+        mut self,
+        statements: &[String],
+        at: Duration,
+        compared: &mut BTreeSet<&'static str>,
+    ) -> Vec<Violation> {
         for application in self.down_since.clone().into_keys() {
             self.end_outage(application, at);
         }
@@ -84,6 +89,7 @@ impl Happened {
         if !statements.iter().any(|text| text.contains("not observed")) {
             found.extend(self.compare_pods(statements));
             if !self.has_other_causes {
+                compared.extend((!self.downtime.is_empty()).then_some("summary/outage"));
                 found.extend(self.compare_outages(statements));
             }
         }

@@ -1,0 +1,39 @@
+//! The invariants of repeated commands and of a second cluster.
+
+use super::{Checker, Since};
+use crate::history::RunNumber;
+use std::time::Duration;
+
+/// Machines are sampled once a second, and the cluster's timestamps are whole seconds.
+const TOLERANCE: Duration = Duration::from_secs(2);
+
+impl Checker {
+    /// No etcd member is disrupted within the stability window of a peer's recovery, whichever process saw it.
+    pub(super) fn check_stable_peers(&mut self, node: &str, action: &str) {
+        let returned = self.machines.iter().filter(|(name, Since(state, since))| {
+            *name != node && state.is_control_plane && state.is_up && *since > TOLERANCE
+        });
+        let latest = returned.map(|(name, machine)| (machine.1, name.clone())).max();
+        let Some((since, peer)) = latest.filter(|_| self.evidence.has_etcd) else { return };
+
+        self.compared.insert("stable-peers");
+        let age = self.now.saturating_sub(since);
+        if age + TOLERANCE < self.evidence.stability_window {
+            self.violate("stable-peers/recent", format!("{action} on {node}, {age:?} after {peer} returned"));
+        }
+    }
+
+    /// A repeated command confirms nothing new, so `one-reboot` judges it.
+    pub(super) fn note_repeat(&mut self, run: RunNumber) {
+        if self.runs[&run].nodes.keys().any(|node| self.reboot_requests.contains_key(node)) {
+            self.compared.insert("one-reboot/retry");
+        }
+    }
+
+    pub(super) fn check_own_cluster(&mut self, crossed: &[String]) {
+        self.compared.insert("own-cluster");
+        if !crossed.is_empty() {
+            self.violate("own-cluster/crossed", format!("from another cluster: {}", crossed.join(", ")));
+        }
+    }
+}
