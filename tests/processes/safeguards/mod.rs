@@ -12,7 +12,10 @@ mod hooks;
 mod leftovers;
 mod previews;
 mod read_only;
+mod retries;
+mod suspension;
 mod tickets;
+mod two_clusters;
 
 use pitstop::backend::{Cluster, KubeOptions};
 use pitstop::domain::NodeRow;
@@ -112,6 +115,16 @@ impl Site {
         command.env("HOME", self.served.home()).env("KUBECONFIG", self.path("kubeconfig"));
         let ended = Ended::of(command.args(args.split(' ')));
         assert_eq!(ended.code, 0, "{ended:?}");
+    }
+
+    /// Starts a reboot of [`WORKER`], and returns once the host has been asked for it.
+    fn start_reboot(&self) -> std::process::Child {
+        use std::io::{BufRead as _, BufReader};
+        let mut command = self.command("reboot worker-1 --yes --verbose");
+        let mut child = command.stdout(std::process::Stdio::piped()).spawn().expect("the program runs");
+        let mut lines = BufReader::new(child.stdout.as_mut().expect("its output")).lines();
+        assert!(lines.any(|line| line.expect("a line").contains("accepted the reboot request")));
+        child
     }
 
     fn read(&self, name: &str) -> String {

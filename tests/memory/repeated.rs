@@ -1,0 +1,132 @@
+//! A repeated command continues its unfinished run, or takes over what that has left.
+
+use crossterm::event::{KeyCode, KeyModifiers};
+use futures::FutureExt as _;
+use pitstop::backend::notifier::Notifier;
+use pitstop::commands::run::{self, RunOptions};
+use pitstop::domain::{Change, Exit, Kind, Policy, Request, RunState};
+use pitstop::engine::{Backends, journal};
+use pitstop::output::Format;
+use pitstop::output::status::Painter;
+use pitstop_testkit::User;
+use pitstop_testkit::console::{block_on_paused, run_console};
+use pitstop_testkit::env::TestEnv;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+fn request(nodes: &[&str]) -> Request {
+    let names = nodes.iter().map(|node| (*node).into()).collect();
+    if nodes.len() == 1 {
+        return Request::new(Kind::Reboot, names);
+    }
+    Request { roll: Some(Box::default()), ..Request::new(Kind::Roll, names) }
+}
+
+/// Interrupts a run on `nodes` once the last of them has booted.
+async fn interrupted(nodes: &[&str]) -> TestEnv {
+    let mut env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 3\n");
+    let mut driver = User::new(&env.backends).begin(&request(nodes)).await;
+    while nodes.iter().any(|node| env.reboots(node) == 0) {
+        driver.follow_for(Duration::from_secs(1)).await;
+    }
+    driver.run.cancel.cancel();
+    assert_eq!(driver.finish().await.0.state, RunState::Interrupted);
+
+    // The history would lack the confirmations of the commands that follow.
+    env.auditor = None;
+    sleep(Duration::from_mins(1)).await;
+    env
+}
+
+async fn with_yes(backends: &Backends, request: Request) -> Exit {
+    let options = RunOptions {
+        is_confirmed: true,
+        context: None,
+        is_dry_run: false,
+        is_strict: false,
+        selects_nodes: false,
+        format: Format::Text,
+        is_verbose: false,
+        painter: Painter::detect(true, false),
+        notifier: Notifier::default(),
+    };
+    Box::pin(run::run(backends.clone(), &Policy::default(), request, &options)).await.unwrap()
+}
+
+fn cordon_count(env: &TestEnv) -> usize {
+    env.nodes().iter().filter(|node| node["spec"]["unschedulable"] == true).count()
+}
+
+fn left_behind(env: &TestEnv) -> Vec<Option<Change>> {
+    let runs = journal::History::open(&env.backends.settings.state_dir).unsettled();
+    runs.iter().flat_map(journal::Record::leftovers).map(|leftover| leftover.change).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn identical_request_resumes_also_on_another_machine() {
+    for nodes in [&["worker-1"][..], &["worker-2", "worker-1"]] {
+        for is_elsewhere in [false, true] {
+            let env = interrupted(nodes).await;
+            let mut backends = env.backends.clone();
+            if is_elsewhere {
+                backends.settings.state_dir = env.dir.path().join("elsewhere");
+                backends.settings.holder = "ci@runner-2".into();
+            }
+
+            assert_eq!(with_yes(&backends, request(nodes)).await, Exit::Done);
+            assert!(nodes.iter().all(|node| env.reboots(node) == 1), "{nodes:?}");
+            assert_eq!(cordon_count(&env), 0);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_options_start_anew_and_take_over_the_cordon() {
+    for nodes in [&["worker-1"][..], &["worker-1", "worker-2"]] {
+        let env = interrupted(nodes).await;
+        let mut forced = request(nodes);
+        forced.drain.force = true;
+
+        assert_eq!(with_yes(&env.backends, forced).await, Exit::Done);
+        assert_eq!((env.reboots("worker-1"), cordon_count(&env), left_behind(&env)), (2, 0, Vec::new()));
+
+        // The first run has been replaced, so its command now asks for another reboot.
+        assert_eq!(with_yes(&env.backends, request(nodes)).await, Exit::Done);
+        assert_eq!(env.reboots("worker-1"), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn identical_request_starts_anew_after_an_hour() {
+    let env = interrupted(&["worker-1"]).await;
+    sleep(Duration::from_hours(1)).await;
+    assert_eq!(with_yes(&env.backends, request(&["worker-1"])).await, Exit::Done);
+    assert_eq!((env.reboots("worker-1"), cordon_count(&env)), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn cordon_stays_listed_if_a_later_run_takes_only_the_lock() {
+    let env = interrupted(&["worker-1"]).await;
+    with_yes(&env.backends, request(&["worker-2"])).await;
+    let left: Vec<Change> = left_behind(&env).into_iter().flatten().collect();
+    assert_eq!(left, [Change::Cordon("worker-1".into())]);
+}
+
+#[test]
+fn console_offers_the_resume_first() {
+    block_on_paused(async {
+        let env = interrupted(&["worker-1"]).await;
+        let backends = env.backends.clone();
+        let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+        run_console(connect, env.dir.path(), async |driver| {
+            driver.wait_for("interrupted").await;
+            driver.type_line(":reboot worker-1").await;
+            driver.wait_for("Resume the reboot of worker-1?").await;
+            driver.press(KeyCode::Tab, KeyModifiers::NONE).await;
+            driver.wait_for("Reboot worker-1?").await;
+            driver.hang_up();
+        })
+        .await;
+    });
+}
