@@ -2,10 +2,11 @@
 
 use crate::backend::Hosts;
 use crate::backend::host::Via;
+use crate::backend::local::CommandKubeconfig;
+use crate::domain::CommandTarget;
 use crate::domain::base::text::sanitize;
 use crate::domain::{Failure, FailureKind, NodeName, NodeRow, Policy, Rehearsal};
 use crate::engine::setup::hosts::HostAccess;
-use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
@@ -32,6 +33,7 @@ exit $code"#;
 pub(super) struct NodeShell {
     pub(super) node: NodeName,
     child: Child,
+    kubeconfig: CommandKubeconfig,
 }
 
 impl NodeShell {
@@ -43,7 +45,7 @@ impl NodeShell {
         hosts: Option<&Hosts>,
         access: &HostAccess,
         policy: &Policy,
-        kubeconfig: Option<&Path>,
+        target: &CommandTarget,
     ) -> Result<Self, Failure> {
         let (name, args) = match hosts {
             Some(hosts) => (String::new(), hosts.ssh_command(node)?),
@@ -58,17 +60,24 @@ impl NodeShell {
         };
         let mut command = Command::new("sh");
         command.args(["-c", WRAPPER_SCRIPT, "sh", &name]).args(args).kill_on_drop(true);
-        if let Some(file) = kubeconfig {
-            command.env("KUBECONFIG", file);
-        }
+        // A `ProxyCommand` gets the user's environment, as it does for pitstop's own SSH connections.
+        let kubeconfig = if hosts.is_some() {
+            CommandKubeconfig::default()
+        } else {
+            CommandKubeconfig::attach(&mut command, target)?
+        };
+
         let child = command.spawn();
         let child = child.map_err(|error| Failure::new(FailureKind::Local, format!("sh: {error}")))?;
-        Ok(Self { node: node.name.clone(), child })
+        Ok(Self { node: node.name.clone(), child, kubeconfig })
     }
 
     /// Waits for the shell to exit. This method is cancel safe.
     pub(super) async fn wait(&mut self) -> Result<(), Failure> {
-        match self.child.wait().await {
+        let result = self.child.wait().await;
+        self.kubeconfig.save_tokens().await;
+
+        match result {
             // ssh exits with 255 on its own errors. Any other status comes from the user's last command.
             Ok(status) if status.code() != Some(255) => Ok(()),
             Ok(_) => Err(Failure::new(FailureKind::Unreachable, "ssh exited with status 255")),

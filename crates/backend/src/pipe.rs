@@ -1,6 +1,6 @@
 //! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
 
-use crate::local::LocalCommand;
+use crate::local::{LocalCommand, PreparedCommand};
 use crate::{Error, Result, Stream, process};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -85,7 +85,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 /// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
 /// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
 pub(crate) fn spawn_stream(local: &LocalCommand) -> Result<Stream> {
-    let (program, mut command) = (&local.program(), local.build()?);
+    let program = &local.program();
+    let PreparedCommand { mut command, kubeconfig } = local.build()?;
     let (child, input, output, stderr) = process::spawn_piped(command.process_group(0))
         .map_err(|error| Error::local("run", program, error))?;
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
@@ -97,7 +98,7 @@ pub(crate) fn spawn_stream(local: &LocalCommand) -> Result<Stream> {
         let line = last_line.lock().clone();
         Some(if line.is_empty() { format!("{name} exited") } else { format!("{name}: {line}") })
     };
-    Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), reason, child)))
+    Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), reason, (child, kubeconfig))))
 }
 
 /// Stores the most recent non-empty line of stderr, sanitized, in `last_line`.

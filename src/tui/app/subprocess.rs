@@ -18,10 +18,11 @@ where
     pub(super) fn open_shell(&mut self, node: NodeName) {
         let row = self.model.known.cluster.nodes.get(&node).cloned();
         let (hosts, policy) = (self.executor.hosts(), self.model.setup.policy.clone());
-        let (access, kubeconfig) = (self.executor.host_access(), self.kubeconfig.clone());
+        let access = self.executor.host_access();
+        let target = self.executor.command_target();
         self.suspend_for_shell(node, || {
             let row = row.ok_or_else(|| Failure::new(FailureKind::NotFound, "the node no longer exists"))?;
-            NodeShell::start(&row, hosts.as_ref(), &access, &policy, kubeconfig.as_deref())
+            NodeShell::start(&row, hosts.as_ref(), &access, &policy, &target)
         });
     }
 
@@ -31,6 +32,10 @@ where
         for (flag, path) in [("--kubeconfig", &self.kubeconfig), ("--config", &self.config)] {
             global_args.extend(path.iter().flat_map(|path| [flag.to_owned(), path.display().to_string()]));
         }
+        for (flag, value) in &self.executor.command_target().overrides {
+            global_args.push(format!("{flag}={value}"));
+        }
+
         let tx = self.executor.sender();
         tokio::spawn(async move {
             let result = child::run_rehearsal(&global_args, &args).await;

@@ -29,7 +29,7 @@ fn checks_and_hooks_receive_the_kubeconfig_and_nothing_else() {
     std::os::unix::fs::symlink("/bin/sh", &program).expect("a link");
     let command = |label: &str| {
         format!(
-            "['{}', '-c', 'echo {label} {{context}} $KUBECONFIG >>{}']",
+            "['{}', '-c', 'echo {label} {{context}} $(grep -c current-context $KUBECONFIG) >>{}']",
             program.display(),
             seen.display()
         )
@@ -39,7 +39,7 @@ fn checks_and_hooks_receive_the_kubeconfig_and_nothing_else() {
     assert_eq!(site.run("reboot worker-1 --yes").code, 0);
     let seen = std::fs::read_to_string(seen).expect("the commands ran");
     for label in ["check", "hook"] {
-        let line = format!("{label} pitstop-sim {}", site.path("kubeconfig").display());
+        let line = format!("{label} pitstop-sim 1");
         assert!(seen.lines().any(|own| own == line), "{seen}");
     }
 }

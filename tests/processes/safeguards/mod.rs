@@ -9,6 +9,7 @@ mod files;
 mod flags;
 mod history;
 mod hooks;
+mod kubeconfig;
 mod leftovers;
 mod previews;
 mod read_only;

@@ -76,7 +76,7 @@ mod watchdog;
 #[cfg(test)]
 mod testing;
 
-pub(crate) use connect::CommandKubeconfig;
+pub(crate) use connect::TokenRelay;
 pub use connect::{
     KubeconfigNames, KubeconfigOverrides, LoginEvent, capture_plugin_output, command_target,
     kubeconfig_names, observe_logins,

@@ -1,8 +1,8 @@
 //! Prepares a configured command. Every kind gets the same placeholders and the run's cluster.
 
 use super::group::{ProcessGroup, Reaper};
+use super::kubeconfig::CommandKubeconfig;
 use crate::host::is_host_name;
-use crate::kube::CommandKubeconfig;
 use crate::{Error, Result, process};
 use pitstop_domain::FailureKind;
 use pitstop_domain::base::command::CommandTarget;
@@ -43,26 +43,23 @@ impl Subject<'_> {
 pub struct LocalCommand {
     argv: Vec<String>,
     target: Arc<CommandTarget>,
-    names_context: bool,
+}
+
+/// A process to start, and the kubeconfig that must last as long as it runs.
+pub(crate) struct PreparedCommand {
+    pub command: Command,
+    pub kubeconfig: CommandKubeconfig,
 }
 
 impl LocalCommand {
     /// Fails if a placeholder has no valid value.
     pub fn new(template: &[String], subject: Subject<'_>, target: Arc<CommandTarget>) -> Result<Self> {
-        Ok(Self {
-            argv: subject.fill(template)?,
-            target,
-            names_context: placeholder::is_used(template, "context"),
-        })
+        Ok(Self { argv: subject.fill(template)?, target })
     }
 
     /// Returns a command that pitstop has composed. It has no placeholders, and selects its cluster with flags.
     pub fn plain(args: &[impl AsRef<str>]) -> Self {
-        Self {
-            argv: args.iter().map(|arg| arg.as_ref().to_owned()).collect(),
-            target: Arc::default(),
-            names_context: false,
-        }
+        Self { argv: args.iter().map(|arg| arg.as_ref().to_owned()).collect(), target: Arc::default() }
     }
 
     pub fn argv(&self) -> &[String] {
@@ -75,29 +72,27 @@ impl LocalCommand {
     }
 
     /// Builds the process, with the run's kubeconfig.
-    pub(crate) fn build(&self) -> Result<Command> {
+    pub(crate) fn build(&self) -> Result<PreparedCommand> {
         let Some((program, arguments)) = self.argv.split_first() else {
             return Err(Error::local("run", "", "the command is empty"));
         };
-        let kubeconfig = CommandKubeconfig { target: &self.target, names_context: self.names_context };
-        let kubeconfig = kubeconfig.variable().map_err(|error| {
-            Error::local("select the cluster for", self.program(), error)
-                .hint("free up disk space or set XDG_STATE_HOME")
-        })?;
+
         let mut command = process::command(program);
-        command.args(arguments).envs(kubeconfig.map(|value| ("KUBECONFIG", value)));
-        Ok(command)
+        command.args(arguments);
+        let kubeconfig = CommandKubeconfig::attach(&mut command, &self.target)?;
+        Ok(PreparedCommand { command, kubeconfig })
     }
 
     /// Starts what [`Self::build`] has returned, in a process group that ends if pitstop does.
-    pub(super) async fn spawn(&self, mut command: Command) -> Result<(Child, ProcessGroup)> {
-        let reaper = Reaper::start(self.target.state_dir.as_deref()).await;
+    pub(super) async fn spawn(&self, prepared: PreparedCommand) -> Result<(Child, ProcessGroup)> {
+        let PreparedCommand { mut command, kubeconfig } = prepared;
+        let reaper = Reaper::start(self.target.state_dir.as_deref(), &kubeconfig).await;
         let child = command.kill_on_drop(false).process_group(0).spawn().map_err(|error| {
             let advice =
                 super::advice_for_missing(&self.program()).unwrap_or("install it, or correct the command");
             Error::local("run", self.program(), error).hint(advice)
         })?;
-        let group = ProcessGroup::new(&child, reaper);
+        let group = ProcessGroup::new(&child, reaper, kubeconfig);
         Ok((child, group))
     }
 }

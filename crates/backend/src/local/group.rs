@@ -1,5 +1,7 @@
 //! Ends the processes of a command that pitstop no longer waits for, even if pitstop was killed.
 
+use super::kubeconfig::CommandKubeconfig;
+use super::private_dir::PrivateDir;
 use crate::process;
 use crate::state_file::create_private_dir;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, test_kill_process, waitid};
@@ -34,7 +36,7 @@ pub(super) struct Reaper(PipeWriter);
 
 impl Reaper {
     /// Waits for the commands of killed pitstop processes to end, and starts a reaper. Returns `None` without a shell.
-    pub(super) async fn start(state_dir: Option<&Path>) -> Option<Self> {
+    pub(super) async fn start(state_dir: Option<&Path>, kubeconfig: &CommandKubeconfig) -> Option<Self> {
         let directory = state_dir.map(|dir| dir.join("commands"));
         if let Some(directory) = &directory {
             wait_for_orphans(directory).await;
@@ -44,7 +46,10 @@ impl Reaper {
         let mut shell = process::command("/bin/sh");
         shell.args(["-c", REAPER_SCRIPT, &GRACE_PERIOD.as_secs().to_string()]);
         // The shell prints nothing. It has the file only so that the lock lasts as long as it does.
-        shell.stdin(input).stdout(lock.map_or_else(Stdio::null, Stdio::from)).stderr(Stdio::null());
+        shell.stdin(input).stdout(lock.map_or_else(Stdio::null, Stdio::from));
+        // A command that cleans up after SIGTERM still needs its kubeconfig.
+        let keepalive = kubeconfig.directory.as_ref().and_then(PrivateDir::keepalive);
+        shell.stderr(keepalive.map_or_else(Stdio::null, Stdio::from));
         let started = shell.kill_on_drop(false).process_group(0).spawn();
         started
             .inspect_err(|error| tracing::warn!("a command may outlive a crash: /bin/sh: {error}"))
@@ -81,17 +86,18 @@ async fn wait_for_orphans(directory: &Path) {
 pub(super) struct ProcessGroup {
     id: Option<Pid>,
     reaper: Option<Reaper>,
+    kubeconfig: CommandKubeconfig,
 }
 
 impl ProcessGroup {
-    pub(super) fn new(leader: &Child, mut reaper: Option<Reaper>) -> Self {
+    pub(super) fn new(leader: &Child, mut reaper: Option<Reaper>, kubeconfig: CommandKubeconfig) -> Self {
         let id = leader.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(id) = id {
             reaper.take_if(|reaper| {
                 reaper.0.write_all(format!("{}\n", id.as_raw_nonzero()).as_bytes()).is_err()
             });
         }
-        Self { id, reaper }
+        Self { id, reaper, kubeconfig }
     }
 
     pub(super) fn signal(&self, signal: Signal) {
@@ -113,12 +119,13 @@ impl ProcessGroup {
         }
     }
 
-    /// Lets the background processes of a finished command keep running.
-    pub(super) fn release(mut self) {
+    /// Lets the background processes of a finished command keep running, without its kubeconfig.
+    pub(super) async fn release(mut self) {
         self.id = None;
         if let Some(reaper) = &mut self.reaper {
             drop(writeln!(reaper.0));
         }
+        self.kubeconfig.save_tokens().await;
     }
 }
 
@@ -127,6 +134,10 @@ impl Drop for ProcessGroup {
         // Some programs skip their cleanup after a second signal, so only one of the two sends it.
         if self.reaper.is_none() {
             self.signal(Signal::TERM);
+        } else if self.id.is_some()
+            && let Some(directory) = &mut self.kubeconfig.directory
+        {
+            directory.leave_to_remover();
         }
     }
 }

@@ -2,8 +2,12 @@
 
 mod command;
 mod group;
+mod kubeconfig;
+mod private_dir;
 
+pub(crate) use command::PreparedCommand;
 pub use command::{LocalCommand, Subject};
+pub use kubeconfig::CommandKubeconfig;
 
 use crate::{Error, Result};
 use futures::FutureExt;
@@ -46,12 +50,12 @@ pub async fn run(
     limit: impl Fn() -> Duration + Send,
     output_tx: mpsc::Sender<String>,
 ) -> Result<i32> {
-    let command = local.build()?;
-    if let Some(substitute) = crate::substitute::start(&command) {
+    let prepared = local.build()?;
+    if let Some(substitute) = crate::substitute::start(&prepared.command) {
         return Ok(substitute.await.status.code().unwrap_or(1));
     }
     let fail = |kind, reason: String| Error::new(kind, "run", local.program(), reason);
-    let (mut child, group) = local.spawn(command).await?;
+    let (mut child, group) = local.spawn(prepared).await?;
     let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
     };
@@ -73,7 +77,7 @@ pub async fn run(
             group.signal(Signal::KILL);
         }
     }
-    group.release();
+    group.release().await;
     if !forwarding.is_terminated() {
         // A background process may still hold the output pipes open.
         let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
@@ -185,7 +189,7 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
 /// Runs a command and returns the first line of its output as a secret. The output never appears in an error.
 pub async fn read_secret(local: &LocalCommand, limit: Duration) -> Result<Zeroizing<String>> {
     // It changes nothing, and stays in the process group of pitstop so that a password manager can prompt.
-    let mut command = local.build()?;
+    let PreparedCommand { mut command, mut kubeconfig } = local.build()?;
     let fail = |kind, reason: String| Error::new(kind, "get a password from", local.program(), reason);
     let mut child =
         command.stderr(Stdio::null()).spawn().map_err(|error| fail(FailureKind::Local, error.to_string()))?;
@@ -197,7 +201,10 @@ pub async fn read_secret(local: &LocalCommand, limit: Duration) -> Result<Zeroiz
         stdout.take(MAX_SECRET_BYTES).read_to_string(&mut text).await?;
         Ok::<_, std::io::Error>((text, child.wait().await?))
     };
-    match tokio::time::timeout(limit, read_output).await {
+    let result = timeout(limit, read_output).await;
+    kubeconfig.save_tokens().await;
+
+    match result {
         Ok(Ok((text, status))) if status.success() => {
             let line = text.lines().next().unwrap_or_default();
             if line.is_empty() {

@@ -29,7 +29,8 @@ pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
         Err(error) => return Err(error.to_string()),
     };
     let mut config = parse(&decode(&bytes)?)?;
-    resolve_paths(&mut config, path);
+    // The paths must stay valid in a command's kubeconfig, which is in another directory.
+    resolve_paths(&mut config, &std::path::absolute(path).map_err(|error| error.to_string())?);
     Ok(Some(config))
 }
 

@@ -10,13 +10,14 @@ mod overrides;
 mod plugin;
 mod selection;
 mod target;
+mod token_relay;
 mod token_store;
 
 pub use files::{KubeconfigNames, kubeconfig_names};
 pub use login::{LoginEvent, capture_plugin_output, observe_logins};
 pub use overrides::KubeconfigOverrides;
-pub(crate) use selection::CommandKubeconfig;
 pub use target::command_target;
+pub(crate) use token_relay::TokenRelay;
 
 use super::api_error::{self, ClientIdentity};
 use super::endpoints::Route;

@@ -1,21 +1,29 @@
 //! Derives the target of printed commands from the kubeconfig and the flags.
 
 use super::files::{self, KubeconfigSource};
+use super::selection::Selection;
 use crate::kube::KubeOptions;
 use pitstop_domain::CommandTarget;
+use pitstop_domain::base::command::PinnedKubeconfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Returns what a pasted command needs in order to reach the cluster that `options` select. Reads the kubeconfig.
 pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
-    let (current_context, known_contexts) = match files::find(options) {
+    let source = files::find(options);
+    let (current_context, known_contexts) = match &source {
         Ok(KubeconfigSource::Files { config, .. }) => {
             let names = config.contexts.iter().map(|context| context.name.clone()).collect();
-            (Some(config.current_context.unwrap_or_default()), Some(names))
+            (Some(config.current_context.clone().unwrap_or_default()), Some(names))
         }
         Ok(KubeconfigSource::InCluster) => (None, Some(Vec::new())),
         Err(_) => (Some(String::new()), None),
     };
+    let selection = match source {
+        Ok(KubeconfigSource::Files { config, .. }) => Selection::new(*config, options),
+        _ => None,
+    };
+
     let server = options.overrides.server.as_deref().map(without_credentials);
     let overrides = [
         ("--cluster", options.cluster.clone()),
@@ -37,6 +45,7 @@ pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
         config: options.config_file.as_deref().map(|path| absolute(path).display().to_string()),
         overrides: overrides.collect(),
         state_dir: options.state_dir.clone(),
+        pinned_kubeconfig: selection.map(|selection| Arc::new(selection) as Arc<dyn PinnedKubeconfig>),
     })
 }
 

@@ -9,7 +9,7 @@ mod target;
 pub(crate) mod tests;
 
 pub use quote::quote;
-pub use target::{CommandTarget, TargetGuard};
+pub use target::{CommandTarget, PinnedKubeconfig, TargetGuard};
 
 use std::fmt::Display;
 

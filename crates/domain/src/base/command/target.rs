@@ -15,8 +15,14 @@ thread_local! {
     static OVERRIDE: RefCell<Option<Arc<CommandTarget>>> = const { RefCell::new(None) };
 }
 
+/// Supplies the kubeconfig of local commands. It contains credentials, so `Debug` must not show it.
+pub trait PinnedKubeconfig: std::fmt::Debug + Send + Sync {
+    /// Returns a complete kubeconfig whose current context is the target's.
+    fn document(&self) -> serde_json::Result<serde_json::Value>;
+}
+
 /// How the cluster in use was selected, and what a command without flags would select instead.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct CommandTarget {
     /// The absolute path given with `--kubeconfig`, unless that file would be used anyway.
     pub kubeconfig: Option<String>,
@@ -32,6 +38,8 @@ pub struct CommandTarget {
     pub overrides: Vec<(&'static str, String)>,
     /// Where to keep the files that configured commands need.
     pub state_dir: Option<std::path::PathBuf>,
+    /// `None` if there is no kubeconfig, as in a pod, or if the target is only for printed commands.
+    pub pinned_kubeconfig: Option<Arc<dyn PinnedKubeconfig>>,
 }
 
 impl CommandTarget {
@@ -60,12 +68,17 @@ impl CommandTarget {
         })
     }
 
-    /// Returns the target for another context of the same kubeconfig.
+    /// Returns the target of printed commands for another context of the same kubeconfig.
     pub fn for_context(self: Arc<Self>, context: &str) -> Arc<Self> {
         if context == self.context {
             return self;
         }
-        Arc::new(Self { context: context.to_owned(), overrides: Vec::new(), ..Self::clone(&self) })
+        Arc::new(Self {
+            context: context.to_owned(),
+            overrides: Vec::new(),
+            pinned_kubeconfig: None,
+            ..Self::clone(&self)
+        })
     }
 
     /// Returns a target that specifies its context even if it is the current one, for commands that run much later.
