@@ -8,7 +8,7 @@ use crate::console::status::phase::source_state;
 use crate::console::{Model, Msg};
 use crate::domain::cluster::feed::SourceState;
 use crate::domain::cluster::usage::{POLL_INTERVAL, UsageReading};
-use crate::domain::health::startup::HostLog;
+use crate::domain::health::startup::{HostLog, HostLogLines};
 use crate::domain::{ClusterState, Failure, FailureKind, Generation, NodeRow, Source, Table};
 use crate::engine::Backends;
 use std::time::Duration;
@@ -80,5 +80,6 @@ pub(super) async fn read_host_log(
     let Some((row, hosts)) = node.and_then(|row| Some((row, backends.ssh_hosts_of(row)?))) else {
         return Err(Failure::new(FailureKind::Local, "the node's host cannot be reached over SSH"));
     };
-    Ok(Box::pin(hosts.read_log(row, log)).await?)
+    let lines = Box::pin(hosts.read_log(row, log)).await?;
+    Ok(HostLogLines::reveal(&lines).to_vec())
 }

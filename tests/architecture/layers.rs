@@ -15,7 +15,7 @@ struct Ban {
     paths: &'static [&'static str],
 }
 
-const BANS: [Ban; 7] = [
+const BANS: [Ban; 8] = [
     // The same input must always give the same result, or a recording could not be replayed.
     Ban {
         within: &["crates/domain/src", "crates/console/src"],
@@ -57,6 +57,18 @@ const BANS: [Ban; 7] = [
         within: &["src", "crates"],
         except: &["crates/engine/src/step/clearance.rs"],
         paths: &["Clearance::issue"],
+    },
+    // A host's log is only for the operator's screen.
+    Ban {
+        within: &["src", "crates"],
+        except: &[
+            "crates/console/src/model/startup.rs",
+            "crates/console/src/pages/step.rs",
+            "src/commands/check/mod.rs",
+            "src/commands/run/host_log.rs",
+            "src/tui/fetch.rs",
+        ],
+        paths: &["HostLogLines::reveal", "HostLogLines::reveal_labeled"],
     },
 ];
 

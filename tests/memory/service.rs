@@ -193,9 +193,11 @@ async fn reports_kubelet_log_when_node_stays_not_ready() {
     .await;
     let message = describe_outcome(&view, StepKind::Back);
     assert!(
-        message.contains("did not become Ready within 5m0s") && message.contains("kubelet log: "),
+        message.contains("did not become Ready within 5m0s") && !message.contains("kubelet log: "),
         "{message}"
     );
+    let mut logs = view.steps.iter().filter_map(|step| step.progress.as_ref()?.host_log.as_ref());
+    assert!(logs.any(|log| !log.is_empty()));
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use crate::domain::cluster::etcd::history::EtcdHistory;
 use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess};
 use crate::domain::health::finding::{Finding, collect_findings};
 use crate::domain::health::gate::explain_hint;
-use crate::domain::health::startup::NodeReports;
+use crate::domain::health::startup::{HostLogLines, NodeReports};
 use crate::domain::{ClusterState, Exit, Failure, Gate, GateId, Liveness, Source, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
@@ -224,7 +224,8 @@ async fn assess_with_hosts(backends: &Backends, input: &GateInput, findings: &[F
     else {
         return problems;
     };
-    let evidence = chain.evidence();
+    let mut evidence = HostLogLines::reveal_labeled(&chain.errors);
+    evidence.extend(chain.unreadable.as_ref().map(Failure::to_line));
     let mut problems = assess_with(&[(row.name.clone(), chain)].into());
     if let Some(problem) =
         problems.iter_mut().find(|problem| problem.kind == ProblemKind::ControlPlaneComponent)

@@ -1,6 +1,7 @@
 //! Shows a headless run: prints its events, asks the user when it waits, and explains why it has stopped.
 
 use super::RunOptions;
+use super::host_log::HostLogPrinter;
 use super::output::RunOutput;
 use crate::commands::runs::takeover::print_recovery_hint;
 use crate::domain::health::gate::explain_hint;
@@ -26,6 +27,7 @@ pub(super) struct RunFollower {
     who: Attendance,
     prompt: LinePrompt,
     output: RunOutput,
+    host_log: HostLogPrinter,
     notifier: RunNotifier,
 }
 
@@ -41,6 +43,7 @@ impl RunFollower {
             who,
             prompt,
             output: RunOutput::new(options),
+            host_log: HostLogPrinter::default(),
             notifier: RunNotifier::new(options.notifier.clone(), context),
         }
     }
@@ -137,6 +140,7 @@ impl RunFollower {
     pub(super) fn print_event(&mut self, event: &RunEvent) -> Result<(), Failure> {
         self.notify(event);
         self.output.print_event(self.attendant.view(), event)?;
+        self.host_log.print_event(event);
         // A run changes the cluster, so it must not continue unobserved.
         if is_stdout_closed() { Err(stdout_error(ErrorKind::BrokenPipe.into())) } else { Ok(()) }
     }

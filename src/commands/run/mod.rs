@@ -6,6 +6,7 @@ mod actions;
 pub mod attached;
 pub mod detach;
 mod driver;
+mod host_log;
 mod hosts;
 mod output;
 mod progress;

@@ -326,7 +326,7 @@ pub fn draining() -> Model {
     for name in STEPS[6].3 {
         emit(&mut model, ago(12), RunChange::GateRead { step: 6, gate: passed_gate(name) });
     }
-    let progress = Progress { is_host_up: false,
+    let progress = Progress { is_host_up: false, host_log: None,
         text: "5 of 12 pods gone, 1 terminating, 6 waiting; 1 pod is stuck".to_owned(),
         done: Some(5),
         total: Some(12),

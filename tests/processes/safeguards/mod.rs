@@ -9,6 +9,7 @@ mod files;
 mod flags;
 mod history;
 mod hooks;
+mod host_logs;
 mod kubeconfig;
 mod leftovers;
 mod previews;

@@ -3,9 +3,8 @@
 use super::startup::KUBELET_UNITS;
 use super::{HostTarget, Hosts};
 use crate::{Error, Result};
-use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
-use pitstop_domain::health::startup::{HostLog, error_lines};
+use pitstop_domain::health::startup::{HostLog, HostLogLines};
 use pitstop_domain::{FailureKind, NodeRow};
 
 const POD_LOGS: &str = "/var/log/pods";
@@ -13,7 +12,6 @@ const POD_LOGS: &str = "/var/log/pods";
 const RKE2_KUBELET_LOG: &str = "/var/lib/rancher/rke2/agent/logs/kubelet.log";
 /// A program that rejects a flag can print several hundred lines of usage after the cause.
 const LINE_COUNT: &str = "500";
-const MAX_LINE_CHARS: usize = 1000;
 
 /// The log of one start of a container.
 pub(super) struct LogFile {
@@ -24,14 +22,16 @@ pub(super) struct LogFile {
 
 impl Hosts {
     /// Returns the lines of the kubelet's log that are most likely to explain a failure.
-    pub async fn kubelet_errors(&self, node: &NodeRow) -> Result<Vec<String>> {
-        Ok(error_lines(&self.read_journal(node, &KUBELET_UNITS).await?))
+    pub async fn kubelet_errors(&self, node: &NodeRow) -> Result<HostLogLines> {
+        Ok(HostLogLines::new("kubelet", &self.read_journal(node, &KUBELET_UNITS).await?).errors())
     }
 
-    /// Returns the last lines of a log, with secrets redacted.
-    pub async fn read_log(&self, node: &NodeRow, log: &HostLog) -> Result<Vec<String>> {
+    /// Returns the last lines of a log.
+    pub async fn read_log(&self, node: &NodeRow, log: &HostLog) -> Result<HostLogLines> {
         let previous = match log {
-            HostLog::Unit(unit) => return self.read_journal(node, &[unit]).await,
+            HostLog::Unit(unit) => {
+                return Ok(HostLogLines::new(unit, &self.read_journal(node, &[unit]).await?));
+            }
             HostLog::Container { previous, .. } => *previous,
         };
         let target = self.target(node);
@@ -45,10 +45,10 @@ impl Hosts {
             ));
         };
         let text = self.read_protected(&target, &["tail", "-n", LINE_COUNT, &file.path]).await?;
-        Ok(clean(&unwrap_container_log(&text)))
+        Ok(HostLogLines::new(log.name(), &unwrap_container_log(&text)))
     }
 
-    async fn read_journal(&self, node: &NodeRow, units: &[&str]) -> Result<Vec<String>> {
+    async fn read_journal(&self, node: &NodeRow, units: &[&str]) -> Result<String> {
         let target = self.target(node);
         let mut argv = vec!["journalctl", "--no-pager", "-b", "-o", "cat", "-n", LINE_COUNT];
         argv.extend(units.iter().flat_map(|unit| ["-u", unit]));
@@ -59,7 +59,7 @@ impl Hosts {
                 .await
                 .unwrap_or_default();
         }
-        Ok(clean(&text))
+        Ok(text)
     }
 
     /// Lists the files of a container's log, newest first.
@@ -115,10 +115,4 @@ fn unwrap_container_log(text: &str) -> String {
         }
     }
     unwrapped
-}
-
-fn clean(text: &str) -> Vec<String> {
-    let redacted = redact(text);
-    let lines = redacted.lines().filter(|line| !line.trim().is_empty());
-    lines.map(|line| sanitize(&line.chars().take(MAX_LINE_CHARS).collect::<String>())).collect()
 }

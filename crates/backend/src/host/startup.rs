@@ -6,7 +6,7 @@ use crate::clock::now;
 use crate::{Error, Result};
 use pitstop_domain::NodeRow;
 use pitstop_domain::health::startup::{
-    HostLog, NodeReports, ServerReading, StartupChain, StartupReading, UnitReading, error_lines,
+    HostLog, NodeReports, ServerReading, StartupChain, StartupReading, UnitReading,
 };
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl Hosts {
         };
         if let Some(log) = chain.broken().and_then(|link| link.log.clone()) {
             match Box::pin(self.read_log(&reports.node, &log)).await {
-                Ok(lines) => chain.errors = error_lines(&lines),
+                Ok(lines) => chain.errors = lines.errors(),
                 Err(error) => chain.unreadable = Some(error.into()),
             }
         }

@@ -10,7 +10,7 @@ use crate::widgets::cell::{Cell, Tone};
 use crate::widgets::glyph::Glyphs;
 use pitstop_domain::cluster::feed::SourceState;
 use pitstop_domain::health::assessment::Problem;
-use pitstop_domain::health::startup::{Link, LinkState, StartupChain};
+use pitstop_domain::health::startup::{HostLogLines, Link, LinkState, StartupChain};
 use pitstop_domain::{NodeName, RunView, Source, Stamp, StepKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -164,7 +164,7 @@ pub fn explanation(chain: &StartupChain) -> Vec<(Tone, String)> {
     let Some(link) = chain.focus() else { return Vec::new() };
     let tone = if link.state == LinkState::Broken { Tone::Bad } else { Tone::Muted };
     let mut lines = vec![(tone, format!("{}{}", link.text, if chain.errors.is_empty() { "" } else { ":" }))];
-    lines.extend(chain.errors.iter().map(|line| (Tone::Strong, line.clone())));
+    lines.extend(HostLogLines::reveal(&chain.errors).iter().map(|line| (Tone::Strong, line.clone())));
     lines.extend(chain.unreadable.iter().map(|failure| (Tone::Warn, failure.to_line())));
     lines
 }

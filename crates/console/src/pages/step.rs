@@ -8,6 +8,7 @@ use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::probe::compare;
+use pitstop_domain::health::startup::HostLogLines;
 use pitstop_domain::{GateId, OpId, Outcome, RunView, StepKind, StepState, StepView};
 
 /// Writes a step's page: its state, its checks and then its other details.
@@ -113,6 +114,9 @@ fn progress_facts(model: &Model, view: &StepView) -> Vec<Fact> {
     let is_running = matches!(view.state, StepState::Running(_));
     if let Some(deadline) = progress.deadline.filter(|_| is_running) {
         facts.push(Fact::plain("times out", format!("in {}", format_duration(deadline.since(model.now)))));
+    }
+    if let Some(log) = &progress.host_log {
+        facts.extend(labeled_list(FactTone::Plain, "host", HostLogLines::reveal_labeled(log)));
     }
     facts.extend(labeled_list(FactTone::Plain, "waiting for", progress.items.iter().cloned()));
     facts.extend(labeled_list(FactTone::Plain, "finished", progress.ended.iter().cloned()));

@@ -10,7 +10,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{prefixed, short_boot_id};
 use pitstop_domain::base::time::{format_duration, format_timer};
 use pitstop_domain::cluster::node::platform::Platform;
-use pitstop_domain::health::startup::{NodeReports, StartupChain};
+use pitstop_domain::health::startup::{HostLog, NodeReports, StartupChain};
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Progress, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
 
@@ -144,13 +144,22 @@ async fn trace_startup(ctx: &StepContext, row: &NodeRow) -> Option<StartupChain>
     Some(Box::pin(hosts.trace_startup(&reports)).await)
 }
 
-/// Says how to read the kubelet log of a node that is not Ready, where no pod can start.
-fn kubelet_log_hint(ctx: &StepContext, row: &NodeRow) -> String {
+/// Returns how to read the log of the broken component, or else that of the kubelet. A notification and the
+/// in-cluster copy have only this hint, and not the lines.
+fn log_hint(ctx: &StepContext, row: &NodeRow, chain: Option<&StartupChain>) -> String {
+    let unit = match chain.and_then(|chain| chain.broken()?.log.as_ref()) {
+        Some(HostLog::Container { container, .. }) => {
+            return format!("read the log of {container} in /var/log/pods on {}", row.name);
+        }
+        Some(HostLog::Unit(unit)) => unit.as_str(),
+        None => "kubelet",
+    };
+
     if row.platform() == Some(Platform::Talos) {
         let address = row.address.as_deref().unwrap_or(row.name.as_str());
         format!("run {}", cmd!("talosctl logs kubelet --nodes {}", address))
     } else if has_ssh(ctx, row) {
-        format!("run {}", cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name))
+        format!("run {}", cmd!("ssh {} sudo journalctl -u {} -n 50", row.name, unit))
     } else {
         "read the kubelet log on the machine's console".to_owned()
     }
@@ -190,25 +199,31 @@ async fn wait_for_ready(
                 && let Some(link) = chain.broken()
                 && known.as_ref() != Some(&link.name)
             {
-                ctx.warn(format!("{}{}", link.text, prefixed("; ", chain.evidence().first()))).await;
+                ctx.warn(format!("{}{}", link.text, prefixed("; ", chain.unreadable.as_ref()))).await;
             }
         }
         if let Some(link) = chain.as_ref().and_then(StartupChain::broken) {
             text = format!("{}: {}", row.name, link.text);
         }
+        let host_log = chain.as_ref().map(|chain| Box::new(chain.errors.clone()));
+        ctx.progress(Progress {
+            text: text.clone(),
+            deadline: Some(deadline),
+            is_host_up: true,
+            host_log,
+            ..Progress::default()
+        });
+
         if now() >= deadline {
             let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
             let node = &row.name;
             let failure =
                 failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
-            let failure = failure.with_cause(text).with_causes(chain.iter().flat_map(StartupChain::evidence));
-            let hint = match chain.as_ref().filter(|chain| !chain.errors.is_empty()) {
-                Some(_) => format!("fix that on {node}, then retry or resume"),
-                None => kubelet_log_hint(ctx, row),
-            };
-            return Err(failure.with_hint(format!("{hint}; the node stays cordoned")));
+            let unreadable = chain.iter().flat_map(|chain| &chain.unreadable).map(Failure::to_line);
+            let hint = log_hint(ctx, row, chain.as_ref());
+            let hint = format!("{hint}; fix the cause, then retry or resume; the node stays cordoned");
+            return Err(failure.with_cause(text).with_causes(unreadable).with_hint(hint));
         }
-        ctx.progress(Progress { text, deadline: Some(deadline), is_host_up: true, ..Progress::default() });
         let is_early = now().since(started) < EARLY_PERIOD;
         tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
     }

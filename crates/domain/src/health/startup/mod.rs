@@ -1,6 +1,7 @@
 //! The chain of components that must run for a node to be Ready, and which of them is broken.
 
 mod errors;
+mod lines;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 pub use errors::error_lines;
+pub use lines::HostLogLines;
 
 /// How long after the boot a unit may be inactive.
 const UNIT_GRACE: Duration = Duration::from_secs(20);
@@ -148,9 +150,9 @@ impl Link {
 pub struct StartupChain {
     pub at: Stamp,
     pub links: Vec<Link>,
-    /// The error lines of the broken link's log, newest first. Like all logs, they stay out of recordings.
+    /// The error lines of the broken link's log, newest first.
     #[serde(skip)]
-    pub errors: Vec<String>,
+    pub errors: HostLogLines,
     /// Why the host or the log could not be read.
     pub unreadable: Option<Failure>,
 }
@@ -180,7 +182,7 @@ impl StartupChain {
         for consequence in not_up {
             consequence.state = LinkState::Waiting;
         }
-        Self { at, links, errors: Vec::new(), unreadable: None }
+        Self { at, links, errors: HostLogLines::default(), unreadable: None }
     }
 
     /// Creates the chain of a host that could not be read.
@@ -193,7 +195,7 @@ impl StartupChain {
         Self {
             at,
             links: vec![Link::new("host", LinkState::Unknown, what, None)],
-            errors: Vec::new(),
+            errors: HostLogLines::default(),
             unreadable: Some(failure),
         }
     }
@@ -205,13 +207,6 @@ impl StartupChain {
     /// Returns the link to look at: the broken one, or else the first that is not known to be up.
     pub fn focus(&self) -> Option<&Link> {
         self.broken().or_else(|| self.links.iter().find(|link| link.state != LinkState::Up))
-    }
-
-    /// Returns the log lines that explain the broken link, or why they could not be read.
-    pub fn evidence(&self) -> Vec<String> {
-        let log = self.focus().and_then(|link| link.log.as_ref()).map_or("host", HostLog::name);
-        let errors = self.errors.iter().map(|line| format!("{log} log: {line}"));
-        errors.chain(self.unreadable.as_ref().map(Failure::to_line)).collect()
     }
 }
 

@@ -40,6 +40,7 @@ use crate::cluster::temporary_change::TemporaryChange;
 use crate::health::checklist::ExpectedComponent;
 use crate::health::gate::{Gate, GateId};
 use crate::health::probe::{ProbeReading, ReportTrigger};
+use crate::health::startup::HostLogLines;
 use crate::remedy::Waiting;
 use note::NoteTopic;
 use serde::{Deserialize, Serialize};
@@ -172,6 +173,9 @@ pub struct Progress {
     /// Every pod of a drain, those that need attention first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pods: Vec<PodProgress>,
+    /// The lines of a host's log that explain the wait. Only the process that runs the step has them.
+    #[serde(skip)]
+    pub host_log: Option<Box<HostLogLines>>,
 }
 
 /// The state of one pod in a drain.

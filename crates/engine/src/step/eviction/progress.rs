@@ -90,6 +90,7 @@ pub(super) fn build_progress(
         waits,
         pods,
         is_host_up: false,
+        host_log: None,
     }
 }
 

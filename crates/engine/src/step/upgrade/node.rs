@@ -8,7 +8,9 @@ use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::upgrade::{Component, KUBERNETES_COMPONENTS, Task, Versions};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, Version};
+use pitstop_domain::{
+    Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Stamp, Step, StepKind, Version,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -264,10 +266,10 @@ async fn wait_for_kubelet(
             row.name, row.version
         );
         if Instant::now() >= deadline {
-            let failure = Failure::new(FailureKind::Timeout, text)
-                .with_hint("find out why the kubelet is not running, then retry");
-            let log_lines = reboot::require_hosts(ctx)?.kubelet_errors(&row).await.unwrap_or_default();
-            return Err(failure.with_causes(log_lines.iter().map(|line| format!("kubelet log: {line}"))));
+            let host_log = reboot::require_hosts(ctx)?.kubelet_errors(&row).await.ok().map(Box::new);
+            ctx.progress(Progress { text: text.clone(), host_log, ..Progress::default() });
+            return Err(Failure::new(FailureKind::Timeout, text)
+                .with_hint("read the kubelet log on the node, fix the cause, then retry"));
         }
         ctx.set_status(text);
         tokio::time::sleep(timing.poll).await;
