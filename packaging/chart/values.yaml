@@ -93,9 +93,9 @@ terminationGracePeriodSeconds: 120
 watchdog:
   # A second CronJob that replaces a runner whose node has failed, and reports a Job without one. suspend does not affect it.
   enabled: true
-  # The watchdog has the runner's service account. Set this if nodeSelector or affinity must keep that account off some
-  # nodes. Otherwise they are only preferences, so that the watchdog can report a Job that no node matches.
-  strictPlacement: false
+  # The watchdog has the runner's service account, so it obeys nodeSelector and affinity. If this is false, it only prefers
+  # them, and can then report a Job that no node matches.
+  strictPlacement: true
 
 resources:
   requests:

@@ -3,14 +3,14 @@ The watchdog's nodeSelector, affinity and tolerations, as JSON. It must start wh
 
 - It avoids a node with a runner's pod, which may be stuck there without its image.
 - It tolerates the cordon, because the node that a runner has just left is known to have the image.
-- It only prefers the nodes that a runner requires, unless watchdog.strictPlacement is set.
+- It only prefers the nodes that a runner requires if watchdog.strictPlacement is false. Reused values can lack that key.
 */}}
 {{- define "pitstop.watchdogPlacement" -}}
 {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" -}}
 {{- $preferred := "preferredDuringSchedulingIgnoredDuringExecution" -}}
 {{- $selector := include "pitstop.strings" .Values.nodeSelector | fromYaml -}}
 {{- $affinity := deepCopy (.Values.affinity | default dict) -}}
-{{- if not (.Values.watchdog | default dict).strictPlacement -}}
+{{- if eq (toString (.Values.watchdog | default dict).strictPlacement) "false" -}}
   {{- $labels := list -}}
   {{- range $key, $value := omit $selector "kubernetes.io/os" "kubernetes.io/arch" -}}
     {{- $labels = append $labels (dict "key" $key "operator" "In" "values" (list $value)) -}}
@@ -24,7 +24,8 @@ The watchdog's nodeSelector, affinity and tolerations, as JSON. It must start wh
 {{- end -}}
 {{- $runners := dict "matchLabels" (dict "app.kubernetes.io/name" "pitstop" "app.kubernetes.io/component" "runner") -}}
 {{- $apart := dict "weight" 100 "podAffinityTerm" (dict "labelSelector" $runners "topologyKey" "kubernetes.io/hostname") -}}
-{{- $_ := set $affinity "podAntiAffinity" (set ($affinity.podAntiAffinity | default dict) $preferred (list $apart)) -}}
+{{- $avoided := $affinity.podAntiAffinity | default dict -}}
+{{- $_ := set $affinity "podAntiAffinity" (set $avoided $preferred (append (get $avoided $preferred | default list) $apart)) -}}
 {{- $tolerations := .Values.tolerations | default list -}}
 {{- range list "node.kubernetes.io/unschedulable" "pitstop.dev/scheduled" -}}
   {{- $tolerations = append $tolerations (dict "key" . "operator" "Exists") -}}
