@@ -18,6 +18,7 @@ use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
 use crate::cli::{Action, DryRun, GlobalFlags, Output, RunArgs};
 use crate::console::model::Theme;
+use crate::domain::base::text::matches_glob;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{
     ConfirmLevel, Confirmation, Exit, Failure, FailureKind, Kind, NodeRow, NodeScope, Permit, PermitPurpose,
@@ -30,7 +31,7 @@ use crate::output::prompt::{self, LinePrompt};
 use crate::output::status::Painter;
 use crate::output::summary::Summary;
 use crate::output::{Format, print_notice};
-use crate::setup::{Environment, read_only_glob};
+use crate::setup::Environment;
 use crate::signals::Signals;
 use crate::tui::launch::resolve_appearance;
 use driver::RunFollower;
@@ -91,13 +92,16 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
     let options = RunOptions { is_strict: start.strict, ..options };
     let backends = connect(&environment).await?;
     let policy = environment.policy(&backends.cluster);
-    if let Some(glob) = read_only_glob(&environment.config, &backends.cluster)
+    if let Some(glob) = environment.config.read_only_glob(&policy.context)
         && options.format == Format::Text
     {
         print_notice(&format!(
             "{} is read-only, because read_only in the configuration lists {glob:?}",
             policy.context
         ));
+        if !matches_glob(&glob.to_lowercase(), &policy.context.to_lowercase()) {
+            print_notice("if these are two contexts, list both in other_contexts");
+        }
     }
     if flags.target.kind == Action::Run(Kind::Resolve) {
         let args = flags.to_resolve_args(remedy, pods)?;

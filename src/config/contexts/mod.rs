@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The table for the contexts that no other table matches.
 const FALLBACK: &str = "*";
 const WINDOW: &str = "maintenance window";
+const TYPO_HINT: &str = "correct the name; if these are two contexts, list both in other_contexts";
 
 /// The safeguards that a configuration sets, but that a context does not get.
 #[derive(Debug, Default)]
@@ -147,8 +148,7 @@ impl Contexts<'_> {
     fn typo_failure(&self, place: &str, safeguards: &str) -> Failure {
         let message =
             format!("{place} nearly matches the context {}, which lacks: {safeguards}", self.current);
-        Failure::new(FailureKind::Denied, sanitize(&message))
-            .with_hint("correct the name; if these are two contexts, list both in other_contexts")
+        Failure::new(FailureKind::Denied, sanitize(&message)).with_hint(TYPO_HINT)
     }
 }
 
@@ -178,10 +178,19 @@ impl Config {
     }
 
     /// Returns the glob in `read_only` that applies to `context`. An evident typo applies too.
-    pub fn read_only_glob(&self, context: &str, in_kubeconfig: &[String]) -> Option<&str> {
-        let contexts = Contexts { current: context, in_kubeconfig, declared: &self.other_contexts };
-        let applies = |glob: &&String| glob_selects(glob, context) || contexts.meaning(glob) == Meaning::Typo;
-        self.read_only.globs().iter().find(applies).map(String::as_str)
+    ///
+    /// Only the file decides, so that adding a context to the kubeconfig cannot make another one writable.
+    pub fn read_only_glob(&self, context: &str) -> Option<&str> {
+        let is_typo = |glob: &&String| {
+            // That `prod-us` is declared does not show that `prod-*` excludes `admin@prod-eu`.
+            let is_declared = self.other_contexts.iter().any(|declared| glob_selects(declared, glob));
+            let declared = if is_declared { self.other_contexts.as_slice() } else { &[] };
+            Contexts { current: context, in_kubeconfig: &[], declared }.meaning(glob) == Meaning::Typo
+        };
+
+        let globs = self.read_only.globs();
+        let matching = globs.iter().find(|glob| glob_selects(glob, context));
+        matching.or_else(|| globs.iter().find(is_typo)).map(String::as_str)
     }
 
     /// Finds the safeguards that `context` does not get, except those of other known contexts.
@@ -218,7 +227,7 @@ impl Config {
                 _ => review.check_other_table(name, table),
             }
         }
-        review.check_list("read_only", self.read_only.globs());
+        review.check_read_only(self);
         review.check_list("protected", &self.protected);
         review.finish()
     }
@@ -304,6 +313,21 @@ impl Review<'_> {
         let lacking = self.lacking(table);
         if !lacking.is_empty() {
             self.check_name(name, &format!("[cluster.{name:?}]"), lacking);
+        }
+    }
+
+    fn check_read_only(&mut self, config: &Config) {
+        let current = self.contexts.current;
+        match config.read_only_glob(current) {
+            Some(glob) if glob_selects(glob, current) => {}
+            Some(glob) => self.missed.warnings.push(sanitize(&format!(
+                "{current} is read-only, because {glob:?} in read_only nearly matches it; {TYPO_HINT}"
+            ))),
+            None => {
+                for glob in config.read_only.globs() {
+                    self.check_name(glob, &format!("{glob:?}"), vec!["read_only".to_owned()]);
+                }
+            }
         }
     }
 

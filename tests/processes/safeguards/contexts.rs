@@ -40,7 +40,7 @@ const ROWS: [Row; 16] = [
         "*",
         &[],
         "protected = ['shop-platform-prd']\nread_only = ['shop-platform-prd']",
-        Effect::Reboots,
+        Effect::Lists,
     ),
     ("prod-east", "prod-east", &["prod-east", "prod-west"], "", Effect::Waits),
     ("preprod", "preprod", &["prod", "preprod"], "", Effect::Waits),

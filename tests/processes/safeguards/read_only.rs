@@ -60,3 +60,24 @@ fn console_follows_a_context_switch() {
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
 }
+
+#[test]
+fn other_contexts_do_not_make_a_context_writable() {
+    pitstop_testkit::require!("kubectl");
+    let site = Site::new(SMALL);
+    site.kubectl("config rename-context pitstop-sim admin@prod-eu");
+    site.kubectl("config set-context prod-us");
+    site.kubectl("config set-context prod-eu");
+
+    for text in [
+        "read_only = ['prod-*']",
+        "read_only = ['prod-eu']",
+        "read_only = ['prod-*']\nother_contexts = ['prod-us', 'admin@prod-eu']",
+    ] {
+        site.configure(text);
+        assert_eq!(site.refuses("cordon worker-1 --yes").code, 2, "{text}");
+    }
+
+    site.configure("read_only = ['prod-eu']\nother_contexts = ['prod-eu', 'admin@prod-eu']");
+    assert_eq!(site.run("cordon worker-1 --yes").code, 0);
+}
