@@ -236,6 +236,13 @@ def context_cases() -> Iterator[Case]:
         yield refused("clusterName: staging", "prod-eu", "clusterName", config=f"[cluster.prod-eu]\n{safeguard}")
         yield renders("clusterName: staging", warns, True, f"[cluster.staging]\n[cluster.'*']\n{safeguard}")
         yield renders("clusterName: staging", warns, False, f"[cluster.staging]\n{safeguard}\n[cluster.'*']\n{safeguard}")
+    for own, hidden, expected in [
+        ("", "snapshot.keep = 3", True),
+        ("snapshot.keep = 5", "snapshot.keep = 3", False),
+        ("around.before = ['true']", "around.before = ['false']", True),
+    ]:
+        yield renders("clusterName: staging", warns, expected, f"[cluster.staging]\n{own}\n[cluster.'*']\n{hidden}")
+    yield renders("", warns, True, "read_only = ['prod-*']")
     yield renders("", warns, True, f"[cluster.'*']\n[cluster.prod-eu]\n{WINDOW}")
     yield renders("clusterName: staging", lambda it: set(it.config()["cluster"]), {"*", "prod-eu"}, "[cluster.prod-eu.ssh]\nuser = 'ops'")
     yield refused("clusterName: staging", "windows", config="[[cluster.prod-eu.windows]]\n[cluster.staging]")

@@ -1,6 +1,6 @@
 //! The schema of the configuration file.
 
-use super::contexts::table_selects;
+use super::contexts::{WrittenKeys, table_selects};
 use super::health::{HealthCheckConfig, MonitoringConfig};
 use super::hosts::HostsConfig;
 use super::notify::{NotifyConfig, WindowConfig};
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The top-level configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Glob patterns of contexts whose name must be typed to confirm any change.
@@ -56,6 +56,8 @@ pub struct Config {
     /// The path of the file that was loaded, if any.
     #[serde(skip)]
     pub path: Option<PathBuf>,
+    #[serde(skip)]
+    pub written: WrittenKeys,
 }
 
 /// The contexts in which all changes are refused.

@@ -61,8 +61,9 @@ pub fn read(path: &Path) -> Result<String, Failure> {
 pub fn parse(text: &str, path: &Path) -> Result<Config, Failure> {
     // A multi-line string would keep the carriage returns, and a shell would run them as commands.
     let text = &text.replace("\r\n", "\n");
-    let mut config: Config =
-        toml::from_str(text).map_err(|error| diagnostics::explain_error(text, path, &error))?;
+    let explain = |error: toml::de::Error| diagnostics::explain_error(text, path, &error);
+    let mut config: Config = toml::from_str(text).map_err(explain)?;
+    config.written = contexts::WrittenKeys(toml::from_str(text).map_err(explain)?);
     config.path = Some(path.to_owned());
     let base = path.parent().map_or_else(PathBuf::new, Path::to_owned);
     config.notify.resolve_paths(&base);

@@ -41,22 +41,38 @@ roles, and to warn before the first Job does.
 {{- $config := include "pitstop.userConfig" . | fromJson -}}
 {{- $tables := $config.cluster | default dict -}}
 {{- $applied := include "pitstop.tableName" . -}}
-{{- $own := include "pitstop.safeguards" (get $tables $applied | default dict) | fromJsonArray -}}
 {{- $warnings := list -}}
 {{- range $name := include "pitstop.matchingTables" . | fromJsonArray -}}
-  {{- $hidden := include "pitstop.safeguards" (get $tables $name) | fromJsonArray -}}
-  {{- range $own }}{{ $hidden = without $hidden . }}{{ end -}}
+  {{- $hidden := include "pitstop.hiddenKeys" (dict "table" (get $tables $name) "own" (get $tables $applied) "prefix" "") | fromJsonArray -}}
   {{- if $hidden -}}
-    {{- $warnings = append $warnings (printf "[cluster.%q] hides these safeguards of [cluster.%q]: %s; repeat them there, or move windows and health checks to the top level" $applied $name (join ", " $hidden)) -}}
+    {{- $warnings = append $warnings (printf "[cluster.%q] hides these settings of [cluster.%q]: %s; repeat them there, or move windows and health checks to the top level" $applied $name (join ", " $hidden)) -}}
   {{- end -}}
 {{- end -}}
-{{- if and (not .Values.clusterName) (or (omit $tables "*" $applied) (contains `"contexts":["` (toJson $config))) -}}
+{{- if and (not .Values.clusterName) (or (omit $tables "*" $applied) (kindIs "slice" ($config.read_only | default false)) (contains `"contexts":["` (toJson $config))) -}}
   {{- $warnings = append $warnings "config has settings for named contexts, which do not apply unless you set clusterName" -}}
 {{- end -}}
 {{- if and (kindIs "float64" .Values.image.tag) (not .Values.image.digest) -}}
   {{- $warnings = append $warnings (printf "image.tag is a number, and was read as %s; quote it if you wrote something else" (include "pitstop.tag" .)) -}}
 {{- end -}}
 {{- toJson $warnings -}}
+{{- end }}
+
+{{/* Lists the keys of .table that .own lacks, or of whose list it lacks an item, as JSON. */}}
+{{- define "pitstop.hiddenKeys" -}}
+{{- $own := ternary .own dict (kindIs "map" .own) -}}
+{{- $found := list -}}
+{{- range $key, $value := .table -}}
+  {{- $path := print $.prefix $key -}}
+  {{- $other := get $own $key -}}
+  {{- if and (kindIs "map" $value) (or $other (not $.prefix)) -}}
+    {{- $found = concat $found (include "pitstop.hiddenKeys" (dict "table" $value "own" $other "prefix" (print $path ".")) | fromJsonArray) -}}
+  {{- else if not (hasKey $own $key) -}}
+    {{- $found = append $found $path -}}
+  {{- else if and (kindIs "slice" $value) (kindIs "slice" $other) (ne $.prefix "ssh.") -}}
+    {{- range $value }}{{ if not (has . $other) }}{{ $found = append $found $path }}{{ end }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson (uniq $found) -}}
 {{- end }}
 
 {{/* Lists the safeguards that a cluster table sets, as JSON. */}}

@@ -169,6 +169,10 @@ pub(super) async fn run_with_rows(
     // The duration of a roll and an API outage are announced in every output format.
     if options.shows_summary() || prepared.estimate.is_some() || prepared.plan.outage {
         summary.print();
+    } else {
+        for warning in &backends.settings.service.warnings {
+            print_notice(&format!("warning: {warning}"));
+        }
     }
     let admitted = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
     drop(prepared);

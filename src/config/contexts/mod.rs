@@ -2,9 +2,16 @@
 //!
 //! Settings for other clusters are normal. A run is refused only if a safeguard was evidently meant for its context.
 
+mod keys;
+mod windows;
+
+pub use keys::WrittenKeys;
+
 use super::probe::matches_context;
 use super::{ClusterConfig, Config};
-use crate::domain::base::text::{matches_glob, sanitize};
+use crate::backend::clock::now;
+use crate::backend::kube::UNNAMED_CONTEXT;
+use crate::domain::base::text::{abbreviate, matches_glob, sanitize};
 use crate::domain::base::typo::is_equivalent;
 use crate::domain::{Failure, FailureKind};
 use std::cmp::Reverse;
@@ -20,7 +27,7 @@ const TYPO_HINT: &str = "correct the name; if these are two contexts, list both 
 pub struct MissedSafeguards {
     /// Those that were evidently meant for the context.
     pub defects: Vec<Failure>,
-    /// Those that may have been.
+    /// Those that may have been, and any other setting that it may lose by mistake.
     pub warnings: Vec<String>,
     /// Those that are set only for unknown contexts.
     pub elsewhere: Vec<String>,
@@ -43,6 +50,7 @@ impl<'a> Safeguard<'a> {
 }
 
 impl ClusterConfig {
+    /// Lists the settings whose loss can refuse a run. Warnings cover every setting, through [`WrittenKeys`].
     fn safeguards(&self) -> Vec<Safeguard<'_>> {
         let around = &self.around;
         let has_check = self.command.values().any(|it| !it.before.is_empty() || !it.check.is_empty());
@@ -89,6 +97,38 @@ fn glob_selects(glob: &str, context: &str) -> bool {
 /// A table's plain name is compared exactly, as kubectl compares the names of contexts.
 pub(super) fn table_selects(table: &str, context: &str) -> bool {
     table == context || is_glob(table) && glob_selects(table, context)
+}
+
+/// How narrowly a name or a glob selects a context. A greater value is narrower.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Specificity {
+    is_exact: bool,
+    literals: usize,
+    single_wildcards: usize,
+}
+
+impl Specificity {
+    fn of(name: &str, context: &str) -> Self {
+        Self {
+            is_exact: name == context,
+            literals: name.replace(['*', '?'], "").len(),
+            single_wildcards: name.matches('?').count(),
+        }
+    }
+}
+
+/// Returns whether `glob` selects whole words of `context`, as `prod-eu` does in `gke_shop_zone_prod-eu`.
+fn selects_a_part(glob: &str, context: &str) -> bool {
+    let mut starts = vec![0];
+    let mut ends = vec![context.len()];
+    for (index, separator) in context.match_indices(|ch: char| !ch.is_alphanumeric()) {
+        starts.push(index + separator.len());
+        ends.push(index);
+    }
+
+    starts
+        .iter()
+        .any(|&start| ends.iter().any(|&end| start < end && glob_selects(glob, &context[start..end])))
 }
 
 fn without_user(name: &str) -> &str {
@@ -145,6 +185,20 @@ impl Contexts<'_> {
         if !is_glob(bare) && differ_by_one_letter(bare, current) { Meaning::Typo } else { Meaning::Unknown }
     }
 
+    /// Returns whether `name`, which does not select the current context, may have been meant to.
+    fn resembles(&self, name: &str) -> bool {
+        match self.meaning(name) {
+            Meaning::Typo => true,
+            Meaning::Unknown if !is_glob(name) && is_equivalent(name, self.current) => true,
+            // A glob that selects other contexts may be meant for this one too.
+            Meaning::Unknown | Meaning::OtherCluster => {
+                let is_distinct = self.in_kubeconfig.iter().any(|known| known == name)
+                    || self.declared.iter().any(|declared| declared == self.current);
+                !is_distinct && selects_a_part(name, self.current)
+            }
+        }
+    }
+
     fn typo_failure(&self, place: &str, safeguards: &str) -> Failure {
         let message =
             format!("{place} nearly matches the context {}, which lacks: {safeguards}", self.current);
@@ -157,10 +211,7 @@ impl Config {
     fn matching_tables(&self, context: &str) -> Vec<&str> {
         let mut names: Vec<&str> = self.cluster.keys().map(String::as_str).collect();
         names.retain(|name| table_selects(name, context));
-        names.sort_by_key(|name| {
-            let literals = name.replace(['*', '?'], "").len();
-            (*name != context, Reverse(literals), Reverse(name.matches('?').count()))
-        });
+        names.sort_by_key(|name| Reverse(Specificity::of(name, context)));
         names
     }
 
@@ -213,22 +264,25 @@ impl Config {
                 .map(|it| it.name.clone())
                 .collect(),
             unknown: BTreeMap::new(),
+            unmatched: BTreeSet::new(),
             missed: MissedSafeguards::default(),
         };
         for safeguard in &candidates {
             review.check_entry(safeguard);
         }
         for (name, table) in &self.cluster {
+            let lost = self.written.lost(name, applied, context);
             match applied {
                 Some(applied) if applied == name => review.check_own_table(name, table),
                 Some(applied) if table_selects(name, context) => {
-                    review.check_hidden_table(name, table, applied);
+                    review.check_hidden_table(name, table, applied, &lost);
                 }
-                _ => review.check_other_table(name, table),
+                _ => review.check_other_table(name, table, &lost),
             }
         }
         review.check_read_only(self);
-        review.check_list("protected", &self.protected);
+        review.check_protected(&self.protected);
+        review.missed.warnings.extend(self.widening_windows(context, now()));
         review.finish()
     }
 }
@@ -239,6 +293,8 @@ struct Review<'a> {
     in_force: BTreeSet<String>,
     /// For each safeguard, the unknown contexts that have it.
     unknown: BTreeMap<String, BTreeSet<String>>,
+    /// The names and globs with settings that the context does not get.
+    unmatched: BTreeSet<String>,
     missed: MissedSafeguards,
 }
 
@@ -250,32 +306,33 @@ impl Review<'_> {
         names.difference(&self.in_force).cloned().collect()
     }
 
-    fn check_name(&mut self, name: &str, place: &str, safeguards: Vec<String>) {
-        match self.contexts.meaning(name) {
-            Meaning::OtherCluster => {}
-            Meaning::Typo => {
-                self.missed.defects.push(self.contexts.typo_failure(place, &safeguards.join(", ")));
-            }
-            Meaning::Unknown => {
-                if is_equivalent(name, self.contexts.current) && !is_glob(name) {
-                    // A difference in punctuation is suspicious, but not evidently a typo.
-                    self.missed
-                        .warnings
-                        .push(self.contexts.typo_failure(place, &safeguards.join(", ")).to_line());
-                }
-                for safeguard in safeguards {
-                    self.unknown.entry(safeguard).or_default().insert(name.to_owned());
-                }
+    /// Reviews a name that does not select the context, which therefore lacks `settings`. Only the
+    /// `safeguards` among them, for which it has no substitute, can refuse a run.
+    fn check_name(&mut self, name: &str, place: &str, safeguards: &[String], settings: &str) {
+        self.unmatched.insert(name.to_owned());
+        let meaning = self.contexts.meaning(name);
+        if meaning == Meaning::Typo && !safeguards.is_empty() {
+            self.missed.defects.push(self.contexts.typo_failure(place, &safeguards.join(", ")));
+        } else if self.contexts.resembles(name) {
+            self.missed.warnings.push(self.contexts.typo_failure(place, settings).to_line());
+        }
+
+        if meaning == Meaning::Unknown {
+            for safeguard in safeguards {
+                self.unknown.entry(safeguard.clone()).or_default().insert(name.to_owned());
             }
         }
     }
 
     fn check_entry(&mut self, safeguard: &Safeguard<'_>) {
-        if self.in_force.contains(&safeguard.name) {
+        if safeguard.applies_to(self.contexts.current) {
             return;
         }
+
+        let name = &safeguard.name;
+        let lacking = if self.in_force.contains(name) { Vec::new() } else { vec![name.clone()] };
         for glob in safeguard.contexts {
-            self.check_name(glob, &format!("{glob:?} in contexts"), vec![safeguard.name.clone()]);
+            self.check_name(glob, &format!("{glob:?} in contexts"), &lacking, name);
         }
     }
 
@@ -292,27 +349,31 @@ impl Review<'_> {
         }
     }
 
-    fn check_hidden_table(&mut self, name: &str, table: &ClusterConfig, applied: &str) {
-        let lacking = self.lacking(table).join(", ");
-        if lacking.is_empty() {
-            return;
-        }
-        let text = sanitize(&format!(
-            "[cluster.{applied:?}] hides these safeguards of [cluster.{name:?}]: {lacking}"
-        ));
+    fn check_hidden_table(&mut self, name: &str, table: &ClusterConfig, applied: &str, lost: &[String]) {
+        let describe = |noun: &str, items: &[String]| {
+            sanitize(&format!(
+                "[cluster.{applied:?}] hides these {noun} of [cluster.{name:?}]: {}",
+                items.join(", ")
+            ))
+        };
         let advice = "repeat them there, or move windows and health checks to the top level";
+        if !lost.is_empty() {
+            self.missed.warnings.push(format!("{}; {advice}", describe("settings", lost)));
+        }
+
+        let lacking = self.lacking(table);
         // Released configurations may rely on hiding the fallback.
-        if name == FALLBACK {
-            self.missed.warnings.push(format!("{text}; {advice}"));
-        } else {
-            self.missed.defects.push(Failure::new(FailureKind::Denied, text).with_hint(advice));
+        if name != FALLBACK && !lacking.is_empty() {
+            self.missed
+                .defects
+                .push(Failure::new(FailureKind::Denied, describe("safeguards", &lacking)).with_hint(advice));
         }
     }
 
-    fn check_other_table(&mut self, name: &str, table: &ClusterConfig) {
+    fn check_other_table(&mut self, name: &str, table: &ClusterConfig, lost: &[String]) {
         let lacking = self.lacking(table);
-        if !lacking.is_empty() {
-            self.check_name(name, &format!("[cluster.{name:?}]"), lacking);
+        if !lost.is_empty() || !lacking.is_empty() {
+            self.check_name(name, &format!("[cluster.{name:?}]"), &lacking, &lost.join(", "));
         }
     }
 
@@ -325,29 +386,36 @@ impl Review<'_> {
             ))),
             None => {
                 for glob in config.read_only.globs() {
-                    self.check_name(glob, &format!("{glob:?}"), vec!["read_only".to_owned()]);
+                    self.check_name(glob, &format!("{glob:?}"), &["read_only".to_owned()], "read_only");
                 }
             }
         }
     }
 
-    /// Checks a list of contexts for typos. Its other entries are not reported, because it exists to omit some contexts.
-    fn check_list(&mut self, key: &str, globs: &[String]) {
+    /// Checks `protected` for typos. Other entries are not reported, because it exists to omit some contexts.
+    fn check_protected(&mut self, globs: &[String]) {
         if globs.iter().any(|glob| glob_selects(glob, self.contexts.current)) {
             return;
         }
+
+        let failure = |glob: &String| self.contexts.typo_failure(&format!("{glob:?}"), "protected");
         if let Some(glob) = globs.iter().find(|glob| self.contexts.meaning(glob) == Meaning::Typo) {
-            self.missed.defects.push(self.contexts.typo_failure(&format!("{glob:?}"), key));
-        } else if let Some(glob) = globs.iter().find(|glob| is_equivalent(glob, self.contexts.current))
-            && self.contexts.meaning(glob) == Meaning::Unknown
-        {
-            self.missed.warnings.push(self.contexts.typo_failure(&format!("{glob:?}"), key).to_line());
+            self.missed.defects.push(failure(glob));
+        } else if let Some(glob) = globs.iter().find(|glob| self.contexts.resembles(glob)) {
+            self.missed.warnings.push(failure(glob).to_line());
         }
     }
 
     fn finish(mut self) -> MissedSafeguards {
+        if self.contexts.current == UNNAMED_CONTEXT && !self.unmatched.is_empty() {
+            self.missed.warnings.push(sanitize(&format!(
+                "the settings for {} do not apply, because this cluster has no name; set the chart's clusterName",
+                abbreviate(&self.unmatched, 3)
+            )));
+        }
+
         for (safeguard, names) in self.unknown {
-            let names = crate::domain::base::text::abbreviate(names, 3);
+            let names = abbreviate(names, 3);
             self.missed.elsewhere.push(sanitize(&format!("{safeguard} ({names})")));
         }
         self.missed

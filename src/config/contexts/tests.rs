@@ -80,7 +80,7 @@ fn misspelled_safeguard_takes_effect_or_is_an_error() {
     // Other settings of the context may be spelled correctly, or be in the fallback table.
     let other_check = "[[cluster.'prod-eu'.health_check]]\nname = 'other'\ncommand = ['true']\n";
     for rest in
-        ["", other_check, "[cluster.'prod-eu'.ssh]\nuser = 'ops'\n", "[cluster.'*'.ssh]\nuser = 'ops'\n"]
+        ["", other_check, "[cluster.'prod-eu'.ssh]\nuser = 'ops'\n", "[cluster.'*'.ssh]\nenabled = true\n"]
     {
         for text in SAFEGUARDS {
             let intended = effect(&format!("{text}{rest}")).expect(text);

@@ -65,7 +65,7 @@ fn assert_effects(reboot: impl Fn(&Site, usize, &str) -> Ended) {
         let boot_id = site.node(WORKER).boot_id;
         let ended = reboot(&site, number, context);
         let effect = match (site.node(WORKER).boot_id != boot_id, ended.code) {
-            (true, 0) if ended.mentions("hides these safeguards") => Some(Effect::Warns),
+            (true, 0) if ended.mentions("hides these settings") => Some(Effect::Warns),
             (true, 0) if ended.mentions("only for unknown contexts") => Some(Effect::Lists),
             (true, 0) => Some(Effect::Reboots),
             (false, _) if ended.mentions("window is closed") || ended.mentions("window closed") => {
@@ -108,7 +108,7 @@ fn shared_file_through_the_chart() {
         );
         if ROWS[number].4 == Effect::Warns {
             assert!(rendered.mentions("WARNING"), "{rendered:?}");
-            assert!(messages.try_iter().any(|message| message.contains("hides these safeguards")));
+            assert!(messages.try_iter().any(|message| message.contains("hides these settings")));
         }
         ended
     });

@@ -12,6 +12,7 @@ mod hooks;
 mod host_logs;
 mod kubeconfig;
 mod leftovers;
+mod lost_settings;
 mod previews;
 mod read_only;
 mod tickets;

@@ -78,7 +78,7 @@ mod testing;
 
 pub(crate) use connect::TokenRelay;
 pub use connect::{
-    KubeconfigNames, KubeconfigOverrides, LoginEvent, capture_plugin_output, command_target,
+    KubeconfigNames, KubeconfigOverrides, LoginEvent, UNNAMED_CONTEXT, capture_plugin_output, command_target,
     kubeconfig_names, observe_logins,
 };
 pub use endpoints::ServerReadiness;

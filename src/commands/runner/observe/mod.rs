@@ -13,6 +13,7 @@ pub use tracker::{Attention, Obstacle, Tracker};
 
 use super::{Ending, Runner};
 use crate::backend::clock::now;
+use crate::backend::kube::UNNAMED_CONTEXT;
 use crate::backend::notifier::Notifier;
 use crate::cli::GlobalFlags;
 use crate::config::NotifyConfig;
@@ -55,7 +56,7 @@ impl Observer {
             Some(runner) => Notices::new(runner.notifier.clone(), runner.policy.context.clone())
                 .with_warnings(&runner.backends.settings.service.warnings),
             None => {
-                let context = variable("PITSTOP_CLUSTER_NAME").unwrap_or_else(|| "in-cluster".to_owned());
+                let context = variable("PITSTOP_CLUSTER_NAME").unwrap_or_else(|| UNNAMED_CONTEXT.to_owned());
                 Notices::new(fallback_notifier(global), context)
             }
         };

@@ -33,6 +33,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The context of a pod whose cluster was given no name.
+pub const UNNAMED_CONTEXT: &str = "in-cluster";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const OP: &str = "read the kubeconfig";
 
@@ -155,7 +157,7 @@ fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
     let name = std::env::var("PITSTOP_CLUSTER_NAME").ok().filter(|name| !name.is_empty());
     let identity = ClientIdentity {
         user: "service account".into(),
-        context: name.unwrap_or_else(|| "in-cluster".into()),
+        context: name.unwrap_or_else(|| UNNAMED_CONTEXT.into()),
         credentials: "token",
         impersonating: options.as_user.clone(),
     };

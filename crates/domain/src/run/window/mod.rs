@@ -70,6 +70,18 @@ impl WindowState {
 const HORIZON_DAYS: i64 = 9;
 
 impl Windows {
+    /// Returns whether one of these windows is open whenever `other` is, in the weeks around `now`.
+    pub fn cover(&self, other: &Window, now: Stamp) -> bool {
+        let Ok(at) = Timestamp::from_millisecond(now.0) else { return true };
+        other.occurrences_around(at).all(|(_, from, to)| {
+            match self.state_at(Stamp(from.timestamp().as_millisecond())) {
+                WindowState::Always => true,
+                WindowState::Open(until) => until.at.0 >= to.timestamp().as_millisecond(),
+                WindowState::Closed { .. } => false,
+            }
+        })
+    }
+
     /// Returns whether a window is open at `now`, and the relevant opening and closing times.
     pub fn state_at(&self, now: Stamp) -> WindowState {
         let Ok(at) = Timestamp::from_millisecond(now.0) else { return WindowState::default() };

@@ -54,11 +54,11 @@ pub(super) async fn admit(
         selection: Vec::new(),
     };
     let service = &backends.settings.service;
+    prepared.warnings.extend(service.warnings.iter().cloned());
     let mut clocks = vec![now()];
     // A broken configuration must not keep anyone from uncordoning a node or taking a snapshot.
     if prepared.request.kind.rules().respects_windows {
         prepared.refusals.extend(service.defects.iter().cloned());
-        prepared.warnings.extend(service.warnings.iter().cloned());
         if let Some(cluster_time) = Box::pin(differing_cluster_time(backends)).await {
             prepared.warnings.push(describe_clock_offset(cluster_time));
             clocks.push(cluster_time);
