@@ -16,6 +16,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct RunNotifier {
     notifier: Notifier,
     context: String,
+    warnings: Vec<String>,
     is_terminal: bool,
     title: String,
     deliveries: JoinSet<()>,
@@ -29,11 +30,17 @@ impl RunNotifier {
         Self {
             notifier,
             context,
+            warnings: Vec::new(),
             is_terminal,
             title: String::new(),
             deliveries: JoinSet::new(),
             delayed: None,
         }
+    }
+
+    /// Sets the warnings about the configuration, which [`Self::handle_change`] adds to a result.
+    pub(crate) fn with_warnings(self, warnings: Vec<String>) -> Self {
+        Self { warnings, ..self }
     }
 
     /// Handles a run event. `run` must already reflect `change`.
@@ -46,6 +53,7 @@ impl RunNotifier {
         }
         self.set_title(&format!("{} - {} - pitstop", headline(run), self.context));
         let Some(notice) = for_change(run, &self.context, change) else { return };
+        let notice = notice.with_warnings(&self.warnings);
         if is_urgent(&notice, run) {
             self.send(notice, Duration::ZERO);
         } else if is_attended {

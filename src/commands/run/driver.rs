@@ -38,13 +38,15 @@ impl RunFollower {
         } else {
             Attendance::User
         };
+        let notifier =
+            RunNotifier::new(options.notifier.clone(), context).with_warnings(run.warnings.clone());
         Self {
             attendant: Attendant::new(run, who),
             who,
             prompt,
             output: RunOutput::new(options),
             host_log: HostLogPrinter::default(),
-            notifier: RunNotifier::new(options.notifier.clone(), context),
+            notifier,
         }
     }
 

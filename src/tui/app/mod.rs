@@ -260,6 +260,7 @@ where
         while let Some(msg) = next.take().or_else(|| msg.take()) {
             self.recorder.record(&self.model, &msg, now());
             self.control.observe(&msg, &self.model);
+            let warnings = self.executor.warnings_for(&msg);
             let effects = update(&mut self.model, msg);
             if is_node_update {
                 self.executor.nodes_changed(&self.model);
@@ -273,7 +274,7 @@ where
                 match &effect {
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
                     Effect::Record => self.save_recording(),
-                    Effect::Notify(notice) => self.notify(notice.clone()),
+                    Effect::Notify(notice) => self.notify(notice.clone().with_warnings(&warnings)),
                     Effect::NotifyTerminal(notice) => self.notify_terminal(notice),
                     Effect::CopyReport(run) => self.executor.render_report(run, &self.model),
                     Effect::Shell(node) => shell_node = Some(node.clone()),

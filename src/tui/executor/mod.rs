@@ -71,6 +71,8 @@ pub(super) struct Executor {
     /// Tasks that read or write journals, so that a slow disk does not block the UI.
     journal_tasks: JoinSet<TaskResult>,
     runs: BTreeMap<OpId, ActiveRun>,
+    /// The warnings about each run's configuration. They outlast its task, whose last event may be queued.
+    warnings: BTreeMap<OpId, Vec<String>>,
     /// The tasks that follow runs of other processes.
     attached: Vec<AbortOnDropHandle<()>>,
     shutdown_deadline: Option<Instant>,
@@ -94,6 +96,7 @@ impl Executor {
             connecting: None,
             journal_tasks: JoinSet::new(),
             runs: BTreeMap::new(),
+            warnings: BTreeMap::new(),
             attached: Vec::new(),
             shutdown_deadline: None,
             timeline_store: TimelineStore::new(options.state_dir.clone()),
@@ -282,6 +285,12 @@ impl Executor {
         self.connection
             .as_ref()
             .map_or_else(CommandTarget::current, |connection| connection.backends.cluster.command_target())
+    }
+
+    /// Returns the warnings about the configuration of the run that `msg` is an event of.
+    pub(super) fn warnings_for(&self, msg: &Msg) -> Vec<String> {
+        let Msg::Run(event) = msg else { return Vec::new() };
+        self.warnings.get(&event.op).cloned().unwrap_or_default()
     }
 
     /// Returns the SSH backend, or `None` if the console is not connected or SSH is not configured.

@@ -79,6 +79,7 @@ impl Executor {
                     run.cancel.cancel();
                 }
                 let task = tokio::spawn(forward_run_events(op, run.events, self.tx.clone()));
+                self.warnings.insert(op, run.warnings);
                 self.runs.insert(op, ActiveRun { commands: run.commands, cancel: run.cancel, task });
                 None
             }

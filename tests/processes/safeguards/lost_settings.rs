@@ -1,6 +1,7 @@
 //! A setting that a context loses by a likely mistake causes a warning, and refuses nothing.
 
-use super::{SMALL, Site};
+use super::{Ended, SMALL, Site};
+use crate::headless::start_webhook_server;
 
 const NIGHT: &str = "from = '01:00', to = '03:00', zone = 'UTC'";
 const LONGER: &str = "from = '00:00', to = '05:00', zone = 'UTC'";
@@ -64,5 +65,20 @@ fn snapshot_warns_about_a_hidden_setting() {
     for args in ["snapshot", "snapshot -o json"] {
         let ended = site.run(args);
         assert!(ended.code == 0 && ended.mentions("snapshot.keep"), "{ended:?}");
+    }
+}
+
+#[test]
+fn notification_has_the_warning() {
+    let site = Site::new(SMALL);
+    site.configure("[cluster.'*'.snapshot]\nkeep = 3");
+    let (webhook, messages) = start_webhook_server();
+
+    for mut command in
+        [site.command("reboot worker-1 --yes"), site.runner("nightly", "runner reboot worker-1")]
+    {
+        assert_eq!(Ended::of(command.env("PITSTOP_WEBHOOK", &webhook)).code, 0);
+        let result = messages.try_iter().last().expect("a notification");
+        assert_eq!(result.matches("snapshot.keep").count(), 1, "{result}");
     }
 }

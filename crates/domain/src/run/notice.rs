@@ -36,6 +36,22 @@ pub struct Notice {
     pub text: String,
 }
 
+/// Formats the warnings about a run's configuration as sentences to append to a notification.
+pub fn warning_sentences(warnings: &[String]) -> String {
+    warnings.iter().map(|warning| format!(". Warning: {}", redact(&sanitize(warning)))).collect()
+}
+
+impl Notice {
+    /// Adds the warnings about the configuration to a result. A prompt stays short.
+    #[must_use]
+    pub fn with_warnings(mut self, warnings: &[String]) -> Self {
+        if self.cause != Cause::NeedsYou {
+            self.text += &warning_sentences(warnings);
+        }
+        self
+    }
+}
+
 /// The desktop notification protocol that the terminal supports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

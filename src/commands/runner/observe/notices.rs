@@ -5,7 +5,7 @@ use super::tracker::{Attention, Obstacle, Tracker, active_runs};
 use crate::backend::notifier::Notifier;
 use crate::domain::base::secret::redact;
 use crate::domain::base::text::{abbreviate, join, prefixed, sanitize};
-use crate::domain::run::notice::{Cause, situation};
+use crate::domain::run::notice::{Cause, situation, warning_sentences};
 use crate::domain::{Exit, Notice, RunChange, RunEvent, RunId, StepKind};
 use crate::output::notifications::RunNotifier;
 use std::collections::BTreeSet;
@@ -44,7 +44,7 @@ impl Notices {
     }
 
     pub(super) fn with_warnings(self, warnings: &[String]) -> Self {
-        Self { warnings: warnings.iter().map(|warning| format!(". Warning: {warning}")).collect(), ..self }
+        Self { warnings: warning_sentences(warnings), ..self }
     }
 
     /// Reports the start of the run, and each postponed node and each stop once. `tracker` must already include `event`.

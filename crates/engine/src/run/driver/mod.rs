@@ -73,16 +73,20 @@ pub struct Run {
     pub events: mpsc::Receiver<RunEvent>,
     /// Interrupts the run without undoing anything.
     pub cancel: CancellationToken,
+    /// The warnings about the run's configuration, for its notifications.
+    pub warnings: Vec<String>,
     pub(crate) remote: RemoteControl,
 }
 
 impl Run {
     /// Creates the handle, and returns it with the driver's ends of its channels.
-    fn new(id: RunId) -> (Self, Channels, mpsc::Sender<RunEvent>) {
+    fn new(id: RunId, backends: &Backends) -> (Self, Channels, mpsc::Sender<RunEvent>) {
         let (commands, local) = mpsc::channel(16);
         let (events_tx, events) = mpsc::channel(256);
         let remote = RemoteControl::default();
-        let run = Self { id, commands, events, cancel: CancellationToken::new(), remote: remote.clone() };
+        let warnings = backends.settings.service.warnings.clone();
+        let run =
+            Self { id, commands, events, cancel: CancellationToken::new(), warnings, remote: remote.clone() };
         (run, Channels { local, remote }, events_tx)
     }
 }
@@ -126,7 +130,7 @@ fn spawn_run(
     mode: Mode,
     roll: Option<RollContext>,
 ) -> Run {
-    let (run, channels, events_tx) = Run::new(id.clone());
+    let (run, channels, events_tx) = Run::new(id.clone(), &backends);
     let target = backends.cluster.command_target();
     let driver = RunStart { backends, plan, permit, op, id: id.clone(), events_tx, roll };
     // Boxed because a roll starts nested runs, which would make the future's type recursive.

@@ -145,7 +145,7 @@ fn take_over(
         distrust(&plan, &mut resume_actions, &mut record.checkpoint);
     }
 
-    let (run, channels, events_tx) = Run::new(id.clone());
+    let (run, channels, events_tx) = Run::new(id.clone(), &backends);
     let log = EventLog::resumed(op, view.clone(), events_tx, journal);
     let mut shared = RunContext::new(backends, permit, id.clone(), plan, log, run.cancel.clone())
         .with_checkpoint(record.checkpoint.clone())
