@@ -3,6 +3,7 @@
 //! Effects are discarded, so a replay contacts no cluster or host.
 
 use super::{input, terminal};
+use crate::backend::input_file;
 use crate::console::Model;
 use crate::console::model::Setup;
 use crate::console::record::{Recorded, Recording};
@@ -39,7 +40,8 @@ pub struct ReplayOptions {
 /// Reads and parses the recording at `path`.
 pub fn read(path: &Path) -> Result<Recording, Failure> {
     let name = path.display();
-    let text = std::fs::read_to_string(path)
+    let text = input_file::read(path, input_file::RECORDING)
+        .and_then(|bytes| String::from_utf8(bytes).map_err(io::Error::other))
         .map_err(|error| Failure::new(FailureKind::Local, format!("could not read {name}: {error}")))?;
     let parsed = Recording::parse(&text);
     parsed.map(|(_, recording)| recording).map_err(|mut failure| {

@@ -13,6 +13,7 @@ pub struct Limit {
 
 pub const CONFIGURATION: Limit = Limit { kind: "configuration", mebibytes: 8 };
 pub const KUBECONFIG: Limit = Limit { kind: "kubeconfig", mebibytes: 32 };
+pub const RECORDING: Limit = Limit { kind: "recording", mebibytes: 256 };
 const SCENARIO: Limit = Limit { kind: "scenario", mebibytes: 8 };
 const CAPTURE: Limit = Limit { kind: "capture", mebibytes: 256 };
 

@@ -14,6 +14,7 @@ fn oversized_file_is_refused() {
         file.write_all(start.as_bytes()).and_then(|()| file.set_len(300_000_000)).expect("a sparse file");
         for args in [
             "check --config",
+            "replay",
             "check --kubeconfig",
             "sim --dir sim --scenario",
             "compare --with ./large.json --file",
