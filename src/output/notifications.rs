@@ -11,6 +11,8 @@ use tokio::task::{AbortHandle, JoinSet};
 
 /// How long to wait for pending notifications and their retries once the run has ended.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long that wait needs no explanation.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// Sends notifications and updates the terminal title for one run.
 pub(crate) struct RunNotifier {
@@ -95,10 +97,33 @@ impl RunNotifier {
     /// Cancels the delayed notification and waits up to `FLUSH_TIMEOUT` for the others.
     pub(crate) async fn finish(mut self) {
         self.cancel_delayed();
-        let join_all = async { while self.deliveries.join_next().await.is_some() {} };
-        if tokio::time::timeout(FLUSH_TIMEOUT, join_all).await.is_err() {
-            tracing::warn!("run ended before a notification was sent");
+        if self.flush(QUIET_PERIOD).await {
+            return;
         }
+
+        let Some(webhook) = self.notifier.webhook.clone() else { return };
+        // Nobody waits for a Job to exit, and its notification is the only alarm.
+        if !super::json_log::is_enabled() {
+            webhook.hurry();
+            super::print_notice(&format!("waiting for the webhook at {}", webhook.host()));
+        }
+        if !self.flush(FLUSH_TIMEOUT.saturating_sub(QUIET_PERIOD)).await {
+            report_loss(&format!("the webhook at {} did not accept it in time", webhook.host()));
+        }
+    }
+
+    /// Returns whether every delivery has ended within `limit`.
+    async fn flush(&mut self, limit: Duration) -> bool {
+        let join_all = async { while self.deliveries.join_next().await.is_some() {} };
+        tokio::time::timeout(limit, join_all).await.is_ok()
+    }
+}
+
+fn report_loss(reason: &str) {
+    let text = format!("could not send notification: {reason}; check the webhook's URL and its server");
+    tracing::warn!("{text}");
+    if !super::json_log::is_enabled() {
+        super::print_notice(&text);
     }
 }
 
@@ -107,10 +132,7 @@ async fn deliver(notifier: &Notifier, is_terminal: bool, notice: &Notice) {
         write_escapes(&notifier.escape_sequences(notice));
     }
     if let Err(failure) = notifier.post(notice).await {
-        tracing::warn!("could not send notification: {failure}");
-        if !super::json_log::is_enabled() {
-            super::print_notice(&format!("could not send notification: {failure}"));
-        }
+        report_loss(&failure.to_line());
     }
 }
 

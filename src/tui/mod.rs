@@ -102,6 +102,9 @@ fn exit_summary(model: &Model) -> Vec<String> {
         return stopped.peek().map(|_| message).into_iter().collect();
     }
     let mut lines = Vec::new();
+    if model.has_unsent_notification {
+        lines.push("A notification was not sent; check the webhook's URL and its server".to_owned());
+    }
     for run in stopped {
         let away = model.background_runs.iter().find(|away| away.run.id == run.id);
         let _target = away.map(|away| CommandTarget::current().for_context(&away.context).enter());

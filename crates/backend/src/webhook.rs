@@ -2,16 +2,26 @@
 //!
 //! Anyone who has the URL can post to it, so it is never displayed or logged. Errors include only the host.
 
+use crate::clock::now;
 use crate::http::tls::{NO_SYSTEM_ROOTS, client_config};
 use crate::http::{PooledClient, USER_AGENT};
-use http::{Method, Request, Uri, header};
-use pitstop_domain::{Failure, FailureKind};
+use http::{HeaderMap, Method, Request, Uri, header};
+use pitstop_domain::{Failure, FailureKind, Stamp};
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delays before the retries.
 const RETRY_SECONDS: &[u64] = &[1, 2, 4, 8];
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
+
+struct FailedPost {
+    failure: Failure,
+    /// The delay that the server has requested.
+    retry_after: Duration,
+}
 
 /// A client for one webhook URL.
 #[derive(Clone)]
@@ -20,6 +30,7 @@ pub struct Webhook {
     host: String,
     timeout: Duration,
     retry_seconds: &'static [u64],
+    is_hurried: Arc<AtomicBool>,
     client: PooledClient,
 }
 
@@ -46,6 +57,7 @@ impl Webhook {
             host,
             timeout: REQUEST_TIMEOUT,
             retry_seconds: RETRY_SECONDS,
+            is_hurried: Arc::default(),
             client: PooledClient::new(tls),
         })
     }
@@ -54,21 +66,32 @@ impl Webhook {
         &self.host
     }
 
+    /// Stops repeating requests that get no response, in every clone. Each would delay the exit by its whole
+    /// timeout.
+    pub fn hurry(&self) {
+        self.is_hurried.store(true, Ordering::Relaxed);
+    }
+
     /// Posts `text`, and retries unless the server has rejected it. A duplicate is better than a lost alarm.
     pub async fn post(&self, text: &str) -> Result<(), Failure> {
         for delay in self.retry_seconds {
-            match self.post_once(text).await {
-                Err(failure) if matches!(failure.kind, FailureKind::Timeout | FailureKind::Unreachable) => {
-                    tracing::debug!("{failure}; retrying");
-                }
-                result => return result,
+            let Err(FailedPost { failure, retry_after }) = self.post_once(text).await else { return Ok(()) };
+            let is_retried = match failure.kind {
+                FailureKind::Unreachable => true,
+                FailureKind::Timeout => !self.is_hurried.load(Ordering::Relaxed),
+                _ => false,
+            };
+            if !is_retried {
+                return Err(failure);
             }
-            tokio::time::sleep(Duration::from_secs(*delay)).await;
+
+            tracing::debug!("{failure}; retrying");
+            tokio::time::sleep(Duration::from_secs(*delay).max(retry_after)).await;
         }
-        self.post_once(text).await
+        self.post_once(text).await.map_err(|failed| failed.failure)
     }
 
-    async fn post_once(&self, text: &str) -> Result<(), Failure> {
+    async fn post_once(&self, text: &str) -> Result<(), FailedPost> {
         let body = serde_json::json!({ "text": escape_text(text) }).to_string();
         let request = Request::builder()
             .method(Method::POST)
@@ -76,8 +99,10 @@ impl Webhook {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, USER_AGENT)
             .body(body.into());
-        let failed =
-            |kind, message: String| Failure::new(kind, format!("the webhook at {} {message}", self.host));
+        let failed = |kind, message: String| FailedPost {
+            failure: Failure::new(kind, format!("the webhook at {} {message}", self.host)),
+            retry_after: Duration::ZERO,
+        };
         let request = request.map_err(|_| failed(FailureKind::Local, "has an invalid URL".to_owned()))?;
         match tokio::time::timeout(self.timeout, self.client.send(request)).await {
             Err(_) => {
@@ -97,10 +122,23 @@ impl Webhook {
                 } else {
                     FailureKind::Refused
                 };
-                Err(failed(kind, format!("returned HTTP {status}")))
+                let retry_after =
+                    requested_delay(response.headers()).unwrap_or_default().min(MAX_RETRY_AFTER);
+                Err(FailedPost { retry_after, ..failed(kind, format!("returned HTTP {status}")) })
             }
         }
     }
+}
+
+/// Reads `Retry-After`, which is a number of seconds or a date.
+fn requested_delay(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+
+    let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    Some(Stamp(time.as_millisecond()).since(now()))
 }
 
 /// Escapes `&`, `<` and `>`, which Slack would otherwise interpret as mentions and links.

@@ -335,6 +335,7 @@ where
         let pending = async { while self.notifications.join_next().await.is_some() {} };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, pending).await.is_err() {
             tracing::warn!("console exited before a notification was sent");
+            self.model.has_unsent_notification = true;
         }
     }
 

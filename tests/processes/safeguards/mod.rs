@@ -16,6 +16,7 @@ mod lost_settings;
 mod previews;
 mod read_only;
 mod tickets;
+mod webhooks;
 
 use pitstop::backend::{Cluster, KubeOptions};
 use pitstop::domain::NodeRow;

@@ -287,6 +287,9 @@ pub struct Model {
     pub size: (u16, u16),
     pub known: ClusterData,
     pub log: LogRing,
+    /// Whether the console has exited before the webhook accepted a notification.
+    #[serde(skip)]
+    pub has_unsent_notification: bool,
     /// The focused pane. If only one pane fits, this is the one shown.
     pub focus: Pane,
     #[serde(default)]
@@ -378,6 +381,7 @@ impl Model {
             size,
             known: ClusterData { sources: sources.into(), ..ClusterData::default() },
             log: LogRing::default(),
+            has_unsent_notification: false,
             focus: Pane::Nodes,
             is_zoomed: false,
             lists: Lists::default(),
