@@ -5,6 +5,7 @@ use crate::console::{Model, Msg};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::io::{self, Write};
+use std::process::{Command, ExitStatus, Stdio};
 
 /// Controls terminal features that the ratatui backend does not cover.
 pub trait TerminalControl {
@@ -51,7 +52,16 @@ pub(super) struct Stdout;
 
 impl TerminalControl for Stdout {
     fn copy(&mut self, text: &str) -> io::Result<()> {
-        write_stdout(&osc52(text))
+        let is_in_tmux = std::env::var_os("TMUX").is_some_and(|socket| !socket.is_empty());
+        if is_in_tmux && copy_through_tmux(text).is_ok_and(|status| status.success()) {
+            return Ok(());
+        }
+
+        write_stdout(&osc52(text))?;
+        if is_in_tmux {
+            return Err(io::Error::other("tmux may have dropped it; run tmux set -s set-clipboard on"));
+        }
+        Ok(())
     }
 
     fn write_escapes(&mut self, escapes: &str) -> io::Result<()> {
@@ -82,6 +92,21 @@ fn write_stdout(text: &str) -> io::Result<()> {
     let mut out = io::stdout();
     out.write_all(text.as_bytes())?;
     out.flush()
+}
+
+/// By default, tmux drops the OSC 52 of a program, but sends its own. `-w` needs tmux 3.2.
+fn copy_through_tmux(text: &str) -> io::Result<ExitStatus> {
+    let mut command = Command::new("tmux");
+    command
+        .args(["load-buffer", "-w", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    let mut child = command.spawn()?;
+
+    let written = child.stdin.take().map_or(Ok(()), |mut input| input.write_all(text.as_bytes()));
+    let status = child.wait();
+    written.and(status)
 }
 
 fn osc52(text: &str) -> String {

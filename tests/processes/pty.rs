@@ -197,3 +197,22 @@ fn exits_on_sigterm_when_terminal_is_blocked() {
     drop(killer.kill());
     assert_eq!(exited, Ok(true), "it hangs on its terminal");
 }
+
+#[test]
+fn copy_reaches_the_terminal_through_tmux() {
+    pitstop_testkit::require!("tmux");
+    let home = temp_home();
+    let binary = pitstop_testkit::served::binary().display().to_string();
+    let search = ("PATH".to_owned(), std::env::var("PATH").expect("a PATH"));
+    // The server ends with its client, also if the test fails.
+    let args = ["-S", "socket", "-f", "/dev/null", "new", &binary, "demo", ";", "set", "destroy-unattached"];
+    let mut terminal = Terminal::start_program("tmux".as_ref(), home.path(), 120, 40, &args, &[search]);
+
+    terminal.wait_for_text("worker-2");
+    terminal.send_keys("c");
+    terminal.wait_for_text("copied cp-1");
+    terminal.send_keys("q");
+    terminal.wait_for_exit();
+
+    assert!(String::from_utf8_lossy(&terminal.raw_output()).contains(";Y3AtMQ=="), "cp-1 in base64");
+}

@@ -8,7 +8,7 @@ mod subprocess;
 use super::background::{BackgroundDetector, BackgroundReply};
 use super::child::NodeShell;
 use super::control::{FrameBoundary, TerminalControl};
-use super::executor::{Executor, TaskResult};
+use super::executor::{Executor, TaskResult, log_message};
 use super::secret::MaskedField;
 use super::{ConsoleOptions, input, plugins, recordings};
 use crate::backend::clock::now;
@@ -269,7 +269,8 @@ where
                 if let Effect::Copy(text) = &effect
                     && let Err(error) = self.control.copy(text)
                 {
-                    tracing::warn!(%error, "could not copy to the clipboard");
+                    let text = format!("could not verify the copy to the clipboard: {error}");
+                    next = next.or(Some(log_message(Level::Warn, None, text)));
                 }
                 match &effect {
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),

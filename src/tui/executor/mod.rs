@@ -486,7 +486,7 @@ async fn forward_run_events(
     }
 }
 
-fn log_message(level: Level, op: Option<OpId>, text: String) -> Msg {
+pub(super) fn log_message(level: Level, op: Option<OpId>, text: String) -> Msg {
     Msg::Log(LogLine { at: now(), level, origin: Origin::System, op, node: None, text })
 }
 
