@@ -13,6 +13,9 @@ pub enum Runs {
         /// Instead, rank the PDBs that have blocked this machine's runs and watched updates
         #[arg(long)]
         pdbs: bool,
+        /// Number of runs to list, besides older unfinished ones; 0 lists all [default: 50, or all in JSON]
+        #[arg(long, value_name = "N", conflicts_with = "pdbs")]
+        limit: Option<usize>,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,

@@ -12,10 +12,14 @@ use crate::domain::{
     Exit, Failure, LeftoverChange, LeftoverState, Outcome, Plan, RunState, RunView, Stamp, StepKind,
     StepState,
 };
-use crate::engine::{Record, journal};
-use crate::output::{Format, print_error, print_json, print_line, text};
+use crate::engine::{Record, journal, remote_runs};
+use crate::output::{Format, print_error, print_json, print_line, print_notice, text};
 use futures::future::BoxFuture;
 use serde::Serialize;
+use std::path::Path;
+
+/// How many runs the text format lists by default.
+const DEFAULT_LIMIT: usize = 50;
 
 /// A callback that fetches the current state of a run's leftover changes from its cluster, if reachable.
 pub type LeftoverCheck<'a> = &'a (dyn Fn(&Record) -> BoxFuture<'a, Vec<LeftoverChange>> + Sync);
@@ -97,6 +101,38 @@ impl<'a> RunJson<'a> {
 fn current_step(record: &Record) -> Option<StepKind> {
     let view = record.view.as_ref()?;
     view.current().and_then(|index| view.steps.get(index)).map(|view| view.step.kind)
+}
+
+/// Selects the newest runs of this machine and of the cluster, and every older one that needs attention.
+pub fn select(
+    state_dir: &Path,
+    remote: Vec<Result<Record, Failure>>,
+    limit: Option<usize>,
+    format: Format,
+) -> Vec<Result<Record, Failure>> {
+    // Scripts rely on a complete list.
+    let limit = limit.unwrap_or(if format == Format::Json { 0 } else { DEFAULT_LIMIT });
+    if limit == 0 {
+        return remote_runs::merge_runs(journal::list(state_dir), remote);
+    }
+
+    let history = journal::History::open(state_dir);
+    let copied: Vec<_> = remote.iter().flatten().map(|record| &record.header.run).collect();
+    let local = history.read_newest(limit, &copied);
+    let mut records = remote_runs::merge_runs(local, remote);
+
+    let mut older = records.split_off(limit.min(records.len()));
+    let has_more =
+        !older.is_empty() || history.all().filter(|entry| history.is_top_level(entry)).nth(limit).is_some();
+    if has_more && format == Format::Text {
+        print_notice(&format!(
+            "listing the newest {} and any unfinished one; for all, add --limit 0",
+            pluralize(limit, "run")
+        ));
+    }
+    older.retain(|record| record.as_ref().map_or(true, |record| record.is_alive || record.is_unsettled()));
+    records.extend(older);
+    records
 }
 
 /// Lists runs, one per line. The leftover changes of unsettled runs are verified against the cluster.

@@ -69,15 +69,15 @@ pub(super) async fn execute(global: &GlobalFlags, command: Runs) -> Result<Exit,
             let options = run_options(global, &environment, yes, false, output)?;
             Box::pin(run::unlock(backends, &policy, &options)).await
         }
-        Runs::List { pdbs: true, output } => report::rank_pdbs(&state_dir, output.into()),
-        Runs::List { pdbs: false, output } => {
+        Runs::List { pdbs: true, output, .. } => report::rank_pdbs(&state_dir, output.into()),
+        Runs::List { pdbs: false, limit, output } => {
             let remote =
                 query_cluster(global, async |backends| Ok(remote_runs::list_runs(backends).await?)).await;
             let remote = remote.unwrap_or_else(|failure| {
                 print_notice(&format!("could not list runs from other machines: {}", failure.to_line()));
                 Vec::new()
             });
-            let mut records = remote_runs::merge_runs(journal::list(&state_dir), remote);
+            let mut records = listing::select(&state_dir, remote, limit, output.into());
             for record in records.iter_mut().flatten() {
                 Box::pin(watch_holder(global, record)).await;
             }

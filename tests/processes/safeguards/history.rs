@@ -43,3 +43,41 @@ fn old_journals_are_not_read_but_an_interrupted_run_is_found() {
         assert!(run.wait().expect("a status").success(), "{args}");
     }
 }
+
+/// Reboots a node, and adds 55 older copies of that journal. Returns the directory of the journals.
+fn fill_history(site: &Site) -> std::path::PathBuf {
+    assert_eq!(site.run("reboot worker-1 --yes").code, 0);
+    let runs = directory(&site.served.home().join("state/pitstop"));
+    let done = fs::read_dir(&runs).expect("a directory").flatten().next().expect("a journal").path();
+    for number in 0..55 {
+        fs::copy(&done, runs.join(format!("reboot-worker-1-20250101T000000-{number:04}.jsonl")))
+            .expect("a copy");
+    }
+    runs
+}
+
+#[test]
+fn list_is_limited_but_has_every_unfinished_run() {
+    let site = Site::new(SMALL);
+    let killed = fs::read_to_string("tests/released/killed-reboot.jsonl").expect("a journal");
+    let header: serde_json::Value =
+        serde_json::from_str(killed.lines().next().expect("a line")).expect("JSON");
+    let id = "reboot-cp-1-20200101T000000-0000";
+    let killed = killed.replace(header["run"].as_str().expect("an ID"), id).replacen(
+        &header["at"].to_string(),
+        "1577836800000",
+        1,
+    );
+    fs::write(fill_history(&site).join(format!("{id}.jsonl")), killed).expect("a file");
+
+    for (args, expected) in [
+        ("runs list", 50),
+        ("runs list --limit 0", 56),
+        ("runs list -o json", 56),
+        ("runs list -o json --limit 3", 3),
+    ] {
+        let listed = site.run(args).stdout;
+        let done = listed.lines().filter(|line| line.contains("reboot-worker-1-")).count();
+        assert_eq!((done, listed.contains(id)), (expected, true), "{args}");
+    }
+}

@@ -87,6 +87,25 @@ impl History {
         self.all().map(|entry| self.read(entry)).collect()
     }
 
+    /// Reads the newest `limit` runs, and the older ones that are in progress, unsettled or among `also`.
+    pub fn read_newest(&self, limit: usize, also: &[&RunId]) -> Vec<Result<Record, Failure>> {
+        let mut entries = self.all();
+        let newest = entries.by_ref().filter(|entry| self.is_top_level(entry)).take(limit);
+        let mut records: Vec<_> = newest.map(|entry| self.read(entry)).collect();
+
+        let unsettled = self.unsettled();
+        let mut wanted = also.to_vec();
+        wanted.extend(unsettled.iter().map(|record| &record.header.run));
+        for (rank, entry) in entries.enumerate() {
+            let is_alive =
+                rank < RECENT && super::record::is_locked(&entry.path()) && self.is_top_level(entry);
+            if is_alive || wanted.iter().any(|run| run.as_str() == entry.id) {
+                records.push(self.read(entry));
+            }
+        }
+        records
+    }
+
     /// Reads the runs with these IDs, as far as they exist on this machine.
     pub fn read_named(&self, runs: &[&RunId]) -> Vec<Record> {
         let named = self.all().filter(|entry| runs.iter().any(|run| run.as_str() == entry.id));
