@@ -1,7 +1,8 @@
 //! Packs API objects into the capture format, storing identical pod specs and metadata only once.
 
 use super::timing::{Timings, WorkloadKey, controller_of};
-use crate::engine::journal::{Entry, History};
+use crate::domain::Kind;
+use crate::engine::simulations::sample_runs;
 use crate::sim::scenario::captured::anonymize::Anonymizer;
 use crate::sim::scenario::captured::{Capture, Header, Line, Pod, PodGroup, Spec, defaults};
 use serde_json::{Value, json};
@@ -104,7 +105,7 @@ impl Packer {
 
     /// Adds the pod termination times that earlier runs in `context` recorded.
     pub(super) fn load_stop_times(&mut self, state_dir: &Path, context: &str) {
-        for record in History::open(state_dir).recent_in(context).filter_map(Entry::skim) {
+        for record in sample_runs(state_dir, context, &[Kind::Drain, Kind::Reboot]) {
             for (owner, durations) in &record.checkpoint.stops {
                 self.timings.record_stops(owner, durations.iter().copied().map(Duration::from_millis));
             }

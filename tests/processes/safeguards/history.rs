@@ -33,15 +33,19 @@ fn old_journals_are_not_read_but_an_interrupted_run_is_found() {
             .success()
     );
     for args in ["plan drain worker-1", "reboot worker-1 --yes", "runs report"] {
-        let mut run = site.command(args).stdout(Stdio::null()).spawn().expect("pitstop runs");
-        for _ in 0..1200 {
-            if run.try_wait().expect("a status").is_none() {
-                std::thread::sleep(Duration::from_millis(50));
-            }
-        }
-        run.kill().expect("a process");
-        assert!(run.wait().expect("a status").success(), "{args}");
+        assert_succeeds_in_time(&site, args);
     }
+}
+
+fn assert_succeeds_in_time(site: &Site, args: &str) {
+    let mut run = site.command(args).stdout(Stdio::null()).spawn().expect("pitstop runs");
+    for _ in 0..1200 {
+        if run.try_wait().expect("a status").is_none() {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+    run.kill().expect("a process");
+    assert!(run.wait().expect("a status").success(), "{args}");
 }
 
 /// Reboots a node, and adds 55 older copies of that journal. Returns the directory of the journals.
@@ -80,4 +84,13 @@ fn list_is_limited_but_has_every_unfinished_run() {
         let done = listed.lines().filter(|line| line.contains("reboot-worker-1-")).count();
         assert_eq!((done, listed.contains(id)), (expected, true), "{args}");
     }
+}
+
+#[test]
+fn simulation_reads_only_the_newest_journals() {
+    let site = Site::new(SMALL);
+    let endless = fill_history(&site).join("reboot-cp-1-20210101T000000-0000.jsonl");
+    assert!(Command::new("mkfifo").arg(endless).status().expect("mkfifo").success());
+
+    assert_succeeds_in_time(&site, "rehearse drain worker-1 --times 1");
 }

@@ -10,8 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Number of recent reboots used to estimate the reboot time.
-const MAX_REBOOT_SAMPLES: usize = 50;
+/// How many of the newest runs a simulation's timings are based on.
+const MAX_SAMPLES: usize = 50;
 /// How many of the newest rolls are searched for upgrades.
 const MAX_ROLLS: usize = 100;
 
@@ -64,17 +64,23 @@ pub fn save(state_dir: &Path, simulation: &Rehearsal) -> std::io::Result<()> {
     write_atomic(&path, |out| Ok(serde_json::to_writer(out, simulation)?))
 }
 
+/// Reads the newest runs of these kinds in `context`, as many as a simulation needs for its timings.
+pub fn sample_runs(state_dir: &Path, context: &str, kinds: &[Kind]) -> Vec<Record> {
+    let history = journal::History::open(state_dir);
+    let entries = history.recent_in(context).filter(|entry| kinds.iter().any(|kind| entry.is(*kind)));
+    entries.take(MAX_SAMPLES).filter_map(journal::Entry::skim).collect()
+}
+
 /// Returns the median time from going down to being Ready again over the recorded reboots in `context`, or `None` if
 /// there are none.
 pub fn median_reboot_time(state_dir: &Path, context: &str) -> Option<Duration> {
-    let history = journal::History::open(state_dir);
-    let views = history.recent_in(context).filter_map(|entry| entry.skim()?.view);
+    let views = sample_runs(state_dir, context, &[Kind::Reboot]).into_iter().filter_map(|record| record.view);
     let return_time = |step: &StepView| match step.state {
         StepState::Ended(_, took) if step.step.kind == StepKind::Back && step.state.is_done() => Some(took),
         _ => None,
     };
     let durations = views.filter_map(|view| view.steps.iter().find_map(return_time));
-    let mut durations: Vec<Duration> = durations.take(MAX_REBOOT_SAMPLES).collect();
+    let mut durations: Vec<Duration> = durations.collect();
     durations.sort_unstable();
     durations.get(durations.len() / 2).copied()
 }
