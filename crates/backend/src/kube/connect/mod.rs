@@ -23,6 +23,7 @@ use super::api_error::{self, ClientIdentity};
 use super::endpoints::Route;
 use super::{Cluster, KubeOptions};
 use crate::error::root_cause;
+use crate::http::USER_AGENT;
 use crate::proxy;
 use crate::{Error, Result};
 use ::kube::config::{AuthInfo, Config, Kubeconfig};
@@ -109,6 +110,8 @@ pub(super) async fn build_client(
     config.default_retry = false;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = None;
+    // An audit log then shows which tool made a change.
+    config.headers.push((http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT)));
     let local_error = |message| Error::local("connect", "", message);
     prefer_token_file(&mut config.auth_info);
     let mut expires_at = None;

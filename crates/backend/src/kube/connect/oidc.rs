@@ -7,6 +7,7 @@ use super::plugin::{Credential, EXPIRY_MARGIN, OP};
 use super::token_store::{KUBECONFIG_PATH_KEY, TokenStore, USER_NAME_KEY};
 use super::{identity, login, proxy};
 use crate::error::root_cause;
+use crate::http::USER_AGENT;
 use crate::kube::request::percent_encode;
 use crate::{Error, Result};
 use ::kube::Client;
@@ -192,6 +193,7 @@ async fn send_request(
         format!("{}://{}", uri.scheme_str().unwrap_or("https"), uri.authority().map_or("", |a| a.as_str()));
     config.cluster_url = base.parse().map_err(|_| failed("invalid URL".into()))?;
     let mut request = Request::builder().uri(uri.path_and_query().map_or("/", |path| path.as_str()));
+    request = request.header(header::USER_AGENT, USER_AGENT);
     let mut body = Body::empty();
     if let Some((form, authorization)) = form {
         request = request.method("POST").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");

@@ -203,6 +203,7 @@ async fn sends_impersonation_and_compression_headers() {
     );
     assert!(request.contains("authorization: bearer s3cret"));
     assert!(request.contains("accept-encoding: gzip"));
+    assert!(request.contains(concat!("user-agent: pitstop/", env!("CARGO_PKG_VERSION"))), "{request}");
     assert!(requests.try_recv().is_err(), "a 429 without Retry-After is final");
 }
 
