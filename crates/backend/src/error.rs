@@ -35,6 +35,8 @@ pub struct Error {
     pub refusal: Option<RefusalClass>,
     /// Why an SSH login was not possible, if it was classified.
     pub no_login: Option<LoginFailure>,
+    /// Whether a host presented another key than the recorded one.
+    pub is_host_key_changed: bool,
     /// Whether an established connection broke before the full response arrived.
     pub is_connection_lost: bool,
     /// A watch was forbidden, and the feed polls instead.
@@ -55,6 +57,7 @@ impl Error {
             code: None,
             refusal: None,
             no_login: None,
+            is_host_key_changed: false,
             is_connection_lost: false,
             is_polling: false,
         }

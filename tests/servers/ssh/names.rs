@@ -168,8 +168,7 @@ async fn prompts_once_per_host_and_never_for_changed_key() {
     let node = node_with_addresses("localhost", &["127.0.0.1"]);
     for (known_hosts, expected_prompts) in [
         (String::new(), 1),
-        // A host in another cluster has the same name.
-        (format!("[localhost]:{} {other}\n", server.port), 1),
+        (format!("[localhost]:{} {other}\n", server.port), 0),
         (format!("[127.0.0.1]:{} {other}\n", server.port), 0),
     ] {
         server.set_known_hosts(&known_hosts);
@@ -183,6 +182,29 @@ async fn prompts_once_per_host_and_never_for_changed_key() {
         assert_eq!(hosts.run(&node, &["echo", "here"]).await.expect("trusted").stdout, "here\n");
         std::fs::remove_file(server.path("record")).expect("removed");
     }
+}
+
+#[tokio::test]
+async fn changed_key_is_a_mismatch_on_every_route() {
+    require!("sshd", "ssh", "ssh-keygen");
+    let server = Server::start("");
+    let old = read_public_key(&server.path("good"));
+    let node = node_with_addresses("cp-1", &["127.0.0.1", UNUSED_ADDRESS]);
+
+    for recorded in ["cp-1", "127.0.0.1", UNUSED_ADDRESS] {
+        server.set_known_hosts(&format!("[{recorded}]:{} {old}\n", server.port));
+        let hosts = Hosts::new(options_with_config(&server, "Host *"), Dialer::tcp());
+        let prompts = hosts.watch_prompts();
+
+        let error = hosts.run(&node, &["true"]).await.expect_err("a changed key");
+        assert!(!prompts.has_changed().expect("a client"), "{recorded}");
+        assert!(error.message.contains("known_hosts:1"), "{error}");
+    }
+
+    // A node of another cluster has the same name, and the user has verified this one by its address.
+    let key = read_public_key(&server.path("host_ed25519"));
+    server.set_known_hosts(&format!("[cp-1]:{0} {old}\n[127.0.0.1]:{0} {key}\n", server.port));
+    run_echo(options_with_config(&server, "Host *"), &node).await.expect("a known key");
 }
 
 /// Runs many rounds, because whether a session is free in time for the next command depends on microseconds.

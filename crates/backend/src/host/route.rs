@@ -205,8 +205,8 @@ async fn resolve_route(
 
 /// Selects the most informative error from several failed routes.
 ///
-/// A failed login ranks above a refused connection, which ranks above no response. Ties go to a route by address. Host
-/// key prompts from the other routes are dismissed.
+/// A failed login ranks first, then a changed key, an unknown key, a refused connection and no response. Ties
+/// go to a route by address. Host key prompts from the other routes are dismissed.
 pub(super) fn select_error(
     failures: Vec<(&HostRoute, Error)>,
     prompts: &PromptState,
@@ -214,7 +214,8 @@ pub(super) fn select_error(
 ) -> Error {
     let rank = |(route, error): &(&HostRoute, Error)| {
         let score = match error.no_login {
-            Some(LoginFailure::NotAccepted) if error.kind != FailureKind::Identity => 5,
+            Some(LoginFailure::NotAccepted) if error.kind != FailureKind::Identity => 6,
+            Some(LoginFailure::NotAccepted) if error.is_host_key_changed => 5,
             Some(LoginFailure::NotAccepted) => 4,
             None => 3,
             Some(LoginFailure::Refused) => 2,

@@ -99,10 +99,14 @@ impl SshClient {
         let session = Box::pin(self.connect(target, &cache_key)).await?;
         *slot = Some(Arc::clone(&session));
         self.close_when_idle(target.node.to_string(), &session);
-        self.inner.prompts.remove_where(
-            |prompt| matches!(prompt, SshPrompt::HostKey(host) if host.node.as_ref() == Some(&target.node)),
-        );
+        self.dismiss_key_prompts(&target.node);
         Ok((session, true))
+    }
+
+    fn dismiss_key_prompts(&self, node: &NodeName) {
+        self.inner.prompts.remove_where(
+            |prompt| matches!(prompt, SshPrompt::HostKey(host) if host.node.as_ref() == Some(node)),
+        );
     }
 
     /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
@@ -112,6 +116,7 @@ impl SshClient {
             routes.iter().partition(|route| route.is_bypass);
         let mut attempts = FuturesUnordered::new();
         let mut failures = Vec::new();
+        let mut is_key_changed = false;
         loop {
             attempts.extend(
                 remaining.pop_front().map(|route| async move { (route, self.dial_route(route).await) }),
@@ -134,9 +139,14 @@ impl SshClient {
             let (route, dialed) = dialed;
             let opened = async {
                 let (via, stream) = dialed?;
-                let (hop, prompts) = (&route.host, &self.inner.prompts);
+                let prompts = &self.inner.prompts;
+                let mut hop = route.host.clone();
+                // Routes can have different sources of known keys. Without this file, there is no prompt.
+                if is_key_changed {
+                    hop.accepted_keys_file = None;
+                }
                 let session =
-                    Arc::new(HostSession::open(hop, cache_key.to_owned(), via, stream, prompts).await?);
+                    Arc::new(HostSession::open(&hop, cache_key.to_owned(), via, stream, prompts).await?);
                 // A host that was reached by node name must have the node's machine ID.
                 if route.is_by_name && !target.machine_id.is_empty() {
                     let verified =
@@ -150,14 +160,20 @@ impl SshClient {
                     }
                     verified?;
                 }
-                Ok(session)
+                Ok::<_, Error>(session)
             };
             match opened.await {
                 Ok(session) => {
                     self.inner.last_addresses.lock().insert(target.node.clone(), route.host.target.address());
                     return Ok(session);
                 }
-                Err(error) => failures.push((route, error)),
+                Err(error) => {
+                    if error.is_host_key_changed {
+                        is_key_changed = true;
+                        self.dismiss_key_prompts(&target.node);
+                    }
+                    failures.push((route, error));
+                }
             }
         }
     }

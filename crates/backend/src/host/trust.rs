@@ -107,12 +107,13 @@ impl HostKeyVerifier {
     /// Combines the verdicts for all names of the host.
     ///
     /// A key revoked under any name is rejected, and otherwise a key known under any name is accepted. Failing both,
-    /// the name used to connect decides, because the other names may belong to a host in another cluster.
+    /// another key under any name is a mismatch, so that a changed key is never offered as a new one.
     fn check_all_names(&self, check: impl Fn(&HostNames) -> KeyVerdict) -> KeyVerdict {
         let mut verdicts: Vec<KeyVerdict> = self.names.iter().map(check).collect();
         let is_revoked = |verdict: &KeyVerdict| matches!(verdict, KeyVerdict::Revoked(_));
         let index = verdicts.iter().position(is_revoked);
         let index = index.or_else(|| verdicts.iter().position(|verdict| *verdict == KeyVerdict::Known));
+        let index = index.or_else(|| verdicts.iter().position(KeyVerdict::is_changed));
         verdicts.swap_remove(index.unwrap_or_default())
     }
 }
@@ -168,11 +169,13 @@ pub(super) fn untrusted_key_error(
     let algorithm = key.algorithm();
     let algorithm = algorithm.as_str();
     let presented = format!("{algorithm} {}", fingerprint(key));
-    let fail = |message: String| {
-        Error::new(FailureKind::Identity, "verify the host key of", hop.target.label(), message)
+    let fail = |message: String| Error {
+        is_host_key_changed: verdict.is_changed(),
+        ..Error::new(FailureKind::Identity, "verify the host key of", hop.target.label(), message)
     };
     let changed_hint = "unless the host was reinstalled, this is a different machine. Verify the new key on the host's console \
-         before replacing the entry";
+         before replacing the entry. If the entry is for a node of another cluster, log in once with ssh to \
+         this node's address";
     match verdict {
         KeyVerdict::Known | KeyVerdict::Unknown => {
             prompt_for_key(key, hop, prompts);

@@ -73,6 +73,13 @@ pub(super) enum KeyVerdict {
     Unreadable(EntryLocation, String),
 }
 
+impl KeyVerdict {
+    /// Returns whether another key is recorded for the host.
+    pub(super) fn is_changed(&self) -> bool {
+        matches!(self, Self::Changed(_) | Self::OtherAlgorithm(..))
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Marker {
     None,
