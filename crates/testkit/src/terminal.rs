@@ -186,9 +186,13 @@ fn read_output(mut reader: Box<dyn Read + Send>, state: &ScreenState) {
         state.bytes.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&buffer[..count]);
         pending.extend_from_slice(&buffer[..count]);
         let end = pending.windows(SYNC_END.len()).rposition(|bytes| bytes == SYNC_END);
-        let end = end.map(|end| end + SYNC_END.len());
-        let is_text = !pending.windows(SYNC_PREFIX.len()).any(|bytes| bytes == SYNC_PREFIX);
-        if let Some(end) = end.or(is_text.then_some(pending.len())) {
+        let frames_end = end.map_or(0, |end| end + SYNC_END.len());
+        // A prompt can arrive together with the last frame, and nothing may follow it.
+        let rest = &pending[frames_end..];
+        let starts_frame = SYNC_PREFIX.starts_with(rest)
+            || rest.windows(SYNC_PREFIX.len()).any(|bytes| bytes == SYNC_PREFIX);
+        let end = if starts_frame { frames_end } else { pending.len() };
+        if end > 0 {
             update_screen(state, &pending[..end]);
             pending.drain(..end);
         }
