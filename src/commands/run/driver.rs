@@ -1,6 +1,7 @@
 //! Shows a headless run: prints its events, asks the user when it waits, and explains why it has stopped.
 
 use super::RunOptions;
+use super::host_log::HostLogPrinter;
 use super::output::RunOutput;
 use crate::commands::runs::takeover::print_recovery_hint;
 use crate::domain::health::gate::explain_hint;
@@ -26,6 +27,7 @@ pub(super) struct RunFollower {
     who: Attendance,
     prompt: LinePrompt,
     output: RunOutput,
+    host_log: HostLogPrinter,
     notifier: RunNotifier,
 }
 
@@ -36,12 +38,15 @@ impl RunFollower {
         } else {
             Attendance::User
         };
+        let notifier =
+            RunNotifier::new(options.notifier.clone(), context).with_warnings(run.warnings.clone());
         Self {
             attendant: Attendant::new(run, who),
             who,
             prompt,
             output: RunOutput::new(options),
-            notifier: RunNotifier::new(options.notifier.clone(), context),
+            host_log: HostLogPrinter::default(),
+            notifier,
         }
     }
 
@@ -137,6 +142,7 @@ impl RunFollower {
     pub(super) fn print_event(&mut self, event: &RunEvent) -> Result<(), Failure> {
         self.notify(event);
         self.output.print_event(self.attendant.view(), event)?;
+        self.host_log.print_event(event);
         // A run changes the cluster, so it must not continue unobserved.
         if is_stdout_closed() { Err(stdout_error(ErrorKind::BrokenPipe.into())) } else { Ok(()) }
     }

@@ -6,6 +6,7 @@ mod actions;
 pub mod attached;
 pub mod detach;
 mod driver;
+mod host_log;
 mod hosts;
 mod output;
 mod progress;
@@ -18,6 +19,7 @@ use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
 use crate::cli::{Action, DryRun, GlobalFlags, Output, RunArgs};
 use crate::console::model::Theme;
+use crate::domain::base::text::matches_glob;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{
     ConfirmLevel, Confirmation, Exit, Failure, FailureKind, Kind, NodeRow, NodeScope, Permit, PermitPurpose,
@@ -32,7 +34,7 @@ use crate::output::prompt::{self, LinePrompt};
 use crate::output::status::Painter;
 use crate::output::summary::Summary;
 use crate::output::{Format, print_notice};
-use crate::setup::{Environment, read_only_glob};
+use crate::setup::Environment;
 use crate::signals::Signals;
 use crate::tui::launch::resolve_appearance;
 use driver::RunFollower;
@@ -96,13 +98,16 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
         RunOptions { is_strict: start.strict, selects_nodes: flags.target.nodes.is_empty(), ..options };
     let backends = connect(&environment).await?;
     let policy = environment.policy(&backends.cluster);
-    if let Some(glob) = read_only_glob(&environment.config, &backends.cluster)
+    if let Some(glob) = environment.config.read_only_glob(&policy.context)
         && options.format == Format::Text
     {
         print_notice(&format!(
             "{} is read-only, because read_only in the configuration lists {glob:?}",
             policy.context
         ));
+        if !matches_glob(&glob.to_lowercase(), &policy.context.to_lowercase()) {
+            print_notice("if these are two contexts, list both in other_contexts");
+        }
     }
     if flags.target.kind == Action::Run(Kind::Resolve) {
         let args = flags.to_resolve_args(remedy, pods)?;
@@ -178,6 +183,10 @@ pub(super) async fn run_with_rows(
     // The duration of a roll and an API outage are announced in every output format.
     if options.shows_summary() || prepared.estimate.is_some() || prepared.plan.outage {
         summary.print();
+    } else {
+        for warning in &backends.settings.service.warnings {
+            print_notice(&format!("warning: {warning}"));
+        }
     }
     let admitted = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
     drop(prepared);

@@ -8,7 +8,7 @@ mod subprocess;
 use super::background::{BackgroundDetector, BackgroundReply};
 use super::child::NodeShell;
 use super::control::{FrameBoundary, TerminalControl};
-use super::executor::{Executor, TaskResult};
+use super::executor::{Executor, TaskResult, log_message};
 use super::secret::MaskedField;
 use super::{ConsoleOptions, input, plugins, recordings};
 use crate::backend::clock::now;
@@ -260,6 +260,7 @@ where
         while let Some(msg) = next.take().or_else(|| msg.take()) {
             self.recorder.record(&self.model, &msg, now());
             self.control.observe(&msg, &self.model);
+            let warnings = self.executor.warnings_for(&msg);
             let effects = update(&mut self.model, msg);
             if is_node_update {
                 self.executor.nodes_changed(&self.model);
@@ -268,12 +269,13 @@ where
                 if let Effect::Copy(text) = &effect
                     && let Err(error) = self.control.copy(text)
                 {
-                    tracing::warn!(%error, "could not copy to the clipboard");
+                    let text = format!("could not verify the copy to the clipboard: {error}");
+                    next = next.or(Some(log_message(Level::Warn, None, text)));
                 }
                 match &effect {
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
                     Effect::Record => self.save_recording(),
-                    Effect::Notify(notice) => self.notify(notice.clone()),
+                    Effect::Notify(notice) => self.notify(notice.clone().with_warnings(&warnings)),
                     Effect::NotifyTerminal(notice) => self.notify_terminal(notice),
                     Effect::CopyReport(run) => self.executor.render_report(run, &self.model),
                     Effect::Shell(node) => shell_node = Some(node.clone()),
@@ -334,6 +336,7 @@ where
         let pending = async { while self.notifications.join_next().await.is_some() {} };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, pending).await.is_err() {
             tracing::warn!("console exited before a notification was sent");
+            self.model.has_unsent_notification = true;
         }
     }
 

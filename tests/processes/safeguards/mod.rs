@@ -9,13 +9,17 @@ mod files;
 mod flags;
 mod history;
 mod hooks;
+mod host_logs;
+mod kubeconfig;
 mod leftovers;
+mod lost_settings;
 mod previews;
 mod read_only;
 mod retries;
 mod suspension;
 mod tickets;
 mod two_clusters;
+mod webhooks;
 
 use pitstop::backend::{Cluster, KubeOptions};
 use pitstop::domain::NodeRow;

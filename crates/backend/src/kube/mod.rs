@@ -77,9 +77,9 @@ mod watchdog;
 #[cfg(test)]
 mod testing;
 
-pub(crate) use connect::CommandKubeconfig;
+pub(crate) use connect::TokenRelay;
 pub use connect::{
-    KubeconfigNames, KubeconfigOverrides, LoginEvent, capture_plugin_output, command_target,
+    KubeconfigNames, KubeconfigOverrides, LoginEvent, UNNAMED_CONTEXT, capture_plugin_output, command_target,
     kubeconfig_names, observe_logins,
 };
 pub use endpoints::ServerReadiness;

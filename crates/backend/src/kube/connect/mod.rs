@@ -10,18 +10,20 @@ mod overrides;
 mod plugin;
 mod selection;
 mod target;
+mod token_relay;
 mod token_store;
 
 pub use files::{KubeconfigNames, kubeconfig_names};
 pub use login::{LoginEvent, capture_plugin_output, observe_logins};
 pub use overrides::KubeconfigOverrides;
-pub(crate) use selection::CommandKubeconfig;
 pub use target::command_target;
+pub(crate) use token_relay::TokenRelay;
 
 use super::api_error::{self, ClientIdentity};
 use super::endpoints::Route;
 use super::{Cluster, KubeOptions};
 use crate::error::root_cause;
+use crate::http::USER_AGENT;
 use crate::proxy;
 use crate::{Error, Result};
 use ::kube::config::{AuthInfo, Config, Kubeconfig};
@@ -32,6 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The context of a pod whose cluster was given no name.
+pub const UNNAMED_CONTEXT: &str = "in-cluster";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const OP: &str = "read the kubeconfig";
 
@@ -106,6 +110,8 @@ pub(super) async fn build_client(
     config.default_retry = false;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = None;
+    // An audit log then shows which tool made a change.
+    config.headers.push((http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT)));
     let local_error = |message| Error::local("connect", "", message);
     prefer_token_file(&mut config.auth_info);
     let mut expires_at = None;
@@ -154,7 +160,7 @@ fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
     let name = std::env::var("PITSTOP_CLUSTER_NAME").ok().filter(|name| !name.is_empty());
     let identity = ClientIdentity {
         user: "service account".into(),
-        context: name.unwrap_or_else(|| "in-cluster".into()),
+        context: name.unwrap_or_else(|| UNNAMED_CONTEXT.into()),
         credentials: "token",
         impersonating: options.as_user.clone(),
     };
