@@ -25,8 +25,8 @@ pub(super) struct History {
     /// Samples that were requested before this time are not kept.
     cutoff: Option<Instant>,
     pub(super) healthy_since: HealthySince,
-    /// For each member, the last time in its pod's status, and that moment by this machine's clock.
-    pub(super) pod_times: BTreeMap<u64, (Stamp, Stamp)>,
+    /// Each time that the cluster has recorded for a member, by this machine's clock.
+    pub(super) local_times: BTreeMap<(u64, Stamp), Stamp>,
     /// When the cluster's records of the members' returns were last read.
     pub(super) returns_read: Option<Instant>,
     /// The last Raft term that this client ended with a leader transfer.

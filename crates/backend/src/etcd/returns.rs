@@ -20,6 +20,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_DELAY: Duration = Duration::from_secs(30);
 /// How often a monitor asks again for records that it could not read.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// How often it asks while the pod of a member that has returned may still become Ready.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Etcd {
     /// Adds the cluster's records to what the samples have shown. A member without a readable record counts
@@ -55,7 +57,14 @@ impl Etcd {
         if slots.any(|slot| slot.connection.lock().as_ref().is_some_and(|link| link.opened > read)) {
             return true;
         }
-        read.elapsed() > RETRY_INTERVAL && self.recoveries().iter().any(|recovery| recovery.is_presumed)
+
+        self.recoveries().iter().any(|recovery| {
+            if recovery.is_presumed {
+                read.elapsed() > RETRY_INTERVAL
+            } else {
+                read.elapsed() > FOLLOW_INTERVAL && recovery.since > clock::ago(PROBE_DELAY)
+            }
+        })
     }
 
     async fn read_return(&self, client: &Self, member: u64, slot: Arc<MemberSlot>, cluster: &Cluster) {
@@ -63,9 +72,18 @@ impl Etcd {
             timeout(READ_TIMEOUT, client.fetch_process_start(&slot).boxed()),
             timeout(READ_TIMEOUT, fetch_pod(&slot, cluster).boxed())
         );
-        let mut returned = started.ok().flatten();
 
         let mut history = self.inner.history.lock();
+        // Each time is converted once. Otherwise, it would vary by a second, and never age if it is in the future.
+        let mut to_local = |time: Stamp, remote_now: Stamp| {
+            let local =
+                history.local_times.entry((member, time)).or_insert(clock::ago(remote_now.since(time)));
+            // This machine's clock may have been set back.
+            *local = clock::now().min(*local);
+            *local
+        };
+
+        let mut returned = started.ok().flatten().map(|(started, host_time)| to_local(started, host_time));
         if let Ok(Some((pod, server_time))) = pod {
             // Unless a restart explains the pod's state, the member may have hung until a moment ago.
             let is_starting = returned.is_some_and(|started| started > clock::ago(PROBE_DELAY));
@@ -73,11 +91,7 @@ impl Etcd {
                 return;
             }
             if let Some(time) = pod.ready_changed.max(pod.started) {
-                // Each time is converted once, or one from a node whose clock is ahead would never age.
-                let known = history.pod_times.get(&member).filter(|(known, _)| *known == time);
-                let local = known.map_or_else(|| clock::ago(server_time.since(time)), |(_, local)| *local);
-                history.pod_times.insert(member, (time, local));
-                returned = returned.max(Some(local));
+                returned = returned.max(Some(to_local(time, server_time)));
             }
         }
         if let Some(returned) = returned {
@@ -85,8 +99,8 @@ impl Etcd {
         }
     }
 
-    /// The start time and the `Date` header both come from the host's clock, so its offset has no effect.
-    async fn fetch_process_start(&self, slot: &Arc<MemberSlot>) -> Option<Stamp> {
+    /// Returns the start time and the present time. Both come from the host's clock, so its offset has no effect.
+    async fn fetch_process_start(&self, slot: &Arc<MemberSlot>) -> Option<(Stamp, Stamp)> {
         let route = slot.connection.lock().as_ref()?.route;
         let endpoint = slot.endpoints.iter().find(|endpoint| endpoint.route == route)?;
         let response = http_exchange(self.http_stream(slot, endpoint).await.ok()?, "/metrics").await.ok()?;
@@ -94,7 +108,7 @@ impl Etcd {
         let seconds =
             response.body().lines().find_map(|line| line.strip_prefix("process_start_time_seconds "))?;
         let started = Stamp(0).plus(Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?);
-        Some(clock::ago(parse_date_header(response.headers())?.since(started)))
+        Some((started, parse_date_header(response.headers())?))
     }
 }
 
