@@ -198,6 +198,12 @@ impl Environment {
     }
 }
 
+/// Returns the glob in the `read_only` of `config` that applies to the context of `cluster`.
+pub(crate) fn read_only_glob<'a>(config: &'a Config, cluster: &Cluster) -> Option<&'a str> {
+    let target = cluster.command_target();
+    config.read_only_glob(cluster.context(), target.known_contexts.as_deref().unwrap_or_default())
+}
+
 /// Loads the kubeconfig and builds all backends without contacting the cluster.
 pub async fn build_backends(environment: &Environment) -> Result<Backends, Failure> {
     let mut kube = environment.kube.clone();
@@ -208,7 +214,7 @@ pub async fn build_backends(environment: &Environment) -> Result<Backends, Failu
         kube.maintenance_namespace = Some(settings.maintenance_namespace.clone());
         cluster = Cluster::connect(&kube).await?;
     }
-    if environment.config.read_only_glob(cluster.context()).is_some() {
+    if read_only_glob(&environment.config, &cluster).is_some() {
         cluster = cluster.read_only();
     }
     assemble_backends(environment, cluster, &settings)

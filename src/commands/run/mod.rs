@@ -34,7 +34,7 @@ use crate::output::prompt::{self, LinePrompt};
 use crate::output::status::Painter;
 use crate::output::summary::Summary;
 use crate::output::{Format, print_notice};
-use crate::setup::Environment;
+use crate::setup::{Environment, read_only_glob};
 use crate::signals::Signals;
 use crate::tui::launch::resolve_appearance;
 use driver::RunFollower;
@@ -98,7 +98,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
         RunOptions { is_strict: start.strict, selects_nodes: flags.target.nodes.is_empty(), ..options };
     let backends = connect(&environment).await?;
     let policy = environment.policy(&backends.cluster);
-    if let Some(glob) = environment.config.read_only_glob(&policy.context)
+    if let Some(glob) = read_only_glob(&environment.config, &backends.cluster)
         && options.format == Format::Text
     {
         print_notice(&format!(

@@ -11,7 +11,7 @@ use crate::domain::run::guard::grant;
 use crate::domain::{Confirmation, Failure, FailureKind, GuardInput, Kind, Policy, Request};
 use crate::engine::RunnerIdentity;
 use crate::output::print_notice;
-use crate::setup::{Environment, kube_options};
+use crate::setup::{Environment, kube_options, read_only_glob};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -74,7 +74,7 @@ async fn fetch_or_store(
     let text = config::read(path)?;
     let config = config::parse(&text, path)?;
     // Such a Job refuses every run, and must change nothing.
-    if config.read_only.is_everywhere() || config.read_only_glob(cluster.context()).is_some() {
+    if config.read_only.is_everywhere() || read_only_glob(&config, cluster).is_some() {
         return Ok(config);
     }
     // More users can read a ConfigMap than the Secret from which such a file is mounted.

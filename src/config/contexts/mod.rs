@@ -230,9 +230,14 @@ impl Config {
 
     /// Returns the glob in `read_only` that applies to `context`. An evident typo applies too.
     ///
-    /// Only the file decides, so that adding a context to the kubeconfig cannot make another one writable.
-    pub fn read_only_glob(&self, context: &str) -> Option<&str> {
+    /// No unrelated context can change the result. `in_kubeconfig` only shows that an entry is no typo, because
+    /// it is the exact name of another cluster or user: `viewer@prod` beside `admin@prod`.
+    pub fn read_only_glob(&self, context: &str, in_kubeconfig: &[String]) -> Option<&str> {
         let is_typo = |glob: &&String| {
+            if in_kubeconfig.contains(glob) && !glob_selects(glob, without_user(context)) {
+                return false;
+            }
+
             // That `prod-us` is declared does not show that `prod-*` excludes `admin@prod-eu`.
             let is_declared = self.other_contexts.iter().any(|declared| glob_selects(declared, glob));
             let declared = if is_declared { self.other_contexts.as_slice() } else { &[] };
@@ -379,7 +384,7 @@ impl Review<'_> {
 
     fn check_read_only(&mut self, config: &Config) {
         let current = self.contexts.current;
-        match config.read_only_glob(current) {
+        match config.read_only_glob(current, self.contexts.in_kubeconfig) {
             Some(glob) if glob_selects(glob, current) => {}
             Some(glob) => self.missed.warnings.push(sanitize(&format!(
                 "{current} is read-only, because {glob:?} in read_only nearly matches it; {TYPO_HINT}"

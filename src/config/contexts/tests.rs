@@ -49,7 +49,7 @@ fn effect(text: &str) -> Option<String> {
     if !missed.defects.is_empty() || !missed.warnings.is_empty() || !service.warnings.is_empty() {
         return None;
     }
-    let read_only = config.read_only.is_everywhere() || config.read_only_glob(CONTEXT).is_some();
+    let read_only = config.read_only.is_everywhere() || config.read_only_glob(CONTEXT, &[]).is_some();
     let policy = Policy { read_only, protected: config.protected.clone(), context: CONTEXT.into() };
     let (probes, components) = (config.probes(CONTEXT), config.components(CONTEXT));
     let limits = (policy.is_protected(), policy.read_only, table.timing(), table.etcd.backup);
@@ -98,7 +98,7 @@ fn read_only_applies_to_its_contexts_and_fails_closed() {
     let kubeconfig = [CONTEXT, "prod-eu2", "staging"];
     let outcome = |glob: &str| {
         let text = format!("read_only = ['{glob}']");
-        let is_read_only = config(&text).read_only_glob(CONTEXT).is_some();
+        let is_read_only = config(&text).read_only_glob(CONTEXT, &kubeconfig.map(str::to_owned)).is_some();
         (is_read_only, defects(&text, &kubeconfig))
     };
     for (glob, expected) in [

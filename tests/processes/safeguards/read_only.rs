@@ -81,3 +81,15 @@ fn other_contexts_do_not_make_a_context_writable() {
     site.configure("read_only = ['prod-eu']\nother_contexts = ['prod-eu', 'admin@prod-eu']");
     assert_eq!(site.run("cordon worker-1 --yes").code, 0);
 }
+
+#[test]
+fn entry_for_another_user_or_cluster_leaves_a_context_writable() {
+    pitstop_testkit::require!("kubectl");
+    let site = Site::new(SMALL);
+    site.kubectl("config rename-context pitstop-sim admin@prod-eu");
+    site.kubectl("config set-context viewer@prod-eu");
+    site.kubectl("config set-context admin@prod-eus");
+
+    site.configure("read_only = ['viewer@prod-eu', 'admin@prod-eus']");
+    assert_eq!(site.run("cordon worker-1 --yes").code, 0);
+}
