@@ -152,7 +152,10 @@ fn is_offender(entry: &AppBefore, offenders: &[Offender]) -> bool {
 
 /// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for later nodes.
 async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
-    let lines: Vec<String> = gate.offenders.iter().map(|entry| entry.line(gate.at)).collect();
+    // A notification quotes the outcome, and its readers may not be allowed to read a pod's log.
+    let without_log = |entry: &Offender| Offender { log: None, ..entry.clone() }.line(gate.at);
+    let lines: Vec<String> = gate.offenders.iter().map(without_log).collect();
+
     let is_accepted = ctx.submit_gate(gate).await;
     Ok(if is_accepted { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
 }
