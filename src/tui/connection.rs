@@ -191,7 +191,9 @@ impl ClusterConnection {
         let in_context = unfinished.iter().filter(|run| run.context == self.backends.settings.context);
         let runs: Vec<RunId> = in_context.map(|run| run.run.clone()).collect();
         let (backends, tx, token) = (self.backends.clone(), tx.clone(), self.cancel.child_token());
-        tokio::spawn(async move { token.run_until_cancelled(poll_leftovers(backends, runs, tx)).await });
+        tokio::spawn(
+            async move { token.run_until_cancelled(Box::pin(poll_leftovers(backends, runs, tx))).await },
+        );
     }
 
     /// Passes the current nodes to the etcd client, and locates the members first if necessary.

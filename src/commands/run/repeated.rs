@@ -23,7 +23,7 @@ impl Precedent {
         }
 
         let mut best: Option<Self> = None;
-        for mut run in Box::pin(unfinished::list(backends)).await {
+        for mut run in Box::pin(unfinished::list(backends, unfinished::Reach::Recent)).await {
             let likeness = run.likeness(backends, request, is_selection).await;
             // A process that was killed on another machine still appears to hold its lock.
             if likeness == Likeness::Identical {

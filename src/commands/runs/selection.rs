@@ -9,7 +9,7 @@ use crate::setup::{Environment, build_backends};
 
 async fn unfinished_ids(global: &GlobalFlags) -> Result<Vec<RunId>, Failure> {
     let backends = build_backends(&Environment::new(global)?).await?;
-    let runs = Box::pin(unfinished::list(&backends)).await;
+    let runs = Box::pin(unfinished::list(&backends, unfinished::Reach::All)).await;
     Ok(runs.into_iter().map(|run| run.record.header.run).collect())
 }
 

@@ -281,7 +281,15 @@ async fn wait_until_idle(
 /// Like [`merge_runs`], but reads only the local runs that are unsettled or also among `remote`.
 pub fn merge_open_runs(state_dir: &std::path::Path, remote: Vec<Result<Record, Failure>>) -> Vec<Record> {
     let history = super::journal::History::open(state_dir);
-    let mut local = history.unsettled();
+    merge_selected_runs(&history, history.unsettled(), remote)
+}
+
+/// Like [`merge_runs`], and adds to `local` this machine's journals of the runs in `remote`.
+pub(super) fn merge_selected_runs(
+    history: &super::journal::History,
+    mut local: Vec<Record>,
+    remote: Vec<Result<Record, Failure>>,
+) -> Vec<Record> {
     let copied = remote.iter().flatten().map(|record| &record.header.run);
     let missing: Vec<_> = copied.filter(|run| local.iter().all(|own| own.header.run != **run)).collect();
     local.extend(history.read_named(&missing));

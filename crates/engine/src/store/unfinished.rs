@@ -23,20 +23,29 @@ pub struct UnfinishedRun {
     is_replaced: bool,
 }
 
+/// Which of this machine's journals to search.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// The last few, so that years of runs do not delay a new one.
+    Recent,
+    All,
+}
+
 /// Lists the runs that are in progress or have stopped after a change, newest first.
-pub async fn list(backends: &Backends) -> Vec<UnfinishedRun> {
+pub async fn list(backends: &Backends, reach: Reach) -> Vec<UnfinishedRun> {
     let read = remote_runs::with_retry(|| remote_runs::list_runs(backends).map_err(Failure::from));
     // Without the copies, the lock still keeps a new run from starting over another user's.
     let remote = timeout(CLUSTER_TIMEOUT, Box::pin(read)).await.ok().and_then(Result::ok).unwrap_or_default();
 
-    let settings = &backends.settings;
-    let mut records = remote_runs::merge_open_runs(&settings.state_dir, remote);
+    let history = History::open(&backends.settings.state_dir);
+    let mut local = if reach == Reach::All { history.unsettled() } else { Vec::new() };
     // A run that has left nothing behind can still have rebooted its nodes.
-    for record in History::open(&settings.state_dir).recent_open(&settings.context) {
-        if records.iter().all(|known| known.header.run != record.header.run) {
-            records.push(record);
+    for record in history.recent_open(&backends.settings.context) {
+        if local.iter().all(|known| known.header.run != record.header.run) {
+            local.push(record);
         }
     }
+    let mut records = remote_runs::merge_selected_runs(&history, local, remote);
     records.sort_by_key(|record| std::cmp::Reverse(record.last_activity()));
 
     let mut runs = Vec::new();
@@ -45,7 +54,7 @@ pub async fn list(backends: &Backends) -> Vec<UnfinishedRun> {
             continue;
         }
         let is_replaced = records.iter().any(|later| replaces(later, record))
-            || History::open(&settings.state_dir).later_like(record).any(|later| replaces(&later, record));
+            || history.later_like(record).any(|later| replaces(&later, record));
         if !is_replaced || record.is_alive || record.is_unsettled() {
             runs.push(UnfinishedRun { record: record.clone(), is_replaced });
         }
