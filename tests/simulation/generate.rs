@@ -5,7 +5,7 @@
 
 use crate::case::{
     Case, Cluster, CommandEffect, Distribution, Effect, Fault, FrontEnd, Invocation, Mess, ScheduledFault,
-    Target, Trigger, User,
+    Target, Trigger, User, Written,
 };
 use crate::dice::Dice;
 use pitstop::domain::StepKind;
@@ -390,6 +390,14 @@ impl Generator {
         }
         if self.cluster.hooks && self.dice.chance(50) {
             faults.push(at_step(self.dice.pick(&[Preflight, Cordon, Recheck]), 0, Fault::ProgramFails));
+        }
+        if self.work == Work::Resolve && self.dice.chance(50) {
+            // A remedy writes its PDB twice: to change it, and to restore it.
+            let at = Trigger::WriteTo(Written::Budget, self.dice.pick(&[1, 2]));
+            let effect = self.dice.pick(&[Effect::LostResponse, Effect::Error, Effect::Late]);
+            let failure = Fault::Requests { target: Target::Writes, effect, times: 1 };
+            let fault = self.dice.pick(&[failure, Fault::EditSettings]);
+            faults.push(ScheduledFault { at, after_ms: 0, fault });
         }
         faults
     }

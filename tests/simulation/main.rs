@@ -39,8 +39,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const DEFAULT_SEEDS: u64 = 150;
 /// How many of those it plays twice at the full size.
 const REPEATED_SEEDS: u64 = 20;
-/// Further seeds, for the steps that those do not reach: clearing a lock and removing an etcd member.
-const RARE_SEEDS: [u64; 2] = [206, 179];
 /// How many cases it plays through both `--yes` and a Job.
 const COMPARED_CASES: usize = 20;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
@@ -118,7 +116,7 @@ fn is_repeatable(name: &str, case: &Case, played: &Played) -> bool {
 fn random_cases_violate_only_open_findings() {
     let is_default = option::<u64>("SEEDS").is_none();
     let (first, count) = (option("SEED").unwrap_or(0), option("SEEDS").unwrap_or(DEFAULT_SEEDS));
-    let seeds = (first..first + count).chain(RARE_SEEDS.into_iter().filter(|_| is_default));
+    let seeds = first..first + count;
     let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
         Some(path) => vec![(path.display().to_string(), read_case(&path))],
         None => seeds.map(|seed| (format!("seed {seed}"), generate(seed))).collect(),

@@ -300,6 +300,8 @@ impl Checker {
 
     fn check_reboot(&mut self, node: &str) {
         self.compared.insert("one-reboot");
+        // The next outage belongs to this reboot.
+        self.evidence.returned.remove(node);
         let (boot, confirmations) = (self.machines[node].0.reboots, self.runs_of(node).count());
         let boots = self.reboot_requests.entry(node.to_owned()).or_default();
         boots.insert(boot);
