@@ -124,7 +124,8 @@ fn console_offers_the_resume_first() {
             driver.type_line(":reboot worker-1").await;
             driver.wait_for("Resume the reboot of worker-1?").await;
             driver.press(KeyCode::Tab, KeyModifiers::NONE).await;
-            driver.wait_for("Reboot worker-1?").await;
+            // This console has another user, whose new run must respect the lock.
+            driver.wait_for("the maintenance lock is held").await;
             driver.hang_up();
         })
         .await;

@@ -174,7 +174,7 @@ async fn only_node_of_stopped_member_may_reboot() {
     });
     let view = run_reboot(&env, "cp-3").await;
     let detail = gate_evidence(&view, StepKind::Preflight, "etcd-healthy");
-    assert!(detail.contains("cp-3 (under maintenance) is unreachable"), "{detail}");
+    assert!(detail.contains("under maintenance: cp-3 is unreachable"), "{detail}");
     assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
     drop(restart_task.await.expect("the members"));
 }

@@ -59,7 +59,7 @@ fn rebooting_member_may_be_down_or_lagging_but_not_alarmed() {
     });
     assert!(failed_gates(&evaluate_checks(&unreachable)).is_empty(), "{:?}", only_failed_gate(&unreachable));
     assert!(
-        health_gate(&unreachable).evidence.contains("cp-2 (under maintenance) is unreachable"),
+        health_gate(&unreachable).evidence.contains("under maintenance: cp-2 is unreachable"),
         "{:?}",
         health_gate(&unreachable)
     );
