@@ -12,6 +12,7 @@ use crate::domain::{
     Failure, FailureKind, Generation, RunId, RunState, RunView, UpdateEnd, UpdateStage, WatchedUpdate,
 };
 use crate::engine::simulations::past_upgrades;
+use crate::engine::store::unfinished;
 use crate::engine::{Backends, Record, journal, remote_runs, report, watched_updates};
 use std::path::Path;
 use tokio::sync::mpsc;
@@ -142,8 +143,40 @@ pub(super) async fn check_reviewed(
     Err(Failure::new(FailureKind::Denied, message).with_hint("open the run again to review and confirm them"))
 }
 
-/// Sends the event loop the runs that other machines have abandoned.
+/// Returns this machine's runs that were just interrupted and have left nothing behind. Starting such a run
+/// anew would reboot its nodes again.
+async fn clean_interruptions(backends: &Backends) -> Vec<UnfinishedRun> {
+    let is_clean = |record: &Record| {
+        let is_interrupted = record.state() == RunState::Interrupted && !record.is_alive;
+        is_interrupted && !record.is_imported() && !record.is_unsettled()
+    };
+    // Usually there is none, and the cluster need not be asked.
+    let settings = &backends.settings;
+    if !journal::History::open(&settings.state_dir).recent_open(&settings.context).iter().any(is_clean) {
+        return Vec::new();
+    }
+
+    let mut runs = Vec::new();
+    for run in Box::pin(unfinished::list(backends, unfinished::Reach::Recent)).await {
+        let record = &run.record;
+        if is_clean(record) && record.header.kind.is_worth_resuming() && run.was_interrupted_recently() {
+            runs.push(UnfinishedRun {
+                left: vec!["none".to_owned()],
+                brief: "no changes remain".to_owned(),
+                ..unfinished_run(record)
+            });
+        }
+    }
+    runs
+}
+
+/// Sends the event loop the unfinished runs that take the cluster to find, such as those of other machines.
 pub(super) async fn report_remote_unfinished(backends: Backends, tx: mpsc::Sender<Msg>) {
+    let interrupted = clean_interruptions(&backends).await;
+    if !interrupted.is_empty() {
+        drop(tx.send(Msg::Unfinished(interrupted)).await);
+    }
+
     let Ok(remote) = remote_runs::list_runs(&backends).await else { return };
 
     let mut abandoned = Vec::new();
