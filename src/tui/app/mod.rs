@@ -20,7 +20,9 @@ use crate::console::update::update;
 use crate::console::view::title::window_title;
 use crate::console::view::{ClickTargets, view};
 use crate::console::{Dialog, Effect, Key, Model, Msg};
-use crate::domain::{Failure, FailureKind, Level, LogLine, Notice, Observation, Origin, RunId};
+use crate::domain::{
+    Delta, Failure, FailureKind, Level, LogLine, Notice, Observation, Origin, RunId, TableKind,
+};
 use crossterm::event::{Event, KeyEvent, MouseButton, MouseEvent, MouseEventKind};
 use futures::{Stream, StreamExt};
 use ratatui::Terminal;
@@ -250,6 +252,8 @@ where
         let _target = self.executor.command_target().enter();
         let is_node_update = matches!(&msg, Msg::Observed(_, seen @ Observation::Nodes(_)) if !self.model.known.cluster.is_heartbeat(seen));
         let is_observation = matches!(msg, Msg::Observed(..));
+        let is_relist = matches!(msg, Msg::Observed(_, Observation::Nodes(Delta::Reset(_))))
+            && self.model.known.cluster.was_listed(TableKind::Nodes);
         let frame_interval = if is_observation { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
         // Timestamp node changes when they are observed rather than at the last tick.
         let tick =
@@ -261,9 +265,14 @@ where
             self.recorder.record(&self.model, &msg, now());
             self.control.observe(&msg, &self.model);
             let warnings = self.executor.warnings_for(&msg);
+            let is_tick = matches!(msg, Msg::Tick(_));
             let effects = update(&mut self.model, msg);
             if is_node_update {
                 self.executor.nodes_changed(&self.model);
+            }
+            // There are no findings during an outage, so waiting for the next tick would show an all-clear.
+            if is_relist && !is_tick {
+                self.executor.publish_state(&self.model);
             }
             for effect in effects {
                 if let Effect::Copy(text) = &effect
