@@ -8,6 +8,7 @@ use pitstop::domain::base::ids::{Generation, NodeName, PodKey};
 use pitstop::domain::base::log::{Level, LogLine, Origin};
 use pitstop::domain::base::shared::Shared;
 use pitstop::domain::cluster::budget::{self, Amount, BudgetConstraint, BudgetRow};
+use pitstop::domain::cluster::etcd::peers::Recovery;
 use pitstop::domain::cluster::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 use pitstop::domain::cluster::feed::{Delta, Liveness, Observation, Source};
 use pitstop::domain::cluster::node::{CordonNote, NodeRow, Readiness};
@@ -164,11 +165,14 @@ pub fn member(id: u64, node_name: &str) -> MemberRow {
 
 /// Returns an etcd cluster with three healthy members.
 pub fn etcd() -> EtcdView {
+    let healthy_since =
+        |member| Recovery { member, since: ago(3 * 86_400), is_presumed: false, is_settled: true };
     EtcdView {
         at: ago(2),
         cluster_id: Some(0x9f3a),
         access: "ssh".to_owned(),
         members: vec![member(1, "cp-1"), member(2, "cp-2"), member(3, "cp-3")],
+        recoveries: [1, 2, 3].map(healthy_since).into(),
         ..EtcdView::default()
     }
 }
@@ -263,6 +267,7 @@ pub fn unreachable() -> Model {
     let timeout = Failure::new(FailureKind::Timeout, "no response within 2s");
     view.members[0].health = MemberHealth::Silent(timeout);
     view.members[0].lag = None;
+    view.recoveries.remove(0);
     let failure =
         Failure::new(FailureKind::Unreachable, "the API server at https://10.1.4.11:6443 is unreachable")
             .with_cause("connection refused")
