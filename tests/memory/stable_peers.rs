@@ -4,26 +4,25 @@ use pitstop::domain::{Kind, Request, RunState};
 use pitstop::sim::api::faults::RequestFilter;
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use std::sync::{Arc, OnceLock};
+use pitstop_testkit::history::Fact;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const CLUSTER: &str = "[size]\ncontrol_planes = 3\nworkers = 1\n";
 const WINDOW: Duration = Duration::from_secs(30);
 
 /// Runs `kind` on cp-2 to its end, and returns how long after the start the node was disrupted.
-async fn time_to_disruption(mut env: TestEnv, kind: Kind) -> Duration {
-    // A machine has only one listener.
-    env.auditor = None;
-    let started = Instant::now();
-    let disrupted = Arc::new(OnceLock::new());
-    let seen = disrupted.clone();
-    env.sim.machine("cp-2").unwrap().on_disruption(move |_| _ = seen.set(started.elapsed()));
+async fn time_to_disruption(env: TestEnv, kind: Kind) -> Duration {
+    let history = env.auditor.as_ref().unwrap().history();
+    let started = history.elapsed();
 
     let request = Request::new(kind, vec!["cp-2".into()]);
     let (view, warnings) = User::new(&env.backends).begin(&request).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{warnings:?}");
-    *disrupted.get().unwrap()
+
+    let mut entries = history.entries().into_iter();
+    entries.find(|entry| matches!(entry.fact, Fact::Disruption { .. })).unwrap().at.saturating_sub(started)
 }
 
 #[tokio::test(start_paused = true)]

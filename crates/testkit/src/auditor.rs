@@ -74,6 +74,10 @@ impl Auditor {
         Self { dir: dir.to_owned(), excused: Mutex::default() }
     }
 
+    pub fn history(&self) -> History {
+        AUDITS.lock()[&self.dir].history.clone()
+    }
+
     /// Allows one class of violation, in a test whose user gives up that guarantee.
     pub fn excuse(&self, class: &str) {
         self.excused.lock().push(class.to_owned());
