@@ -102,7 +102,7 @@ impl RunNotifier {
         }
 
         let Some(webhook) = self.notifier.webhook.clone() else { return };
-        // Nobody waits for a Job to exit, and its notification is the only alarm.
+        // No user waits for a Job to exit, and its notification is the only alarm.
         if !super::json_log::is_enabled() {
             webhook.hurry();
             super::print_notice(&format!("waiting for the webhook at {}", webhook.host()));

@@ -150,7 +150,7 @@ async fn clean_interruptions(backends: &Backends) -> Vec<UnfinishedRun> {
         let is_interrupted = record.state() == RunState::Interrupted && !record.is_alive;
         is_interrupted && !record.is_imported() && !record.is_unsettled()
     };
-    // Usually there is none, and the cluster need not be asked.
+    // Usually there is none, so no request is needed.
     let settings = &backends.settings;
     if !journal::History::open(&settings.state_dir).recent_open(&settings.context).iter().any(is_clean) {
         return Vec::new();

@@ -121,7 +121,7 @@ impl Site {
         assert_eq!(ended.code, 0, "{ended:?}");
     }
 
-    /// Starts a reboot of [`WORKER`], and returns once the host has been asked for it.
+    /// Starts a reboot of [`WORKER`], and returns once the request has been sent.
     fn start_reboot(&self) -> std::process::Child {
         use std::io::{BufRead as _, BufReader};
         let mut command = self.command("reboot worker-1 --yes --verbose");

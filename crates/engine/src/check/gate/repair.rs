@@ -1,4 +1,4 @@
-//! The one rule for a sick node: its own problems do not stand in the way of its reboot, which may repair them.
+//! The one rule for a sick node: its own problems do not prevent its reboot, which may repair them.
 
 use super::{CheckPurpose, GateInput};
 use crate::setup::text::join;

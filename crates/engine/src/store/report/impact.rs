@@ -70,7 +70,7 @@ impl ObservedImpact {
             // Earlier releases observed nothing, and a killed process has not stored what it saw last.
             observed.has_gap |=
                 impact.has_gap || !pods.is_empty() && (impact.is_empty() || run.is_unfinished());
-            // A roll can go on after a node's run has failed, and nothing then observes the end of its outages.
+            // A roll can continue after a node's run has failed, and nothing then observes the end of its outages.
             let is_outlasted = record.last_activity().since(run.last_activity()) > Duration::from_secs(1);
             observed.has_gap |= is_outlasted && impact.outages.iter().any(|outage| !outage.is_over);
             // A pod that one attempt has evicted may still be leaving during the next.
