@@ -94,7 +94,11 @@ impl TryFrom<Action> for Kind {
 /// Flags that select the pods to unblock with `resolve`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PodFlags {
-    /// Pod to evict; can be repeated [default: the covered pods on cordoned nodes]
+    /// Node whose drain the PDB blocks [default: the cordoned or dead node, if there is only one]
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["pods", "ahead"], help_heading = "Resolve options")]
+    #[arg(add = super::complete::nodes())]
+    pub node: Option<String>,
+    /// Pod to evict; can be repeated [default: the covered pods on the node]
     #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve options")]
     pub pods: Vec<String>,
     /// Resolve a block that a rolling update has not reached yet; a surge then lasts until the update has passed

@@ -6,21 +6,21 @@
 use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
 use crate::cli::flag_groups::{EVICTION, Group};
-use crate::domain::remedy::{Met, Offer, PodToMove};
+use crate::domain::remedy::{Met, NodeChoice, Offer, PodToMove, Targets};
 use crate::domain::run::guard::required_level;
 use crate::domain::{
-    Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, Policy, Remedy,
-    Request,
+    Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, NodeName,
+    Policy, Remedy, Request,
 };
 use crate::engine::prepare::Readiness;
-use crate::engine::resolve::{diagnose_ahead, diagnose_budget, preview_diagnosis, restrict_skips};
+use crate::engine::resolve::{diagnose_ahead, diagnose_budget, remote, restrict_skips};
 use crate::engine::{Backends, Caller, PlanInput, prepare};
 use crate::output::text::{width, wrap_command, wrap_labeled};
 use crate::output::{Format, print_json, print_line};
 use serde::Serialize;
 
 /// The flags that the command takes.
-pub(crate) const FLAGS: &[Group] = &[EVICTION, &["remedy", "pod", "ahead"]];
+pub(crate) const FLAGS: &[Group] = &[EVICTION, &["remedy", "node", "pod", "ahead"]];
 
 /// The arguments of `plan resolve` and `run resolve`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub struct ResolveArgs {
     pub budgets: Vec<String>,
     /// The value of `--remedy`.
     pub remedy: Option<Remedy>,
+    /// The value of `--node`.
+    pub node: Option<NodeName>,
     /// The values of `--pod`, each as `NAMESPACE/NAME`.
     pub pods: Vec<String>,
     /// The value of `--ahead`.
@@ -50,14 +52,20 @@ impl ResolveArgs {
         Ok(BudgetKey { namespace: namespace.into(), name: name.into() })
     }
 
-    /// Returns the pods to move: those given with `--pod`, or else those that a detached run is waiting to drain.
-    async fn targets(&self, backends: &Backends, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
-        let named = self.pod_names(budget)?;
-        Ok(if named.is_empty() {
-            crate::engine::step::resolve::remote::pods_awaiting_drain(backends, budget).await
+    /// Diagnoses the PDB for the given pods or node, or else for the node that is being drained.
+    async fn diagnose(&self, backends: &Backends) -> Result<Analysis, Failure> {
+        let budget = self.budget()?;
+        if self.is_ahead {
+            return analyze_ahead(backends, &budget).await;
+        }
+        let targets = if let Some(node) = &self.node {
+            Targets::OnNode(node.clone())
+        } else if self.pods.is_empty() {
+            remote::node_awaiting_drain(backends, &budget).await.map_or(Targets::Inferred, Targets::OnNode)
         } else {
-            named
-        })
+            Targets::Named(self.pod_names(&budget)?)
+        };
+        Box::pin(diagnose_budget(&backends.cluster, &budget, &targets)).await
     }
 
     /// Returns the names of the `--pod` arguments, which must be in the namespace of `budget`.
@@ -81,7 +89,7 @@ async fn analyze_ahead(backends: &Backends, budget: &BudgetKey) -> Result<Analys
             format!("keep {} running to follow an update, or omit --ahead", crate::cmd!("pitstop watch"));
         return Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
     }
-    Box::pin(diagnose_ahead(&backends.cluster, budget, pending)).await
+    Box::pin(diagnose_ahead(&backends.cluster, budget, &Targets::Inferred, pending)).await
 }
 
 fn parse_namespaced_name(text: &str) -> Option<(String, String)> {
@@ -114,6 +122,7 @@ struct OfferJson<'a> {
 struct ResolveJson<'a> {
     context: &'a str,
     budget: &'a BudgetKey,
+    node: Option<&'a NodeName>,
     at: crate::domain::base::time::Stamp,
     blocked: bool,
     summary: &'a str,
@@ -167,13 +176,9 @@ async fn explain(
 ) -> Result<Exit, Failure> {
     let refusals = objections.map(|objections| &objections.refusals[..]);
     let limits = objections.map(|objections| &objections.limits[..]);
-    let budget = args.budget()?;
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
-    let mut analysis = if args.is_ahead {
-        analyze_ahead(backends, &budget).await?
-    } else {
-        preview_diagnosis(&backends.cluster, &budget, &args.targets(backends, &budget).await?).await?
-    };
+    let mut analysis = args.diagnose(backends).await?;
+    analysis.notes.extend(uncertain_node(&analysis).map(|failure| failure.to_line()));
     let input = PlanInput::fetch(backends).await?;
     restrict_skips(&mut analysis, &input.cluster, &backends.settings);
     let lock = crate::engine::prepare::lock_holder(
@@ -189,6 +194,7 @@ async fn explain(
         Format::Json => print_json(&ResolveJson {
             context: &policy.context,
             budget: &analysis.budget,
+            node: analysis.node(),
             at: analysis.at,
             blocked: analysis.is_blocked,
             summary: &analysis.summary,
@@ -338,11 +344,7 @@ pub async fn run(
                 crate::cmd!("pitstop plan resolve {}", budget)
             )));
     };
-    let mut analysis = if args.is_ahead {
-        analyze_ahead(&backends, &budget).await?
-    } else {
-        diagnose_budget(&backends.cluster, &budget, &args.targets(&backends, &budget).await?).await?
-    };
+    let mut analysis = args.diagnose(&backends).await?;
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
@@ -385,11 +387,29 @@ fn permission_failure(analysis: &Analysis, remedy: Remedy) -> Option<Failure> {
     Some(Failure::new(FailureKind::Forbidden, message).with_hint(hint))
 }
 
+/// Returns why no remedy may be applied until the user specifies the node.
+fn uncertain_node(analysis: &Analysis) -> Option<Failure> {
+    let budget = &analysis.budget;
+    let node = analysis.node().filter(|_| analysis.pending.is_empty())?;
+    let message = match &analysis.node_choice {
+        NodeChoice::Certain => return None,
+        NodeChoice::FirstOf(nodes) => format!("{budget} blocks several nodes ({})", NodeName::list(nodes)),
+        NodeChoice::Preview => format!("{budget} blocks no cordoned node, so this is a preview"),
+    };
+    Some(
+        Failure::new(FailureKind::Denied, message)
+            .with_hint(format!("specify the node, as in --node {node}")),
+    )
+}
+
 /// Fails unless `remedy` applies to the PDB and can be run from the command line now, given the permissions.
 fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure> {
     let denied = |message: String| {
         Err(Failure::new(FailureKind::Denied, message).with_cause(analysis.summary.clone()))
     };
+    if let Some(failure) = uncertain_node(analysis).filter(|_| remedy.is_mutating()) {
+        return Err(failure);
+    }
     match analysis.offer(remedy) {
         None if !analysis.is_blocked => {
             denied(format!("{} is not blocking any evictions; {remedy} is not needed", analysis.budget))

@@ -44,6 +44,7 @@ const USES: &[(&str, &str, &str)] = &[
     ("next-boot", "", "--next-boot pxe"),
     ("no-canary", "", "--no-canary"),
     ("no-drain", "", "--no-drain"),
+    ("node", "", "--node worker-1"),
     ("node-interval", "", "--node-interval 7m"),
     ("parallel", "", "--parallel 2"),
     ("patch-command", "", "--patch-command true"),

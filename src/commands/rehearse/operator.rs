@@ -5,7 +5,7 @@ use super::monitor::ClusterMonitor;
 use super::sandbox::RehearsalCluster;
 use crate::backend::clock;
 use crate::domain::base::time::format_duration;
-use crate::domain::remedy::Met;
+use crate::domain::remedy::{Met, Targets};
 use crate::domain::run::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
 use crate::domain::{
     Attendance, BudgetKey, Confirmation, Failure, FailureKind, Kind, Outcome, Policy, Remedy, Request,
@@ -174,16 +174,14 @@ impl AutoOperator<'_> {
     async fn analyze_blocks(&mut self) {
         let lasting =
             self.listener.open_blocks(clock::now()).filter(|(lasted, _)| *lasted >= BLOCK_THRESHOLD);
-        let blocked: Vec<(BudgetKey, Vec<String>)> =
-            lasting.map(|(_, block)| (block.budget.clone(), block.pods.clone())).collect();
-        for (budget, pods) in blocked {
+        let blocked: Vec<(BudgetKey, Targets)> =
+            lasting.map(|(_, block)| (block.budget.clone(), Targets::OnNode(block.node.clone()))).collect();
+        for (budget, targets) in blocked {
             if self.remedies.contains_key(&budget) {
                 continue;
             }
-            let names: Vec<String> =
-                pods.iter().filter_map(|pod| Some(pod.split_once('/')?.1.to_owned())).collect();
-            // A pod that has since been evicted needs no remedy.
-            let Ok(analysis) = resolve::diagnose_budget(&self.backends.cluster, &budget, &names).await else {
+            let Ok(analysis) = resolve::diagnose_budget(&self.backends.cluster, &budget, &targets).await
+            else {
                 continue;
             };
             let offers = analysis.offers.iter().filter(|offer| {

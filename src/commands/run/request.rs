@@ -53,6 +53,7 @@ impl RunFlags {
         Ok(ResolveArgs {
             budgets,
             remedy,
+            node: pods.node.as_deref().map(|node| strip_node_prefix(node).into()),
             pods: pods.pods,
             is_ahead: pods.ahead,
             drain: self.drain.options()?,

@@ -12,6 +12,7 @@ use crate::backend::Hosts;
 use crate::backend::clock::now;
 use crate::console::dialogs::confirm::preflight::PreflightResult;
 use crate::console::{Effect, Model, Msg};
+use crate::domain::remedy::Targets;
 use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
     Permit, Request, RunChange, RunCommand, RunId, Source,
@@ -354,16 +355,20 @@ impl Executor {
     /// Diagnoses a blocking PDB in the background and sends the result as a message.
     fn diagnose(&self, budget: BudgetKey, model: &Model) {
         let pending = crate::console::status::blocks::nodes_ahead_of(model, &budget);
+        let node = crate::console::status::blocks::blocked_node(model, &budget);
         let Some(connection) = &self.connection else { return };
         let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {
             let work = async {
-                let pods = engine::step::resolve::remote::pods_awaiting_drain(&backends, &budget).await;
-                if pods.is_empty() && !pending.is_empty() {
-                    return Box::pin(engine::resolve::diagnose_ahead(&backends.cluster, &budget, pending))
+                let detached = engine::resolve::remote::node_awaiting_drain(&backends, &budget).await;
+                let is_ahead = detached.is_none() && !pending.is_empty();
+                let targets = node.or(detached).map_or(Targets::Inferred, Targets::OnNode);
+                let cluster = &backends.cluster;
+                if is_ahead {
+                    return Box::pin(engine::resolve::diagnose_ahead(cluster, &budget, &targets, pending))
                         .await;
                 }
-                engine::resolve::diagnose_budget(&backends.cluster, &budget, &pods).await
+                engine::resolve::diagnose_budget(cluster, &budget, &targets).await
             };
             let diagnosis = catch_panic(backends.cluster.command_target().scope(work)).await;
             let _ = tx.send(Msg::Diagnosed(generation, budget, Box::new(diagnosis))).await;

@@ -1,7 +1,7 @@
 //! Tests for the remedies of a dead node and for the defragmentation dialog.
 
 use crossterm::event::{KeyCode, KeyModifiers};
-use pitstop::sim::store::resources::NODES;
+use pitstop::sim::store::resources::{NODES, PODS};
 
 use pitstop_testkit::console::with_console_sized;
 
@@ -46,6 +46,56 @@ fn defrag_dialog_shows_order_sizes_and_compaction() {
         let position = |text: &str| screen.find(text).unwrap_or_else(|| panic!("{text}\n{screen}"));
         assert!(position("cp-1: ") < position("cp-2: ") && position("cp-3: ") < position("saving"));
         assert!(screen.contains("MiB to about"), "{screen}");
+        driver.hang_up();
+    });
+}
+
+#[test]
+fn console_lists_every_pdb_that_blocks_another_tool() {
+    let workload = |name: &str, budget: &str| {
+        format!(
+            "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = '{name}'\n\
+             node_selector = {{ 'kubernetes.io/hostname' = 'worker-1' }}\n{budget}\n"
+        )
+    };
+    let scenario = ["a", "b", "c"].map(|name| workload(name, "budget = { min_available = 1 }")).concat();
+    with_console_sized((160, 45), &scenario, async |driver, env| {
+        driver.wait_for("worker-1").await;
+        let cordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = true.into();
+        env.sim.store().modify(&NODES, "", "worker-1", cordon).expect("the node");
+        tokio::time::sleep(std::time::Duration::from_mins(1)).await;
+        driver.type_text("B").await;
+        driver.wait_for("shop/a (1 of 3)").await;
+        driver.hang_up();
+    });
+}
+
+#[test]
+fn remedy_chosen_before_the_cordon_waits_for_it() {
+    let scenario = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'app'\nport = 80\n\
+                    budget = { min_available = 1 }\n";
+    with_console_sized((160, 45), scenario, async |driver, env| {
+        let pods = || env.sim.store().list(&PODS, Some("shop"));
+        let node = pods()[0]["spec"]["nodeName"].as_str().expect("a node").to_owned();
+        driver.wait_for("can lose 1").await;
+        driver.type_line(&format!(":reboot {node}")).await;
+        driver.wait_for_dialog("Enter start").await;
+        driver.type_line(&node).await;
+        driver.wait_for_dialog(&format!("Cordon {node}?")).await;
+        driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
+        driver.type_text("B").await;
+        driver.wait_for("surge +1").await;
+        driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
+        driver.wait_for_dialog("shop/app: surge?").await;
+        driver.type_text("y").await;
+        tokio::time::sleep(std::time::Duration::from_mins(1)).await;
+        assert!(pods().iter().all(|pod| pod["spec"]["nodeName"] == node));
+
+        driver.type_text("N").await;
+        driver.wait_for_dialog(&format!("Cordon {node}?")).await;
+        driver.type_text("y").await;
+        tokio::time::sleep(std::time::Duration::from_mins(2)).await;
+        assert!(pods().iter().all(|pod| pod["spec"]["nodeName"] != node));
         driver.hang_up();
     });
 }

@@ -2,7 +2,7 @@
 
 use pitstop::domain::base::ids::{BudgetKey, NodeName};
 use pitstop::domain::forecast::options::DrainOptions;
-use pitstop::domain::remedy::{Analysis, Remedy, Resolution};
+use pitstop::domain::remedy::{Analysis, Remedy, Resolution, Targets};
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::plan::StepKind;
@@ -17,6 +17,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 pub const SCENARIO: &str = "tight-budgets";
+/// The PDB of [`Fixture::with_app`].
+pub const APP: &str = "shop/app";
 
 pub fn parse_key(text: &str) -> BudgetKey {
     let (namespace, name) = text.split_once('/').expect("NAMESPACE/NAME");
@@ -30,6 +32,24 @@ pub struct Fixture {
 impl Fixture {
     pub fn new() -> Self {
         Self { env: TestEnv::new(SCENARIO) }
+    }
+
+    /// Starts four workers with the workload `shop/app`, whose `fields` are those of an inline TOML table.
+    pub fn with_app(fields: &str) -> Self {
+        let size = "size = { control_planes = 1, workers = 4 }";
+        let scenario = format!("{size}\nworkload = [{{ namespace = 'shop', name = 'app', {fields} }}]\n");
+        Self { env: TestEnv::new(&scenario) }
+    }
+
+    /// Returns the node of each scheduled pod of `shop/app`, in the order of their names.
+    pub fn app_nodes(&self) -> Vec<String> {
+        let pods = self.pods("shop", "app");
+        pods.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str().map(str::to_owned)).collect()
+    }
+
+    pub fn cordon(&self, node: &str) {
+        let store = self.env.sim.store();
+        store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = json!(true)).expect("the node");
     }
 
     pub fn object(&self, resource: &'static Resource, text: &str) -> Value {
@@ -65,16 +85,14 @@ impl Fixture {
     pub fn cordon_node_of(&self, namespace: &str, app: &str) -> String {
         let pod = self.pods(namespace, app).into_iter().next().expect("a pod");
         let node = pod["spec"]["nodeName"].as_str().expect("placed").to_owned();
-        self.env
-            .sim
-            .store()
-            .modify(&NODES, "", &node, |node| node["spec"]["unschedulable"] = json!(true))
-            .expect("the node");
+        self.cordon(&node);
         node
     }
 
     pub async fn diagnose(&self, budget: &str) -> Analysis {
-        diagnose_budget(&self.env.backends.cluster, &parse_key(budget), &[]).await.expect("a diagnosis")
+        diagnose_budget(&self.env.backends.cluster, &parse_key(budget), &Targets::Inferred)
+            .await
+            .expect("a diagnosis")
     }
 
     /// Diagnoses `budget` and starts `remedy`, as the CLI does.

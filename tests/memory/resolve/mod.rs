@@ -1,6 +1,7 @@
 //! Tests each remedy for a blocked eviction against the simulated cluster. Checks the API requests, their order and
 //! that temporary changes are reverted.
 
+mod blocks;
 pub(crate) mod fixture;
 mod leftovers;
 mod outcomes;

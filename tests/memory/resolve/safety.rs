@@ -4,13 +4,13 @@ use super::fixture::{Fixture, assert_done, outcome, parse_key, run_to_end};
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::forecast::drain::Expectation;
 use pitstop::domain::forecast::options::DrainOptions;
-use pitstop::domain::remedy::{Remedy, Waiting};
+use pitstop::domain::remedy::{Remedy, Targets, Waiting};
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::plan::StepKind;
 use pitstop::domain::run::progress::{Outcome, RunState};
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::resolve::preview_diagnosis;
+use pitstop::engine::resolve::diagnose_budget;
 use pitstop::sim::store::resources::{NODES, PODS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -109,7 +109,7 @@ async fn forecast_and_diagnosis_agree_on_whether_waiting_helps() {
         for pod in forecast.nodes.iter().flat_map(|node| &node.pods) {
             let Expectation::Blocked { budget: Some(budget), helps, .. } = &pod.expectation else { continue };
             let analysis =
-                preview_diagnosis(cluster, budget, &[pod.pod.name.to_string()]).await.expect("an analysis");
+                diagnose_budget(cluster, budget, &Targets::OnNode(node.into())).await.expect("an analysis");
             let expected = if helps.is_some() { Waiting::MayHelp } else { Waiting::Never };
             for finding in &analysis.findings {
                 assert_eq!(finding.waiting, expected, "{budget}: {}", analysis.summary);

@@ -104,6 +104,7 @@ pub(super) fn resolve_permit(
         remedy,
         targets,
         ready_while_cordoned: None,
+        awaits_cordon: false,
         is_unsure: false,
         healthy: None,
         pending: pitstop_domain::remedy::PendingNodes::default(),

@@ -1,11 +1,12 @@
 //! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
 
+use crate::dialogs::Dialog;
 use crate::model::{Model, Pane};
 use crate::panes;
 use pitstop_domain::observe::watched_update::ExpectedBlock;
-use pitstop_domain::remedy::{PendingNodes, budgets_on_dead_nodes};
-use pitstop_domain::{BudgetKey, BudgetRow, NodeName};
-use std::collections::BTreeMap;
+use pitstop_domain::remedy::{PendingNodes, budgets_blocking, budgets_on_dead_nodes};
+use pitstop_domain::{BudgetKey, NodeName, RunView};
+use std::collections::BTreeSet;
 
 /// Returns the PDBs that block this console's run or, if there are none, a rolling update.
 pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
@@ -17,8 +18,11 @@ pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
     let stalls = roll.stalls(model.now).into_iter().filter_map(|stall| stall.budget);
     let active =
         roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
+    // A watched update records only the main block of each node.
+    let blocked = roll.active_nodes().into_iter().filter(|track| track.load.block.is_some());
+    let others = blocked.flat_map(|track| budgets_blocking(&model.known.cluster, &track.name));
     let mut pdbs: Vec<BudgetKey> = Vec::new();
-    for budget in stalls.chain(active) {
+    for budget in stalls.chain(active).chain(others) {
         if !pdbs.contains(&budget) && !has_only_skipped_pods(model, &budget) {
             pdbs.push(budget);
         }
@@ -100,8 +104,7 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
 /// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict. Uses the
 /// open run or, failing that, a blocked one.
 fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
-    let blocked = || model.stalled_drains.keys().next().and_then(|op| model.run(*op));
-    let run = model.open_run().filter(|run| !run.state.is_terminal()).or_else(blocked);
+    let run = current_run(model);
     let nodes = run.map(nodes_in_progress).unwrap_or_default();
     let cluster = &model.known.cluster;
     if let Some(blocked) = run.and_then(|run| model.stalled_drains.get(&run.op)) {
@@ -111,22 +114,45 @@ fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
             blocked.budgets.clone()
         };
     }
-    let pods = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
-    let waiting = pods.filter(|pod| {
-        pod.deleting.is_none()
-            && pod.needs_eviction()
-            && !crate::model::stalled::skipped_pods(model).any(|skipped| skipped.pod == pod.key)
+    let blocking: BTreeSet<BudgetKey> =
+        nodes.into_iter().flat_map(|node| budgets_blocking(cluster, node)).collect();
+    blocking.into_iter().filter(|budget| !has_only_skipped_pods(model, budget)).collect()
+}
+
+fn current_run(model: &Model) -> Option<&RunView> {
+    let blocked = || model.stalled_drains.keys().next().and_then(|op| model.run(*op));
+    model.open_run().filter(|run| !run.state.is_terminal()).or_else(blocked)
+}
+
+/// Returns the node for which to diagnose `budget`, or `None` if the console shows no drain of its pods.
+pub fn blocked_node(model: &Model, budget: &BudgetKey) -> Option<NodeName> {
+    if let Some(Dialog::DeadNode(menu)) = model.dialog() {
+        return Some(menu.node.clone());
+    }
+    let drains =
+        current_run(model).into_iter().chain(model.live_runs()).filter(|run| run.kind.rules().drains);
+    let own: Vec<&NodeName> = drains.flat_map(nodes_in_progress).collect();
+
+    // Unless the user has selected one, the latest drain of another tool is the least likely to be a forgotten cordon.
+    let selected =
+        model.lists.rolling_update.selected.as_ref().filter(|_| model.focus == Pane::WatchedUpdate);
+    let tracks = model.watch.update.active_nodes().into_iter().rev();
+    let mut watched: Vec<&NodeName> =
+        tracks.filter(|track| track.load.block.is_some()).map(|track| &track.name).collect();
+    let cluster = &model.known.cluster;
+    watched.sort_by_key(|node| {
+        (Some(*node) != selected, !cluster.nodes.get(*node).is_some_and(|row| row.is_ready()))
     });
-    let covering: BTreeMap<_, _> =
-        waiting.flat_map(|pod| cluster.budgets_covering(pod)).map(|budget| (&budget.key, budget)).collect();
-    let is_blocking =
-        |budget: &&BudgetRow| !budget.allows_disruption() || panes::block_reason(model, budget).is_some();
-    covering.into_values().filter(is_blocking).map(|budget| budget.key.clone()).collect()
+
+    let pods = cluster.pods().covered_by(budget);
+    let has_pods =
+        |node: &&NodeName| pods.iter().any(|pod| pod.node.as_ref() == Some(*node) && pod.needs_eviction());
+    own.into_iter().chain(watched).find(has_pods).cloned()
 }
 
 /// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started. A detached
 /// roll can also be unblocked at the nodes that it has postponed.
-fn nodes_in_progress(run: &pitstop_domain::RunView) -> Vec<&NodeName> {
+fn nodes_in_progress(run: &RunView) -> Vec<&NodeName> {
     match &run.roll {
         Some(_) if run.contact.is_some() => run.nodes_awaiting_drain(),
         Some(roll) => roll.running(run).map(|node_run| &node_run.node).collect(),

@@ -29,6 +29,8 @@ enum_table! {
         WideSelector => ("D10", "the selector is too broad"),
         /// The pod cannot run on any other node.
         PinnedPod => ("D11", "the pod is pinned to this node"),
+        /// The PDB lacks a pod that is on a dead node.
+        Stranded => ("D12", "a pod is stranded on a dead node"),
     }
 
     /// Returns the columns of the table: code, description.

@@ -2,6 +2,7 @@
 //!
 //! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for healthy.
 
+use super::block::NodeChoice;
 use super::impact::NodeImpact;
 use super::managers::Ownership;
 use crate::base::ids::{PodKey, Text};
@@ -28,7 +29,7 @@ pub type Fetched<T> = Result<T, String>;
 #[derive(Debug, Clone, PartialEq)]
 pub struct CoveredPod {
     pub row: Shared<PodRow>,
-    /// Whether the pod needs to be evicted, because its node is cordoned or the user specified it.
+    /// Whether the pod needs to be evicted, as [`BudgetFacts::select`] determines.
     pub is_target: bool,
     /// Reasons other than the node selector why the pod cannot run elsewhere, such as node-local volumes.
     pub pins: Vec<String>,
@@ -165,6 +166,7 @@ pub struct BudgetFacts {
     pub spec: BudgetSpec,
     pub ownership: Ownership,
     pub pods: Vec<CoveredPod>,
+    pub node_choice: NodeChoice,
     /// Covered pods that have finished. The disruption controller looks up the scale of their owners too.
     pub finished_pods: Vec<Shared<PodRow>>,
     /// The other PDBs in the namespace.
@@ -207,6 +209,7 @@ impl BudgetFacts {
             spec: BudgetSpec { demand: budget.demand, unhealthy: Some(budget.unhealthy) },
             ownership: Ownership::default(),
             pods: pods.into_iter().map(|pod| CoveredPod::new(pod.clone(), &cluster.nodes)).collect(),
+            node_choice: NodeChoice::Preview,
             finished_pods: ended.into_iter().cloned().collect(),
             other_budgets: others.cloned().collect(),
             workloads: Err(unread()),
@@ -298,6 +301,16 @@ impl BudgetFacts {
     /// Returns the pod's node if its readiness is `Unknown`, in which case no kubelet can terminate the pod.
     pub fn dead_node_of(&self, pod: &PodRow) -> Option<&NodeRow> {
         self.node_of(pod).filter(|node| node.readiness == Readiness::Unknown)
+    }
+
+    /// Returns the dead node that matters most: that of the targets, or else of any other pod.
+    pub(super) fn dead_node(&self) -> Option<&NodeRow> {
+        self.targets().chain(&self.pods).find_map(|pod| self.dead_node_of(&pod.row))
+    }
+
+    /// Returns the pods whose status is current, which excludes those on a dead node.
+    pub(super) fn reachable_pods(&self) -> impl Iterator<Item = &CoveredPod> {
+        self.pods.iter().filter(|pod| self.dead_node_of(&pod.row).is_none())
     }
 
     /// Returns the node that `pod` is scheduled on, if it is known.

@@ -85,6 +85,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         spec: BudgetSpec { demand, unhealthy: None },
         ownership: Ownership::default(),
         pods: pods.collect(),
+        node_choice: super::NodeChoice::Preview,
         finished_pods: Vec::new(),
         other_budgets: Vec::new(),
         workloads: Ok(vec![deployment(replicas)]),

@@ -5,6 +5,7 @@
 //! risks and what is reverted afterwards. A precondition that cannot be verified never counts as met.
 
 mod ahead;
+mod block;
 pub mod class;
 pub mod detect;
 pub mod facts;
@@ -19,6 +20,7 @@ pub mod placement;
 pub mod size;
 
 pub use ahead::PendingNodes;
+pub use block::{NodeChoice, Targets, budgets_blocking};
 pub use class::{BlockClass, BlockFinding, Waiting};
 pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
@@ -164,6 +166,9 @@ pub struct Resolution {
     /// The lower number of Ready pods that the forecast expects until the node is uncordoned, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_while_cordoned: Option<i32>,
+    /// Whether the remedy starts only once the run that it unblocks has cordoned the node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_cordon: bool,
     /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that ends at once.
     #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
     pub pending: PendingNodes,
@@ -176,7 +181,7 @@ impl Resolution {
     }
 }
 
-/// The diagnosis of a PDB and the available remedies.
+/// The diagnosis of a PDB on one node, and the available remedies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Analysis {
     pub budget: BudgetKey,
@@ -186,6 +191,11 @@ pub struct Analysis {
     pub summary: String,
     pub findings: Vec<BlockFinding>,
     pub targets: Vec<PodToMove>,
+    #[serde(default, skip_serializing_if = "NodeChoice::is_certain")]
+    pub node_choice: NodeChoice,
+    /// The pods that `out-of-service` releases, if they are on another node than the targets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stranded: Vec<PodToMove>,
     /// The applicable remedies, safest first.
     pub offers: Vec<Offer>,
     /// Notes on remedies that were ruled out and on data that could not be fetched.
@@ -196,6 +206,11 @@ pub struct Analysis {
 }
 
 impl Analysis {
+    /// Returns the node that the diagnosis is for.
+    pub fn node(&self) -> Option<&NodeName> {
+        self.targets.first().map(|target| &target.node)
+    }
+
     /// Returns the offer for `remedy`, if it applies.
     pub fn offer(&self, remedy: Remedy) -> Option<&Offer> {
         self.offers.iter().find(|offer| offer.remedy == remedy)
@@ -220,6 +235,7 @@ impl Analysis {
         match remedy {
             Remedy::AllowUnhealthy | Remedy::DeleteUnready => targets.retain(|target| !target.is_ready),
             Remedy::DeleteHealthy => targets.retain(|target| target.is_ready),
+            Remedy::OutOfService if !self.stranded.is_empty() => targets.clone_from(&self.stranded),
             Remedy::Relax => targets.sort_by_key(|target| !target.is_ready),
             _ => {}
         }
@@ -246,6 +262,7 @@ impl Analysis {
             is_unsure,
             healthy,
             ready_while_cordoned,
+            awaits_cordon: false,
             pending,
         }
     }
@@ -273,6 +290,7 @@ pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
     let row = &facts.budget;
     match findings {
         [] if facts.pods.is_empty() => "not blocking: matches no pods".to_owned(),
+        [] if !row.allows_disruption() && !is_blocking(facts) => "not blocking this node".to_owned(),
         [] if row.allows_disruption() => format!("not blocking: {} can be evicted", row.allowed),
         [] => format!("0 disruptions allowed ({} required, {} healthy)", row.desired, facts.healthy()),
         [first, rest @ ..] => {
@@ -295,9 +313,11 @@ pub fn short_summary(facts: &BudgetFacts) -> Option<String> {
 /// Diagnoses the PDB and lists the applicable remedies.
 pub fn analyze(facts: &BudgetFacts) -> Analysis {
     let findings = detect(facts);
-    let targets = facts.targets().filter_map(|pod| {
+    let to_move = |pod: &facts::CoveredPod| {
         Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
-    });
+    };
+    let dead_node = facts.dead_node().map(|node| &node.name);
+    let others = facts.pods.iter().filter(|pod| !pod.is_target).filter_map(to_move);
     let (offers, notes) = offer::build_offers(facts, &findings);
     Analysis {
         budget: facts.budget.key.clone(),
@@ -306,7 +326,9 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         healthy: facts.healthy(),
         summary: summary(facts, &findings),
         findings,
-        targets: targets.collect(),
+        targets: facts.targets().filter_map(to_move).collect(),
+        node_choice: facts.node_choice.clone(),
+        stranded: others.filter(|pod| Some(&pod.node) == dead_node).collect(),
         offers,
         notes,
         pending: PendingNodes::default(),

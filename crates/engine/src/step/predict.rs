@@ -147,9 +147,12 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {
         let first = blocks.iter().find_map(|block| block.budget.as_ref());
         let advice = prediction.single_node_hint().filter(|_| ctx.shared.plan.kind == Kind::Reboot);
-        parts.extend(
-            advice.or_else(|| Some(format!("for remedies, run {}", cmd!("pitstop plan resolve {}", first?)))),
-        );
+        parts.extend(advice.or_else(|| {
+            Some(format!(
+                "for remedies, run {}",
+                cmd!("pitstop plan resolve {} --node {}", first?, ctx.node().ok()?)
+            ))
+        }));
         parts.extend(pitstop_domain::forecast::drain::DrainBlock::lines(blocks));
     }
     let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));

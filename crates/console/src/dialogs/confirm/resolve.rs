@@ -88,6 +88,9 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         let text = format!("{} on {}, {ready}", target.pod, target.node);
         facts.push(Fact::plain(if index == 0 { "pod" } else { "" }, text));
     }
+    if resolution.awaits_cordon {
+        facts.push(Fact::plain("starts", "when you have confirmed the cordon"));
+    }
     if resolution.remedy == Remedy::DisableEviction {
         let on_empty_dir = if request.drain.delete_emptydir_data { "is deleted" } else { "stops the run" };
         let on_unmanaged = if request.drain.force { "are deleted" } else { "stop the run" };

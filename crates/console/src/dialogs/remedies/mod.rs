@@ -13,7 +13,7 @@ use crate::pages::state::{Page, Subject};
 use crate::panes;
 use crate::status::blocks;
 use crate::update::msg::Effect;
-use pitstop_domain::remedy::Offer;
+use pitstop_domain::remedy::{NodeChoice, Offer};
 use pitstop_domain::{
     Analysis, BudgetKey, Failure, FailureKind, NodeName, Remedy, Request, RunView, StepKind,
 };
@@ -108,7 +108,7 @@ pub(crate) fn handle_diagnosis(
     mut result: Result<Analysis, Failure>,
 ) -> Vec<Effect> {
     if let Ok(analysis) = &mut result {
-        let name = analysis.targets.first().map(|target| &target.node);
+        let name = analysis.node();
         let is_draining = name.is_some_and(|name| drain_on(model, name).is_some());
         let node = name.and_then(|name| model.known.cluster.nodes.get(name));
         analysis.restrict_skips(node, &model.setup.holder, is_draining);
@@ -158,7 +158,7 @@ pub(crate) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
 }
 
 fn blocked_node<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a NodeName> {
-    Some(&model.analysis(budget)?.targets.first()?.node)
+    model.analysis(budget)?.node()
 }
 
 fn blocked_drain<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a RunView> {
@@ -197,7 +197,18 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
     if let Some(missing) = offer.first_unmet() {
         return Err(denied(format!("cannot apply {remedy}: {} ({})", missing.what, missing.why)));
     }
-    let request = Request::from_resolution(analysis.choose_all(remedy));
+    if analysis.node_choice == NodeChoice::Preview && remedy.is_mutating() {
+        return Err(
+            denied(format!("{budget} blocks no drain yet")).with_hint("cordon or drain the node first")
+        );
+    }
+
+    let mut resolution = analysis.choose_all(remedy);
+    // Before the cordon, a new pod could start on the same node and block it again.
+    let node = resolution.targets.first().and_then(|target| model.known.cluster.nodes.get(&target.node));
+    resolution.awaits_cordon =
+        node.is_some_and(|node| !node.cordoned && drain_on(model, &node.name).is_some());
+    let request = Request::from_resolution(resolution);
     // The options confirmed for the blocked drain also apply to the rest of the node.
     Ok(match blocked_drain(model, budget) {
         Some(run) if remedy == Remedy::DisableEviction => request.with_drain(&run.drain),

@@ -49,6 +49,8 @@ fn send_diagnosis(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         healthy: 3,
         summary: "D1".to_owned(),
         findings: Vec::new(),
+        node_choice: pitstop_domain::remedy::NodeChoice::Certain,
+        stranded: Vec::new(),
         targets: vec![PodToMove { pod, node: "worker-1".into(), is_ready: true }],
         offers: vec![serde_json::from_value(offer).expect("an offer")],
         notes: Vec::new(),

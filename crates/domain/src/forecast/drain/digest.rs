@@ -38,13 +38,11 @@ pub fn digest(
             let blocks: Vec<DrainBlock> = by.iter().filter(|block| !block.refused).cloned().collect();
             add("Blocked", shorten(DrainBlock::lines(&blocks), 2 * MAX_DESCRIBED));
             let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
-            add(
-                "Remedies",
-                shorten(
-                    budgets.iter().map(|budget| crate::cmd!("pitstop plan resolve {}", budget)).collect(),
-                    2 * MAX_DESCRIBED,
-                ),
-            );
+            let command = |budget: &&crate::base::ids::BudgetKey| match nodes {
+                [only] => crate::cmd!("pitstop plan resolve {} --node {}", budget, only.node),
+                _ => crate::cmd!("pitstop plan resolve {}", budget),
+            };
+            add("Remedies", shorten(budgets.iter().map(command).collect(), 2 * MAX_DESCRIBED));
         }
         DrainVerdict::Unclear { why } => add("Unknown", shorten(why.clone(), MAX_DESCRIBED)),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}

@@ -2,7 +2,7 @@
 
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::node::NodeRow;
+use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::pod::{CONTAINER_ERRORS, PodRow};
 use std::time::Duration;
 
@@ -53,6 +53,14 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
             Health::Uncertain(format!("not Ready after {}", pluralize(restarts as usize, "restart")))
         }
     }
+}
+
+/// Returns whether the pod's node is dead, and its application lacks a member for as long as the pod exists.
+pub fn is_stranded(pod: &PodRow, node: &NodeRow) -> bool {
+    // These controllers do not wait for a deleted pod to terminate.
+    let is_replaced =
+        pod.deleting.is_some() && matches!(pod.owner_kind(), "ReplicaSet" | "ReplicationController" | "Job");
+    node.readiness == Readiness::Unknown && !pod.is_finished() && !is_replaced
 }
 
 #[cfg(test)]

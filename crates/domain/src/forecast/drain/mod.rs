@@ -31,7 +31,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 pub use digest::digest;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
-pub use health::{Health, predict_health};
+pub use health::{Health, is_stranded, predict_health};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub use replicas::{is_protected, replicated_app};

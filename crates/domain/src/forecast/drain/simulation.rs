@@ -1,7 +1,7 @@
 //! Simulates a drain in rounds until nothing changes.
 
 use super::budgets::{BlockReason, BudgetModel};
-use super::health::{Health, predict_health};
+use super::health::{Health, is_stranded, predict_health};
 use super::quota::QuotaModel;
 use super::recovery::count_missing_pods;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
@@ -388,10 +388,13 @@ impl<'a> DrainSimulation<'a> {
         let Some(budget) = self.input.cluster.budgets().get(key) else { return Vec::new() };
         let mut awaited = Vec::new();
         for (id, resident) in self.space.pods_in(&key.namespace) {
-            if let Some(why) = self.stuck.get(&id)
-                && resident.row.key != blocked_pod.key
-                && budget.covers(resident.row)
-            {
+            if resident.row.key == blocked_pod.key || !budget.covers(resident.row) {
+                continue;
+            }
+            let node = self.space.node(resident.node_index);
+            if let Some(node) = node.filter(|node| is_stranded(resident.row, node)) {
+                awaited.push(format!("{} (stranded on {}, which is down)", resident.row.key, node.name));
+            } else if let Some(why) = self.stuck.get(&id) {
                 awaited.push(format!("{} ({why})", resident.row.key));
             }
         }

@@ -8,26 +8,30 @@ use crate::base::time::format_duration;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
-use crate::forecast::drain::{Health, predict_health};
+use crate::forecast::drain::{Health, is_stranded, predict_health};
+use crate::forecast::eviction;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The age after which an unready pod is considered unhealthy rather than starting.
 pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
 
-/// Returns whether evictions under the PDB are blocked.
-///
-/// This is the case if it covers pods and allows no disruptions, if another PDB covers one of its pods, or if a target
-/// pod is terminating or on a dead node.
+/// Returns whether a target cannot leave its node now or, if there is no node to consider, whether any pod could not.
 pub fn is_blocking(facts: &BudgetFacts) -> bool {
-    let row = &facts.budget;
-    let is_covered_twice = |pod: &CoveredPod| facts.overlapping(&pod.row).next().is_some();
-    if facts.pods.is_empty() {
-        return false;
+    if facts.node_choice.is_certain() || facts.targets().next().is_some() {
+        return facts.targets().any(|pod| is_pod_blocked(facts, pod));
     }
-    !row.allows_disruption()
-        || facts.pods.iter().any(is_covered_twice)
-        || facts.targets().any(|pod| pod.row.deleting.is_some() || facts.dead_node_of(&pod.row).is_some())
+    facts
+        .pods
+        .iter()
+        .any(|pod| !facts.budget.allows_disruption() || facts.overlapping(&pod.row).next().is_some())
+}
+
+/// Returns whether the pod's eviction would be refused, or would not remove it.
+pub(super) fn is_pod_blocked(facts: &BudgetFacts, pod: &CoveredPod) -> bool {
+    let row = &pod.row;
+    let covering: Vec<_> = std::iter::once(&facts.budget).chain(facts.overlapping(row)).collect();
+    eviction::check(row, &covering).is_err() || row.deleting.is_some() || facts.dead_node_of(row).is_some()
 }
 
 /// Returns the block classes that apply, most significant first. The result is empty if nothing is blocked.
@@ -42,6 +46,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
         detect_non_pdb_block(facts),
         detect_overlap(facts),
         if_exhausted(detect_uncomputed),
+        if_exhausted(detect_stranded),
         if_exhausted(detect_structural_zero),
         if_exhausted(detect_no_capacity),
         if_exhausted(detect_unhealthy),
@@ -108,7 +113,7 @@ fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
 
 fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
-    for pod in facts.pods.iter().filter(|pod| pod.is_starting()) {
+    for pod in facts.reachable_pods().filter(|pod| pod.is_starting()) {
         let age = pod.row.created.map(|created| facts.now.since(created));
         if let Some(age) = age.filter(|age| *age < STARTUP_GRACE).map(format_duration) {
             evidence.push(format!("{} is {age} old and not Ready yet", pod.row.key.name));
@@ -122,7 +127,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
             evidence.push(format!("{} is rolling out ({}/{desired} updated)", workload.key, rollout.updated));
         }
     }
-    let starting = facts.pods.iter().filter(|pod| pod.is_starting()).count();
+    let starting = facts.reachable_pods().filter(|pod| pod.is_starting()).count();
     let brief = if starting > 0 {
         format!("{} not Ready yet", pluralize(starting, "pod"))
     } else {
@@ -130,12 +135,22 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     };
     let is_certain =
         |pod: &CoveredPod| predict_health(&pod.row, facts.node_of(&pod.row), facts.now) == Health::Ready;
-    let waiting = if facts.pods.iter().filter(|pod| pod.is_starting()).all(is_certain) {
+    let waiting = if facts.reachable_pods().filter(|pod| pod.is_starting()).all(is_certain) {
         Waiting::Helps
     } else {
         Waiting::MayHelp
     };
     finding(BlockClass::Recovering, waiting, &brief, evidence)
+}
+
+fn detect_stranded(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let describe = |pod: &CoveredPod| {
+        let node = facts.node_of(&pod.row).filter(|node| is_stranded(&pod.row, node))?;
+        Some(format!("{} is on {}, which is down", pod.row.key.name, node.name))
+    };
+    let evidence: Vec<String> = facts.pods.iter().filter(|pod| !pod.is_target).filter_map(describe).collect();
+    let brief = format!("{} on a dead node", pluralize(evidence.len(), "pod"));
+    finding(BlockClass::Stranded, Waiting::MayHelp, &brief, evidence)
 }
 
 fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -167,7 +182,7 @@ fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
     let mut hanging = Vec::new();
     let mut first_error = None;
-    for pod in &facts.pods {
+    for pod in facts.reachable_pods() {
         let name = &pod.row.key.name;
         if pod.is_failing() {
             first_error = first_error.or(pod.container_error());
@@ -299,20 +314,14 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
 fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence: Vec<String> =
         facts.budget.disrupted.iter().map(|pod| format!("{pod} is already being evicted")).collect();
-    for pod in facts.pods.iter().filter(|pod| pod.row.deleting.is_some() && !pod.is_target) {
+    for pod in facts.reachable_pods().filter(|pod| pod.row.deleting.is_some() && !pod.is_target) {
         if !facts.budget.disrupted.iter().any(|name| pod.row.key.name == *name) {
             evidence.push(format!("{} is terminating", pod.row.key.name));
         }
     }
-    let target_nodes: BTreeSet<_> = facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
-    // If the PDB never allows a disruption, no other drain can have used one.
-    if target_nodes.len() > 1 && facts.budget.permanent_block_reason().is_none() {
-        evidence.push(format!("its pods are on multiple cordoned nodes: {}", join(target_nodes, ", ")));
-    }
     let evicting = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
     let brief = format!("{} terminating", pluralize(evicting, "pod"));
-    let waiting = if facts.stranded() > 0 { Waiting::MayHelp } else { Waiting::Helps };
-    finding(BlockClass::UsedElsewhere, waiting, &brief, evidence)
+    finding(BlockClass::UsedElsewhere, Waiting::Helps, &brief, evidence)
 }
 
 fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {

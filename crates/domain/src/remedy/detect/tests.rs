@@ -186,9 +186,6 @@ fn detects_concurrent_eviction() {
     recompute_allowed(&mut facts);
     assert_eq!(classes(&facts), [BlockClass::UsedElsewhere]);
     assert_eq!(waiting(&facts, BlockClass::UsedElsewhere), Waiting::Helps);
-    facts.budget.disrupted.clear();
-    facts.pods[1].is_target = true;
-    assert!(evidence(&facts, BlockClass::UsedElsewhere).contains("worker-1, worker-2"));
 }
 
 #[test]

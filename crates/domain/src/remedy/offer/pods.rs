@@ -68,19 +68,24 @@ pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     Some(add_operator_risk(diagnosis, offer))
 }
 
-/// Offers the out-of-service taint if a target pod is on a dead node.
+/// Offers the out-of-service taint if one of the PDB's pods is on a dead node.
 pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let facts = diagnosis.facts;
-    let node = &facts.targets().find_map(|pod| facts.dead_node_of(&pod.row))?.name;
+    let node = &facts.dead_node()?.name;
     let untaint = crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE);
     let replace = crate::cmd!("pitstop replace {}", node);
     let warning = format!(
         "confirm that {node} is powered off first, or pods still running there will run twice on the same \
          volumes"
     );
-    let offer = Offer::new(Remedy::OutOfService, "Deletes all pods on the node; they are rescheduled")
-        .with_command(crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", node, OUT_OF_SERVICE))
-        .with_undo(format!("run {untaint} once {node} is back, or replace the node with {replace}"));
+    let offer =
+        Offer::new(Remedy::OutOfService, &format!("Deletes all pods on {node}; they are rescheduled"))
+            .with_command(crate::cmd!(
+                "kubectl taint node {} {}=nodeshutdown:NoExecute",
+                node,
+                OUT_OF_SERVICE
+            ))
+            .with_undo(format!("run {untaint} once {node} is back, or replace the node with {replace}"));
     Some(offer.with_warning(warning))
 }
 

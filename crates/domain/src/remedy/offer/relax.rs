@@ -55,6 +55,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         BlockClass::AppUnhealthy,
         BlockClass::Uncomputed,
         BlockClass::NoCapacity,
+        BlockClass::Stranded,
     ];
     if !diagnosis.has_any(&classes) || diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
         return None;
@@ -129,7 +130,9 @@ fn check_no_concurrent_eviction(diagnosis: &Diagnosis<'_>) -> Condition {
     if !disrupted.is_empty() {
         return Condition::check(description, false, format!("already evicting {}", disrupted.join(", ")));
     }
-    let nodes: BTreeSet<_> = diagnosis.facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
+    let facts = diagnosis.facts;
+    let hosts = facts.reachable_pods().filter_map(|pod| facts.node_of(&pod.row));
+    let nodes: BTreeSet<_> = hosts.filter(|node| node.cordoned).map(|node| &node.name).collect();
     if nodes.len() > 1 {
         let reason = format!("its pods are on cordoned nodes {}", join(nodes, ", "));
         return Condition::new(description, Met::Unknown, reason);

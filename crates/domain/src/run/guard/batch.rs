@@ -78,6 +78,7 @@ mod tests {
             remedy,
             targets: vec![target],
             ready_while_cordoned: None,
+            awaits_cordon: false,
             is_unsure: false,
             healthy: Some(1),
             pending: crate::remedy::PendingNodes::default(),

@@ -7,7 +7,7 @@ use crate::context::{StepContext, StepResult};
 use pitstop_backend::Cluster;
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::remedy::PendingNodes;
+use pitstop_domain::remedy::{NodeChoice, PendingNodes, Targets};
 use pitstop_domain::{
     Analysis, BudgetKey, Failure, FailureKind, NodeName, NodeRow, Outcome, TemporaryChange,
 };
@@ -24,17 +24,16 @@ const MAX_LISTED_NODES: usize = 4;
 pub async fn diagnose_ahead(
     cluster: &Cluster,
     budget: &BudgetKey,
+    targets: &Targets,
     pending: PendingNodes,
 ) -> Result<Analysis, Failure> {
-    let mut facts = load_facts(cluster, budget, &[]).await?;
-    let is_waiting = facts.targets().next().is_some();
+    let mut facts = load_facts(cluster, budget, targets).await?;
+    let is_waiting = facts.node_choice != NodeChoice::Preview && facts.targets().next().is_some();
     if !is_waiting {
         let nodes =
             facts.pods.iter().filter_map(|pod| pod.row.node.as_ref()).filter(|node| pending.contains(node));
         let first = nodes.min_by(|a, b| pitstop_domain::base::text::natural_cmp(a.as_str(), b.as_str()));
-        let on_first = facts.pods.iter().filter(|pod| first.is_some() && pod.row.node.as_ref() == first);
-        let names: Vec<String> = on_first.map(|pod| pod.row.key.name.to_string()).collect();
-        facts = load_facts(cluster, budget, &names).await?;
+        facts.select(&first.cloned().map_or(Targets::Exact(Vec::new()), Targets::OnNode));
     }
     let mut analysis = analyze_for_user(cluster, &facts).await;
     analysis.adapt_to_pending_nodes(pending, is_waiting);

@@ -34,7 +34,7 @@ use futures::future::BoxFuture;
 use pitstop_backend::Cluster;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::remedy::impact::data_risk;
-use pitstop_domain::remedy::{BudgetFacts, is_blocking};
+use pitstop_domain::remedy::{BudgetFacts, Targets, is_blocking};
 use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution, cmd};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,45 +51,23 @@ const EVICTION_TIMEOUT: Duration = Duration::from_mins(1);
 pub async fn diagnose_budget(
     cluster: &Cluster,
     budget: &BudgetKey,
-    pod_names: &[String],
+    targets: &Targets,
 ) -> Result<Analysis, Failure> {
-    Ok(analyze_for_user(cluster, &load_facts(cluster, budget, pod_names).await?).await)
+    Ok(analyze_for_user(cluster, &load_facts(cluster, budget, targets).await?).await)
 }
 
-async fn load_facts(cluster: &Cluster, budget: &BudgetKey, pods: &[String]) -> Result<BudgetFacts, Failure> {
-    let mut facts = fetch_budget_facts(cluster, budget, pods).await.map_err(|error| match error.kind {
+async fn load_facts(
+    cluster: &Cluster,
+    budget: &BudgetKey,
+    targets: &Targets,
+) -> Result<BudgetFacts, Failure> {
+    let mut facts = fetch_budget_facts(cluster, budget, targets).await.map_err(|error| match error.kind {
         // Lookup errors already carry a complete message.
         FailureKind::NotFound if error.op == read::LOOKUP_OP => Failure::new(error.kind, error.message),
         _ => error.into(),
     })?;
     read::inspect_replacements(cluster, &mut facts).boxed().await?;
     Ok(facts)
-}
-
-/// Diagnoses a PDB for display, even if none of its pods has to move yet.
-///
-/// The available remedies depend on the target pods. If the PDB is blocking but has no targets, as before a drain or
-/// after an aborted one, this assumes that the node of one of its pods is being drained.
-pub async fn preview_diagnosis(
-    cluster: &Cluster,
-    budget: &BudgetKey,
-    pod_names: &[String],
-) -> Result<Analysis, Failure> {
-    let mut facts = load_facts(cluster, budget, pod_names).await?;
-    let node = facts.pods.iter().find_map(|pod| pod.row.node.clone());
-    let Some(node) = node.filter(|_| is_blocking(&facts) && facts.targets().next().is_none()) else {
-        return Ok(analyze_for_user(cluster, &facts).await);
-    };
-    for pod in facts.pods.iter_mut().filter(|pod| pod.row.node.as_ref() == Some(&node)) {
-        pod.is_target = true;
-    }
-    let mut analysis = analyze_for_user(cluster, &facts).await;
-    let key = analysis.targets.first().map_or_else(String::new, |target| target.pod.to_string());
-    analysis.notes.push(format!(
-        "None of its pods needs to be evicted now. This is a preview for a drain of {node}. To start now, add --pod \
-         {key}"
-    ));
-    Ok(analysis)
 }
 
 /// Returns the resolution that the plan applies.
@@ -100,25 +78,12 @@ fn planned_resolution(ctx: &StepContext) -> Result<&Resolution, Failure> {
 /// Fetches the current state of the planned PDB, with the planned pods marked as targets.
 async fn fetch_facts(ctx: &StepContext) -> Result<BudgetFacts, Failure> {
     let resolution = planned_resolution(ctx)?;
-    let pod_names: Vec<String> =
-        resolution.targets.iter().map(|target| target.pod.name.clone().into()).collect();
-    let cluster = ctx.cluster();
-    let mut facts = ctx
-        .retry("reading the PDB and its pods", || async {
-            match fetch_budget_facts(cluster, &resolution.budget, &pod_names).await {
-                // A pod that was deleted in the meantime needs no remedy.
-                Err(error) if error.kind == FailureKind::NotFound && !pod_names.is_empty() => {
-                    fetch_budget_facts(cluster, &resolution.budget, &[]).await
-                }
-                facts => facts,
-            }
-        })
-        .await?;
-    // Match by UID: a recreated pod with the same name is not a target.
-    for pod in &mut facts.pods {
-        pod.is_target = resolution.targets.iter().any(|target| target.pod == pod.row.key);
-    }
-    Ok(facts)
+    let keys: Vec<_> = resolution.targets.iter().map(|target| target.pod.clone()).collect();
+    let targets = if keys.is_empty() { Targets::Inferred } else { Targets::Exact(keys) };
+    ctx.retry("reading the PDB and its pods", || {
+        fetch_budget_facts(ctx.cluster(), &resolution.budget, &targets)
+    })
+    .await
 }
 
 /// Runs the diagnosis step. Fails if the chosen remedy does not apply or a precondition is not met.
@@ -138,13 +103,6 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
     if !analysis.is_blocked {
         return Ok(Outcome::Done(analysis.summary));
-    }
-    let moves_pods = !matches!(remedy, Remedy::Wait);
-    if moves_pods && !resolution.targets.is_empty() && facts.targets().next().is_none() {
-        return Ok(Outcome::Done(format!(
-            "{} already deleted; nothing to evict",
-            if resolution.targets.len() == 1 { "the pod was" } else { "the pods were" }
-        )));
     }
     let outcome = check_preconditions(&analysis, remedy)?;
     match analysis.offer(remedy) {

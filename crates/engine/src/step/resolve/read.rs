@@ -6,25 +6,25 @@ use pitstop_backend::clock::now;
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::PodRow;
+use pitstop_domain::cluster::node::unknown::unknown_node;
+use pitstop_domain::remedy::Targets;
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use pitstop_domain::remedy::impact::NodeImpact;
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::pinning_volumes;
 use pitstop_domain::{
-    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, FailureKind, Readiness, Shared,
-    TableKind, UnhealthyPolicy,
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, FailureKind, Shared, TableKind,
+    UnhealthyPolicy,
 };
 
 /// Operation name for not-found errors whose message is complete without further context.
 pub(super) const LOOKUP_OP: &str = "look it up";
 
 /// Fetches the facts about a PDB, or about an application whose pods have no PDB.
-///
-/// The targets are the pods listed in `pod_names` or, if it is empty, those on cordoned or dead nodes.
 pub async fn fetch_budget_facts(
     cluster: &Cluster,
     key: &BudgetKey,
-    pod_names: &[String],
+    targets: &Targets,
 ) -> Result<BudgetFacts, Error> {
     let detail = match cluster.fetch_budget(key).await {
         Err(error) if error.kind == FailureKind::NotFound => permissive_budget(key),
@@ -49,9 +49,16 @@ pub async fn fetch_budget_facts(
             facts.other_budgets.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
         ensure_unprotected(key, covering, facts.pods.is_empty())?;
     }
-    ensure_pods_covered(key, pod_names, &facts.pods)?;
+    match (targets, &facts.nodes) {
+        (Targets::Named(names), _) => ensure_pods_covered(key, names, &facts.pods)?,
+        (Targets::OnNode(node), Ok(nodes)) if !nodes.contains_key(node) => {
+            return Err(unknown_node(node, nodes).into());
+        }
+        _ => {}
+    }
+    facts.select(targets);
     for pod in &mut facts.pods {
-        classify_pod(pod, pod_names, &state);
+        pod.pins = pinning_volumes(&pod.row, &state);
     }
     facts.workloads = fetch_workloads(cluster, key, &facts.pods).await.map_err(error_message);
     let has_full_state = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
@@ -94,15 +101,6 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
         Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
     });
     Ok((state, has_all_pods))
-}
-
-/// Records whether `pod` is a target and what pins it to its node.
-fn classify_pod(pod: &mut CoveredPod, pod_names: &[String], state: &ClusterState) {
-    let node = pod.row.node.as_ref().and_then(|node| state.nodes.get(node));
-    let is_dead = node.is_some_and(|node| node.readiness == Readiness::Unknown);
-    let is_named = pod_names.iter().any(|name| pod.row.key.name == *name);
-    pod.is_target = if pod_names.is_empty() { pod.is_target || is_dead } else { is_named };
-    pod.pins = pinning_volumes(&pod.row, state);
 }
 
 /// Refreshes the unready targets and records their resource versions for use as deletion preconditions.

@@ -43,22 +43,17 @@ async fn blocked_run(ctx: &StepContext) -> Result<Option<RunView>, Failure> {
     }
 }
 
-/// Returns the names of the pods under `budget` that keep a detached run from cordoning their node.
-///
-/// A diagnosis finds only the pods of cordoned nodes unless it is given these.
-pub async fn pods_awaiting_drain(backends: &Backends, budget: &BudgetKey) -> Vec<String> {
+/// Returns the node with pods under `budget` that a detached run is waiting to drain. It may not be cordoned yet.
+pub async fn node_awaiting_drain(backends: &Backends, budget: &BudgetKey) -> Option<NodeName> {
     let find = async {
         let (view, cluster) = (live_view(backends).await.ok()??, &backends.cluster);
         let row = cluster.fetch_budget(budget).await.ok()?.row;
         let mut pods: Vec<PodRow> = cluster.list_pods_in_namespace(&budget.namespace).await.ok()?;
         pods.retain(|pod| row.covers(pod) && pod.needs_eviction() && pod.deleting.is_none());
         let has_pods = |node: &&NodeName| pods.iter().any(|pod| pod.node.as_ref() == Some(*node));
-        let node = view.nodes_awaiting_drain().into_iter().find(has_pods)?;
-        let is_cordoned = cluster.fetch_node_object(node).await.ok()?.cordoned;
-        pods.retain(|pod| !is_cordoned && pod.node.as_ref() == Some(node));
-        Some(pods.iter().map(|pod| pod.key.name.to_string()).collect::<Vec<_>>())
+        view.nodes_awaiting_drain().into_iter().find(has_pods).cloned()
     };
-    Box::pin(find).await.unwrap_or_default()
+    Box::pin(find).await
 }
 
 /// Announces the planned remedy to the detached run that it unblocks, if any, and waits until that run has cordoned the
@@ -68,7 +63,12 @@ pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
     let Some(resolution) = plan.resolve.as_ref().filter(|it| it.remedy != Remedy::Wait) else {
         return Ok(());
     };
-    let Some(view) = blocked_run(ctx).await? else { return Ok(()) };
+    let Some(view) = blocked_run(ctx).await? else {
+        if resolution.awaits_cordon {
+            wait_for_cordon(ctx, ctx.node()?).await?;
+        }
+        return Ok(());
+    };
     for node in view.nodes_awaiting_drain().into_iter().filter(|node| plan.nodes.contains(node)) {
         ctx.set_status(format!("notifying run {}", view.id));
         ctx.extend(LIFETIME);
@@ -84,7 +84,7 @@ async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failu
     let (started, mut last_running) = (Instant::now(), Instant::now());
     while !ctx.fetch_node(node).await?.cordoned {
         let round = Instant::now();
-        ctx.set_status(format!("waiting for the detached run to cordon {node}"));
+        ctx.set_status(format!("waiting for the run to cordon {node}"));
         // There is no view while the run changes its runner.
         match blocked_run(ctx).await?.filter(|view| view.state != RunState::Running) {
             Some(view) if last_running.elapsed() > STOP_GRACE => {
@@ -101,11 +101,7 @@ async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failu
             None => last_running = Instant::now(),
         }
         if started.elapsed() > CORDON_TIMEOUT {
-            bail!(
-                Timeout,
-                "the detached run did not cordon {node} within {}",
-                format_duration(CORDON_TIMEOUT)
-            );
+            bail!(Timeout, "the run did not cordon {node} within {}", format_duration(CORDON_TIMEOUT));
         }
         ctx.sleep_poll_interval().await;
         ctx.extend(round.elapsed());

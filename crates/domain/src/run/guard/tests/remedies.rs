@@ -8,6 +8,7 @@ fn remedy_request(remedy: Remedy, is_unsure: bool) -> Request {
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
     Request::from_resolution(Resolution {
         ready_while_cordoned: None,
+        awaits_cordon: false,
         budget,
         remedy,
         targets: vec![target],

@@ -1,0 +1,105 @@
+//! A block is a PDB and a node. Finds the PDBs that block a node, and the node that a PDB blocks.
+
+use super::detect::is_pod_blocked;
+use super::facts::{BudgetFacts, CoveredPod};
+use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::text::natural_cmp;
+use crate::cluster::state::ClusterState;
+use crate::forecast::eviction;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Selects the pods of a PDB that have to leave their node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Targets {
+    /// Those on the node that is most likely being drained.
+    Inferred,
+    OnNode(NodeName),
+    Named(Vec<String>),
+    /// These pods, and not their successors of the same name.
+    Exact(Vec<PodKey>),
+}
+
+/// How certain it is that a diagnosis concerns the node that the user means.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeChoice {
+    /// The node was specified, or is the only candidate.
+    #[default]
+    Certain,
+    /// The PDB blocks all of these nodes, and the diagnosis is for the first.
+    FirstOf(Vec<NodeName>),
+    /// None of its nodes is being drained, so the diagnosis only shows what a drain would meet.
+    Preview,
+}
+
+impl NodeChoice {
+    pub fn is_certain(&self) -> bool {
+        *self == Self::Certain
+    }
+}
+
+/// Returns every PDB that would refuse the eviction of a pod on `node` now, whoever drains it.
+///
+/// As in the forecast, the first of several overlapping PDBs represents them all.
+pub fn budgets_blocking(cluster: &ClusterState, node: &NodeName) -> BTreeSet<BudgetKey> {
+    let mut blocking = BTreeSet::new();
+    for pod in cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()) {
+        let covering: Vec<_> = cluster.budgets_covering(pod).collect();
+        if eviction::check(pod, &covering).is_err() {
+            blocking.extend(covering.first().map(|budget| budget.key.clone()));
+        }
+    }
+    blocking
+}
+
+impl BudgetFacts {
+    /// Marks the pods that the diagnosis is about.
+    pub fn select(&mut self, targets: &Targets) {
+        self.node_choice = NodeChoice::Certain;
+        for pod in &mut self.pods {
+            let row = &pod.row;
+            pod.is_target = match targets {
+                Targets::Inferred => false,
+                Targets::OnNode(node) => row.node.as_ref() == Some(node) && row.needs_eviction(),
+                Targets::Named(names) => names.iter().any(|name| row.key.name == *name),
+                Targets::Exact(keys) => keys.contains(&row.key),
+            };
+        }
+        if *targets == Targets::Inferred {
+            self.infer_node();
+        }
+    }
+
+    fn infer_node(&mut self) {
+        // A dead node comes second, because its pods are often why the drain of a live one is blocked.
+        let is_dead = |pod: &CoveredPod| self.dead_node_of(&pod.row).is_some();
+        let is_cordoned = |pod: &CoveredPod| self.node_of(&pod.row).is_some_and(|node| node.cordoned);
+        let mut nodes = self.blocked_nodes(|pod| is_cordoned(pod) && !is_dead(pod));
+        if nodes.is_empty() {
+            nodes = self.blocked_nodes(is_dead);
+        }
+        let choice = match nodes.len() {
+            0 => NodeChoice::Preview,
+            1 => NodeChoice::Certain,
+            _ => NodeChoice::FirstOf(nodes.clone()),
+        };
+
+        if nodes.is_empty() {
+            nodes = self.blocked_nodes(|pod| pod.row.deleting.is_none());
+        }
+        if let Some(node) = nodes.into_iter().next() {
+            self.select(&Targets::OnNode(node));
+        }
+        self.node_choice = choice;
+    }
+
+    fn blocked_nodes(&self, is_candidate: impl Fn(&CoveredPod) -> bool) -> Vec<NodeName> {
+        let candidates = self.pods.iter().filter(|pod| pod.row.needs_eviction() && is_candidate(pod));
+        let blocked = candidates.filter(|pod| is_pod_blocked(self, pod));
+        let mut nodes: Vec<NodeName> = blocked.filter_map(|pod| pod.row.node.clone()).collect();
+        nodes.sort_by(|a, b| natural_cmp(a.as_str(), b.as_str()));
+        nodes.dedup();
+        nodes
+    }
+}
