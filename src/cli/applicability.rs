@@ -202,8 +202,9 @@ impl<'a> RunLine<'a> {
         if PATCH.contains(&flag) && self.action == Action::Upgrade && !self.is_given("reboot") {
             return Some("is only valid for an upgrade with --reboot");
         }
-        let drains = self.value("remedy") == Some(Remedy::DisableEviction);
-        if EVICTION.contains(&flag) && self.action == Action::Run(Kind::Resolve) && !drains {
+        let applies = self.value("remedy") == Some(Remedy::DisableEviction)
+            || matches!(flag, "force" | "delete-emptydir-data");
+        if EVICTION.contains(&flag) && self.action == Action::Run(Kind::Resolve) && !applies {
             return Some("is only valid with --remedy disable-eviction");
         }
         if flag == "from" && self.is_given("require_quorum_lost") {

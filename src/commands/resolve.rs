@@ -5,8 +5,8 @@
 
 use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
-use crate::cli::flag_groups::{EVICTION, Group};
-use crate::domain::remedy::{Met, NodeChoice, Offer, PodToMove, Targets};
+use crate::cli::flag_groups::{ACCEPT, EVICTION, Group};
+use crate::domain::remedy::{Consent, Met, NodeChoice, Offer, PodToMove, Targets};
 use crate::domain::run::guard::required_level;
 use crate::domain::{
     Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, NodeName,
@@ -18,9 +18,10 @@ use crate::engine::{Backends, Caller, PlanInput, prepare};
 use crate::output::text::{width, wrap_command, wrap_labeled};
 use crate::output::{Format, print_json, print_line};
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// The flags that the command takes.
-pub(crate) const FLAGS: &[Group] = &[EVICTION, &["remedy", "node", "pod", "ahead"]];
+pub(crate) const FLAGS: &[Group] = &[ACCEPT, EVICTION, &["remedy", "node", "pod", "ahead"]];
 
 /// The arguments of `plan resolve` and `run resolve`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,9 +37,15 @@ pub struct ResolveArgs {
     /// The value of `--ahead`.
     pub is_ahead: bool,
     pub drain: DrainOptions,
+    /// The reason for each finding in `--accept`.
+    pub accept: BTreeMap<String, String>,
 }
 
 impl ResolveArgs {
+    fn missing_consent(&self, offer: &Offer) -> Consent {
+        offer.needs.without(&self.drain, |finding| self.accept.contains_key(finding.as_str()))
+    }
+
     fn budget(&self) -> Result<BudgetKey, Failure> {
         let [arg] = self.budgets.as_slice() else {
             return Err(usage_error("resolve requires exactly one PDB (NAMESPACE/NAME)".to_owned()));
@@ -188,8 +195,11 @@ async fn explain(
     )
     .await;
     let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
-    let offers: Vec<OfferJson<'_>> =
-        analysis.offers.iter().map(|offer| evaluate_offer(policy, guard_input, &analysis, offer)).collect();
+    let offers: Vec<OfferJson<'_>> = analysis
+        .offers
+        .iter()
+        .map(|offer| evaluate_offer(args, policy, guard_input, &analysis, offer))
+        .collect();
     match options.format {
         Format::Json => print_json(&ResolveJson {
             context: &policy.context,
@@ -230,6 +240,7 @@ async fn explain(
 }
 
 fn evaluate_offer<'a>(
+    args: &ResolveArgs,
     policy: &Policy,
     guard_input: GuardInput<'_>,
     analysis: &Analysis,
@@ -238,12 +249,21 @@ fn evaluate_offer<'a>(
     let confirm_level = offer.is_runnable().then(|| {
         required_level(policy, &Request::from_resolution(analysis.choose(offer.remedy)), guard_input)
     });
+    let missing = args.missing_consent(offer);
     let (confirm, denied) = match confirm_level {
-        Some(Ok(level)) => (Some(level), None),
+        Some(Ok(level)) => {
+            (Some(level), (!missing.is_empty()).then(|| format!("requires{}", missing.flags())))
+        }
         Some(Err(failure)) => (None, Some(failure.to_line())),
         None => (None, offer.first_unmet().map(|condition| condition.unmet_reason().to_owned())),
     };
-    OfferJson { rank: offer.remedy.rank(), offer, may_run: confirm.is_some(), confirm, denied }
+    OfferJson {
+        rank: offer.remedy.rank(),
+        offer,
+        may_run: confirm.is_some() && denied.is_none(),
+        confirm,
+        denied,
+    }
 }
 
 fn format_analysis(
@@ -278,7 +298,7 @@ fn format_analysis(
             width(),
         ));
     }
-    if offers.iter().any(|offer| offer.may_run) {
+    if offers.iter().any(|offer| offer.confirm.is_some()) {
         let mut command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
         if !analysis.pending.is_empty() {
             command += " --ahead";
@@ -294,6 +314,7 @@ fn format_analysis(
 fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
     let (offer, width) = (evaluated.offer, width());
     let state = match (&evaluated.confirm, &evaluated.denied) {
+        (Some(_), Some(requirement)) => requirement.clone(),
         (Some(ConfirmLevel::Key), _) => "available; confirm with y".to_owned(),
         (Some(ConfirmLevel::TypeName(name)), _) => format!("available; type {name} to confirm"),
         (Some(ConfirmLevel::TypeContext(name)), _) => {
@@ -312,11 +333,12 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
     }
     let row = |label: &str, text: &str| wrap_labeled(&format!("      {label:<9} "), text, width);
     lines.extend(row("effect", &offer.effect));
+    lines.extend(offer.needs.risks.iter().flat_map(|risk| row("risk", &risk.evidence)));
     for condition in offer.conditions.iter().filter(|condition| is_verbose || condition.met != Met::Yes) {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         lines.extend(row("requires", &format!("{} ({}){reason}", condition.what, condition.met)));
     }
-    for command in offer.commands.iter().filter(|_| is_verbose || !evaluated.may_run) {
+    for command in offer.commands.iter().filter(|_| is_verbose || evaluated.confirm.is_none()) {
         lines.extend(wrap_command("      $ ", command, width));
     }
     lines.extend(offer.traps.iter().flat_map(|warning| row("warning", warning)));
@@ -348,9 +370,12 @@ pub async fn run(
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
-    let request = ensure_applicable(&analysis, remedy).map(|()| {
-        let request = Request::from_resolution(analysis.choose(remedy));
-        if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request }
+    let request = ensure_applicable(&analysis, remedy).and_then(|()| {
+        if let Some(offer) = analysis.offer(remedy) {
+            args.missing_consent(offer).ensure_none(remedy)?;
+        }
+        let request = Request::from_resolution(analysis.choose(remedy)).with_drain(&args.drain);
+        Ok(Request { accept: args.accept.clone(), ..request })
     });
     let denial = permission_failure(&analysis, remedy);
     if options.is_dry_run {

@@ -56,6 +56,7 @@ impl RunFlags {
             node: pods.node.as_deref().map(|node| strip_node_prefix(node).into()),
             pods: pods.pods,
             is_ahead: pods.ahead,
+            accept: self.accept.accept.iter().cloned().collect(),
             drain: self.drain.options()?,
         })
     }

@@ -118,7 +118,18 @@ impl Fixture {
             resolve: Some(resolution),
             ..Request::new(Kind::Resolve, nodes)
         };
-        User::new(&self.env.backends).automatic(false).begin(&request).await.run
+        User::new(&self.env.backends).begin(&request).await.run
+    }
+
+    /// Runs `remedy` to completion with the drain options and the accepted findings that its offer lists.
+    pub async fn run_with_consent(&self, budget: &str, remedy: Remedy) -> RunView {
+        let analysis = self.diagnose(budget).await;
+        let needs = &analysis.offer(remedy).expect("an offer").needs;
+        let mut request = Request::from_resolution(analysis.choose(remedy));
+        request.drain.force = needs.force;
+        request.drain.delete_emptydir_data = needs.delete_emptydir_data;
+        request.accept.extend(needs.risks.iter().map(|risk| (risk.finding.to_string(), "agreed".to_owned())));
+        run_to_end(User::new(&self.env.backends).begin(&request).await.run, |_| {}).await
     }
 
     /// Runs `remedy` to completion.

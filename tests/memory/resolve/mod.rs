@@ -5,6 +5,7 @@ mod blocks;
 pub(crate) mod fixture;
 mod leftovers;
 mod outcomes;
+mod protections;
 mod recheck;
 mod safety;
 

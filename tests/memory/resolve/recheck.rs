@@ -89,7 +89,7 @@ async fn refuses_deletion_if_replica_failed_after_confirmation() {
         let view = run_to_end(fixture.start_resolution(resolution).await, |_| {}).await;
         assert_eq!(view.state, RunState::Failed, "{remedy}");
         let Outcome::Failed(failure) = outcome(&view, kind) else { panic!("{remedy}: {view:#?}") };
-        assert!(failure.to_string().contains("when the deletion was confirmed"), "{failure}");
+        assert!(failure.to_string().contains("down from 3"), "{failure}");
         assert!(fixture.write_requests().is_empty(), "{remedy}: {:?}", fixture.write_requests());
     }
 }

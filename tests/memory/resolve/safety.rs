@@ -87,6 +87,8 @@ async fn skip_node_lifts_only_our_own_cordon() {
 async fn remedy_fails_if_no_replacement_appears() {
     let pod =
         "[[workload]]\nkind = \"Pod\"\nnamespace = \"a\"\nname = \"x\"\nbudget = { min_available = 1 }\n";
+    // No operator runs, so nothing recreates the pod.
+    let pod = format!("{pod}owned_by = 'example.net/v1 Cache x'\n");
     for (extra, remedy) in [("", Remedy::Relax), ("crash = true\n", Remedy::AllowUnhealthy)] {
         let bench = bench(&format!("{pod}{extra}"));
         bench.cordon_node_of("a", "x");

@@ -471,11 +471,6 @@ impl Cluster {
         watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
     }
 
-    /// Watches all PDBs starting from a new list, for callers that must see the effect of a recent change.
-    pub fn watch_budgets_uncached(&self) -> WatchStream<BudgetRow> {
-        watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), None)
-    }
-
     /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is detected within
     /// 25 seconds.
     pub fn watch_node(&self, node: &NodeName) -> WatchStream<NodeRow> {

@@ -105,6 +105,7 @@ pub(super) fn resolve_permit(
         targets,
         ready_while_cordoned: None,
         awaits_cordon: false,
+        is_unreplaced: false,
         is_unsure: false,
         healthy: None,
         pending: pitstop_domain::remedy::PendingNodes::default(),

@@ -7,6 +7,7 @@
 mod ahead;
 mod block;
 pub mod class;
+mod consent;
 pub mod detect;
 pub mod facts;
 #[cfg(test)]
@@ -22,10 +23,12 @@ pub mod size;
 pub use ahead::PendingNodes;
 pub use block::{NodeChoice, Targets, budgets_blocking};
 pub use class::{BlockClass, BlockFinding, Waiting};
+pub use consent::{Consent, Risk};
 pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
 pub use offer::{Condition, Met, Offer};
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::time::Stamp;
 use crate::cluster::node::Readiness;
@@ -169,12 +172,34 @@ pub struct Resolution {
     /// Whether the remedy starts only once the run that it unblocks has cordoned the node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_cordon: bool,
+    /// Whether the pod is not expected to run again, so that there is no recovery to wait for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unreplaced: bool,
     /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that ends at once.
     #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
     pub pending: PendingNodes,
 }
 
 impl Resolution {
+    /// Fails if the PDB has fewer healthy pods than when the user confirmed the remedy.
+    pub fn ensure_health_unchanged(&self, healthy: i32) -> Result<(), Failure> {
+        let Some(confirmed) = self.healthy.filter(|confirmed| healthy < *confirmed) else { return Ok(()) };
+        let message = format!(
+            "PDB {} now has {healthy} healthy, down from {confirmed} at the confirmation",
+            self.budget
+        );
+        Err(Failure::new(FailureKind::Refused, message).with_hint(self.review_hint()))
+    }
+
+    /// Returns the hint for a remedy that did not go as planned.
+    pub fn review_hint(&self) -> String {
+        let command = match self.targets.first() {
+            Some(target) => crate::cmd!("pitstop plan resolve {} --node {}", self.budget, target.node),
+            None => crate::cmd!("pitstop plan resolve {}", self.budget),
+        };
+        format!("to review the remedies, run {command}")
+    }
+
     /// Returns how many times the remedy is applied: once per target when relaxing a PDB, otherwise once.
     pub fn rounds(&self) -> usize {
         if self.remedy == Remedy::Relax { self.targets.len().max(1) } else { 1 }
@@ -263,6 +288,7 @@ impl Analysis {
             healthy,
             ready_while_cordoned,
             awaits_cordon: false,
+            is_unreplaced: self.offer(remedy).is_some_and(Offer::loses_pod),
             pending,
         }
     }

@@ -62,16 +62,6 @@ impl Cluster {
         }
         Ok(inspection)
     }
-
-    /// Returns why stopping `pod` would destroy data, if it would. Reads only its claims and their volumes.
-    pub async fn find_data_loss(&self, pod: &PodRow) -> Result<Option<String>> {
-        let inspector = Inspector::new(self);
-        let hazards = inspector.check_claims(std::slice::from_ref(pod)).await?;
-        Ok(hazards.into_iter().find_map(|(_, hazard)| match hazard {
-            Hazard::DataLoss(why) => Some(why),
-            _ => None,
-        }))
-    }
 }
 
 impl<'a> Inspector<'a> {

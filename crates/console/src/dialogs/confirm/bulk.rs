@@ -26,7 +26,8 @@ pub struct RemedyPlan {
 pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<ConfirmDialog, Failure> {
     let RemedyPlan { mut remedies, skip_requests, skip_pods, mut unresolved } = plan;
     let budget = |way: &Request| way.resolve.as_ref().map(|resolution| resolution.budget.clone());
-    let choices = skip_pods_choice(node, &skip_requests, skip_pods).into_iter().collect();
+    let mut choices = super::resolve::choices(model, &remedies);
+    choices.extend(skip_pods_choice(node, &skip_requests, skip_pods));
     if skip_pods {
         remedies.extend(skip_requests);
     } else {
@@ -113,7 +114,11 @@ pub fn safest_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
     let mut offers = analysis.offers.iter();
     offers
         .find(|offer| {
-            is_eligible(offer.remedy) && offer.is_runnable() && !offer.downtime && !offer.leaves_shortfall()
+            is_eligible(offer.remedy)
+                && offer.is_runnable()
+                && offer.needs.risks.is_empty()
+                && !offer.downtime
+                && !offer.leaves_shortfall()
         })
         .map(|offer| offer.remedy)
 }

@@ -55,7 +55,7 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
         level,
         title: title(&request),
         facts: facts(model, &request, &tally),
-        choices: choices(&request, &tally),
+        choices: choices(model, &request, &tally),
         at: None,
         targets: capture_targets(model, &request.nodes),
         notice: None,
@@ -227,7 +227,7 @@ fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
         facts.push(Fact::with_tone(FactTone::Attention, "lock", text));
     }
     if request.kind != Kind::Query {
-        facts.push(Fact::with_tone(FactTone::Dim, COMMAND, equivalent_command(request)));
+        facts.push(Fact::with_tone(FactTone::Dim, COMMAND, equivalent_command(model, request)));
     }
     facts
 }
@@ -412,10 +412,10 @@ fn defrag_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut 
     facts.extend([etcd_facts::compaction(model), impact_fact(request)]);
 }
 
-fn equivalent_command(request: &Request) -> String {
+fn equivalent_command(model: &Model, request: &Request) -> String {
     let rules = request.kind.rules();
     let mut command = match (&request.resolve, &request.roll) {
-        (Some(_), _) => return super::resolve::equivalent_command(request),
+        (Some(_), _) => return super::resolve::equivalent_command(model, request),
         (_, Some(_)) => super::roll::equivalent_command(request),
         _ => {
             let objects = request.nodes.iter().map(NodeName::as_str).chain(request.to.as_deref());
@@ -434,7 +434,10 @@ fn equivalent_command(request: &Request) -> String {
     command
 }
 
-fn choices(request: &Request, tally: &DrainSummary) -> Vec<Choice> {
+fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice> {
+    if request.resolve.is_some() {
+        return super::resolve::choices(model, std::slice::from_ref(request));
+    }
     if !request.kind.rules().drains {
         return Vec::new();
     }
@@ -465,6 +468,12 @@ pub fn with_option_toggled(
     confirm: &ConfirmDialog,
     toggle: Toggle,
 ) -> Result<ConfirmDialog, Failure> {
+    if confirm.request.resolve.is_some() {
+        let is_on = confirm.choices.iter().any(|choice| choice.toggle == toggle && choice.on);
+        let mut toggled = ConfirmDialog { notice: None, prompt: Prompt::new(model.now), ..confirm.clone() };
+        toggled.set_remedy_option(toggle, !is_on);
+        return Ok(toggled);
+    }
     let mut drain = confirm.request.drain.clone();
     match toggle {
         Toggle::SkipPods => return Ok(confirm.clone()),

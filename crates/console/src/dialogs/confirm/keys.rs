@@ -197,7 +197,7 @@ fn toggle_option(model: &mut Model, toggle: Toggle) {
     let Some(Dialog::Confirm(confirm)) = model.dialogs.pop() else { return };
     let rebuilt = if toggle == Toggle::SkipPods {
         let rebuilt = bulk::confirm_all(model, !confirm.skips_pods());
-        rebuilt.map(|rebuilt| ConfirmDialog { at: confirm.at, ..rebuilt })
+        rebuilt.map(|rebuilt| ConfirmDialog { at: confirm.at, ..rebuilt.with_remedy_options_of(&confirm) })
     } else {
         with_option_toggled(model, &confirm, toggle)
     };

@@ -1,5 +1,6 @@
 //! The confirmation dialog for a remedy: its preconditions, its impact and how it is undone.
 
+use super::{Choice, ConfirmDialog, Toggle};
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT};
 use pitstop_domain::remedy::{Met, Offer};
@@ -29,7 +30,7 @@ pub fn shortcut_key(remedy: Remedy) -> Option<char> {
 /// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard, `Attention` if it weakens one or could
 /// not be verified, and otherwise `Good`.
 pub fn risk(offer: &Offer) -> FactTone {
-    if offer.downtime || offer.remedy >= Remedy::DeleteHealthy {
+    if offer.downtime || !offer.needs.risks.is_empty() || offer.remedy >= Remedy::DeleteHealthy {
         FactTone::Bad
     } else if offer.remedy.weakens_protection()
         || offer.remedy == Remedy::DeleteUnready
@@ -53,9 +54,9 @@ pub(super) fn title(request: &Request) -> String {
 }
 
 /// Returns the equivalent `pitstop resolve` command.
-pub(super) fn equivalent_command(request: &Request) -> String {
+pub(super) fn equivalent_command(model: &Model, request: &Request) -> String {
     let Some(resolution) = &request.resolve else { return String::new() };
-    match resolution.targets.first() {
+    let command = match resolution.targets.first() {
         _ if !resolution.pending.is_empty() => {
             pitstop_domain::cmd!(
                 "pitstop resolve {} --remedy {} --ahead",
@@ -70,6 +71,61 @@ pub(super) fn equivalent_command(request: &Request) -> String {
             target.pod
         ),
         None => pitstop_domain::cmd!("pitstop resolve {} --remedy {}", resolution.budget, resolution.remedy),
+    };
+    command + &offer_of(model, request).map(|offer| offer.needs.flags()).unwrap_or_default()
+}
+
+fn offer_of<'a>(model: &'a Model, request: &Request) -> Option<&'a Offer> {
+    let resolution = request.resolve.as_ref()?;
+    model.analysis(&resolution.budget)?.offer(resolution.remedy)
+}
+
+/// Returns the drain options that the remedies need, and have not inherited from the drain that they unblock.
+pub(super) fn choices(model: &Model, requests: &[Request]) -> Vec<Choice> {
+    let missing = |request: &Request| Some(offer_of(model, request)?.needs.without(&request.drain, |_| true));
+    let missing: Vec<_> = requests.iter().filter_map(missing).collect();
+    let choice = |toggle, flag: &str, text: &str| Choice {
+        toggle,
+        flag: flag.to_owned(),
+        description: format!("required: {text}"),
+        on: false,
+        is_needed: true,
+    };
+
+    let mut choices = Vec::new();
+    if missing.iter().any(|needs| needs.delete_emptydir_data) {
+        choices.push(choice(Toggle::DeleteEmptydirData, "--delete-emptydir-data", "discards emptyDir data"));
+    }
+    if missing.iter().any(|needs| needs.force) {
+        choices.push(choice(Toggle::Force, "--force", "removes a pod that nothing recreates"));
+    }
+    choices
+}
+
+impl ConfirmDialog {
+    /// Sets a drain option for all remedies of the dialog.
+    pub(super) fn set_remedy_option(&mut self, toggle: Toggle, on: bool) {
+        for request in std::iter::once(&mut self.request).chain(&mut self.also) {
+            match toggle {
+                Toggle::Force => request.drain.force = on,
+                Toggle::DeleteEmptydirData => request.drain.delete_emptydir_data = on,
+                _ => return,
+            }
+        }
+        for choice in self.choices.iter_mut().filter(|choice| choice.toggle == toggle) {
+            choice.on = on;
+            choice.is_needed = !on;
+        }
+    }
+
+    /// Carries over the options that the user has enabled for the remedies in `shown`.
+    pub(super) fn with_remedy_options_of(mut self, shown: &Self) -> Self {
+        if self.request.resolve.is_some() {
+            for choice in shown.choices.iter().filter(|choice| choice.on) {
+                self.set_remedy_option(choice.toggle, true);
+            }
+        }
+        self
     }
 }
 
@@ -78,7 +134,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let Some(resolution) = &request.resolve else { return Vec::new() };
     let sequencing =
         if resolution.rounds() > 1 { "; one pod at a time, waiting for each replacement" } else { "" };
-    let offer = model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy));
+    let offer = offer_of(model, request);
     let title = offer
         .filter(|_| !resolution.pending.is_empty())
         .map_or(resolution.remedy.title(), |offer| &offer.title);
@@ -90,14 +146,6 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     }
     if resolution.awaits_cordon {
         facts.push(Fact::plain("starts", "when you have confirmed the cordon"));
-    }
-    if resolution.remedy == Remedy::DisableEviction {
-        let on_empty_dir = if request.drain.delete_emptydir_data { "is deleted" } else { "stops the run" };
-        let on_unmanaged = if request.drain.force { "are deleted" } else { "stop the run" };
-        facts.push(Fact::plain(
-            "options",
-            format!("emptyDir data {on_empty_dir}; pods without a controller {on_unmanaged}"),
-        ));
     }
     match offer {
         Some(offer) => facts.extend(offer_facts(offer)),
@@ -113,6 +161,10 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
     let mut facts = vec![Fact::with_tone(tone, IMPACT, &*offer.effect)];
+    for risk in &offer.needs.risks {
+        let text = format!("{}; the run stops until you accept {} with O", risk.evidence, risk.finding);
+        facts.push(Fact::with_tone(FactTone::Bad, "risk", text));
+    }
     if let Some(undo) = offer.undo() {
         facts.push(Fact::plain("undo", undo));
     }

@@ -28,7 +28,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
         rebuild_request(model, &confirm).and_then(|request| build(model, request))
     };
     let fresh = match rebuilt {
-        Ok(fresh) => fresh,
+        Ok(fresh) => fresh.with_remedy_options_of(&confirm),
         Err(failure) => {
             show_denial(model, &failure);
             return Vec::new();

@@ -209,10 +209,10 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
     resolution.awaits_cordon =
         node.is_some_and(|node| !node.cordoned && drain_on(model, &node.name).is_some());
     let request = Request::from_resolution(resolution);
-    // The options confirmed for the blocked drain also apply to the rest of the node.
+    // The options confirmed for the blocked drain also apply to its remedy.
     Ok(match blocked_drain(model, budget) {
-        Some(run) if remedy == Remedy::DisableEviction => request.with_drain(&run.drain),
-        _ => request,
+        Some(run) => request.with_drain(&run.drain),
+        None => request,
     })
 }
 

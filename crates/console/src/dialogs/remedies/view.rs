@@ -207,6 +207,14 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             max_width,
         ));
     }
+    for risk in &offer.needs.risks {
+        lines.extend(wrapped_lines(
+            style,
+            Tone::Bad,
+            &format!("Needs a reason: {}", risk.evidence),
+            max_width,
+        ));
+    }
     if let Some(undo) = offer.undo() {
         lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards, {undo}"), max_width));
     }

@@ -192,3 +192,24 @@ fn menu_rates_each_remedy_and_opens_it_by_its_key() {
         assert_eq!(confirm_dialog(&model).request.resolve.as_ref().map(|chosen| chosen.remedy), Some(remedy));
     }
 }
+
+#[test]
+fn remedy_starts_only_with_the_drain_option_that_it_needs() {
+    let mut model = blocked_drain();
+    type_keys(&mut model, "B");
+    let budget = BudgetKey { namespace: "team-a".into(), name: "api".into() };
+    send_diagnosis(&mut model, &budget, Remedy::Relax);
+    if let Some(Ok(analysis)) = model.analyses.get_mut(&budget) {
+        analysis.offers[0].needs.force = true;
+    }
+    type_keys(&mut model, "6");
+    type_keys(&mut model, "api");
+    assert_eq!(started_remedies(&enter(&mut model)), []);
+
+    type_keys(&mut model, " ");
+    type_keys(&mut model, "api");
+    let effects = enter(&mut model);
+    assert!(
+        effects.iter().any(|effect| matches!(effect, Effect::Start { request, .. } if request.drain.force))
+    );
+}

@@ -179,9 +179,13 @@ impl<'a> Play<'a> {
         else {
             return;
         };
-        if simulation.is_ready(id) {
+        let is_ready = simulation.is_ready(id);
+        if is_ready {
             simulation.budgets.record_lost(row);
-            self.created.extend(self.budget.covers(row).then_some((id, row)));
+        }
+        // A pod that is not Ready has nothing to lose, unless it cannot simply be started again.
+        if self.budget.covers(row) && (is_ready || row.owner.is_none() || row.runs_to_completion()) {
+            self.created.push((id, row));
         }
         simulation.remove_pod(id, row);
     }

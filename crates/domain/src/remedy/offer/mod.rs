@@ -14,10 +14,11 @@ use super::detect::known_operator;
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, data_risk};
 use super::managers::{DeployTool, Ownership};
-use super::{Remedy, size};
+use super::{Consent, Remedy, size};
 use crate::base::text::{abbreviate, join};
 use crate::cluster::budget::BudgetConstraint;
 use crate::cluster::pod::PodRow;
+use crate::forecast::drain::Replacement;
 use serde::{Deserialize, Serialize};
 
 /// The stored value of `Offer::restores` for a remedy that reverts nothing.
@@ -87,6 +88,8 @@ pub struct Offer {
     pub remedy: Remedy,
     pub title: String,
     pub conditions: Vec<Condition>,
+    #[serde(default, skip_serializing_if = "Consent::is_empty")]
+    pub needs: Consent,
     /// The expected impact on the application.
     pub effect: String,
     /// Whether it leaves a workload without a healthy pod. `effect` then starts with `DOWNTIME`.
@@ -204,6 +207,14 @@ impl Offer {
     /// Returns whether the PDB may have fewer Ready pods until the node is uncordoned.
     pub fn leaves_shortfall(&self) -> bool {
         self.forecast.as_ref().is_some_and(|forecast| forecast.ready_after < forecast.ready_before)
+    }
+
+    /// Returns whether the remedy removes a pod that would stay down even after the node is back.
+    pub fn loses_pod(&self) -> bool {
+        let replacement = self.forecast.as_ref().map(|forecast| &forecast.replacement);
+        // A surge or a restart removes a pod only once another has taken its place.
+        !matches!(self.remedy, Remedy::Surge | Remedy::Restart)
+            && replacement.is_some_and(|it| *it == Replacement::Lost || it.is_lasting_loss())
     }
 
     /// Returns the first unmet precondition.

@@ -2,8 +2,10 @@
 
 use super::{Condition, Diagnosis, Met, Offer};
 use crate::base::text::{abbreviate, join};
+use crate::cluster::inspection::Hazard;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play};
+use crate::health::gate::GateId;
 use crate::remedy::facts::Fetched;
 use std::collections::BTreeSet;
 
@@ -42,7 +44,7 @@ impl Offer {
         let lacks_quotas =
             diagnosis.facts.cluster.as_ref().is_ok_and(|cluster| cluster.inspection.quotas.is_none());
         self.warn_if(lacks_quotas, "ResourceQuotas could not be listed, and may not allow another pod")
-            .with_side_effects(forecast.ok(), moved)
+            .with_side_effects(diagnosis, forecast.ok(), moved)
     }
 
     /// Completes the offer of a remedy that removes the Ready `pod` first, and says for how long it is missing.
@@ -53,7 +55,8 @@ impl Offer {
             Ok(Replacement::Nowhere { returns: true, .. }) => Some(format!("until {node} is uncordoned")),
             Ok(Replacement::Unclear { .. }) | Err(_) => Some(format!("possibly until {node} is uncordoned")),
             Ok(Replacement::Untested { .. }) => Some("until its new revision is Ready".to_owned()),
-            Ok(Replacement::Lost) => Some("until the pod is created again".to_owned()),
+            Ok(Replacement::Lost) => Some("until you recreate the pod".to_owned()),
+            Ok(Replacement::FailsJob { .. }) => Some("until you run the Job again".to_owned()),
             Ok(other) if other.is_lasting_loss() => Some("until the cause is fixed".to_owned()),
             Ok(_) => None,
         };
@@ -63,43 +66,49 @@ impl Offer {
         }
         let is_down = diagnosis.is_down_without(|other| other.key == pod.key);
         self.downtime_if(is_down, until.as_deref().unwrap_or("until the replacement is Ready"))
-            .with_replacements(forecast, &[pod])
+            .with_replacements(diagnosis, forecast, &[pod])
     }
 
     /// Completes the offer of a remedy that removes `pods` at once.
     pub(super) fn removing(self, diagnosis: &Diagnosis<'_>, pods: &[&PodRow]) -> Self {
-        self.with_replacements(diagnosis.play(&[RemedyStep::Remove(pods.to_vec())]), pods)
+        self.with_replacements(diagnosis, diagnosis.play(&[RemedyStep::Remove(pods.to_vec())]), pods)
     }
 
-    /// Withdraws a broad remedy if the narrow ones would lose the pod. It could save that pod only at the cost of another.
-    pub(super) fn unless_target_is_lost(self, diagnosis: &Diagnosis<'_>) -> Self {
-        let Some(target) = diagnosis.first_target(true).filter(|_| self.is_runnable()) else { return self };
-        match diagnosis.play(&[RemedyStep::Remove(vec![&*target.row])]) {
-            Ok(RemedyForecast { replacement, .. }) if replacement.is_lasting_loss() => self.require(
-                "no other pod is lost in its place",
-                false,
-                replacement.warning().unwrap_or_default(),
-            ),
-            _ => self,
+    fn with_replacements(
+        mut self,
+        diagnosis: &Diagnosis<'_>,
+        forecast: Fetched<RemedyForecast>,
+        pods: &[&PodRow],
+    ) -> Self {
+        match &forecast {
+            Err(why) => self.conditions.push(Condition::new("the pod can run again", Met::Unknown, why)),
+            Ok(RemedyForecast { replacement, .. }) => match loss_finding(replacement) {
+                Some(finding) => self.needs.add(finding, replacement.warning().unwrap_or_default()),
+                None => self.traps.extend(replacement.warning()),
+            },
         }
-    }
-
-    fn with_replacements(mut self, forecast: Fetched<RemedyForecast>, pods: &[&PodRow]) -> Self {
-        let condition = Condition::from_fetched("the pod can run again", &forecast, |forecast| {
-            (!forecast.replacement.is_lasting_loss(), forecast.replacement.warning().unwrap_or_default())
-        });
-        if condition.met == Met::Yes && !condition.why.is_empty() {
-            self.traps.push(condition.why.clone());
-        }
-        // A pod that is not Ready has nothing to lose.
-        if pods.iter().any(|pod| pod.ready) {
-            self.conditions.push(condition);
-        }
-        self.with_side_effects(forecast.ok(), pods)
+        self.with_side_effects(diagnosis, forecast.ok(), pods)
     }
 
     /// Names the data that the remedy discards, and the pods that it could preempt.
-    fn with_side_effects(mut self, forecast: Option<RemedyForecast>, moved: &[&PodRow]) -> Self {
+    fn with_side_effects(
+        mut self,
+        diagnosis: &Diagnosis<'_>,
+        forecast: Option<RemedyForecast>,
+        moved: &[&PodRow],
+    ) -> Self {
+        if self.remedy.moves_pods() {
+            self.needs.force = moved.iter().any(|pod| pod.owner.is_none());
+            self.needs.delete_emptydir_data = moved.iter().any(|pod| !pod.empty_dirs.is_empty());
+        }
+        for pod in moved {
+            if let Ok(cluster) = &diagnosis.facts.cluster
+                && let Some(Hazard::DataLoss(why)) = cluster.inspection.hazards.get(&pod.key)
+            {
+                self = self.require("no data is destroyed", false, why);
+            }
+        }
+
         let dirs: BTreeSet<&String> = moved.iter().flat_map(|pod| &pod.empty_dirs).collect();
         if !dirs.is_empty() {
             self.effect += &format!("; discards emptyDir {}", abbreviate(dirs, MAX_LISTED));
@@ -111,14 +120,21 @@ impl Offer {
         );
         let victims: Vec<_> = forecast.iter().flat_map(|forecast| &forecast.preempts).collect();
         if let Some(victim) = victims.iter().find(|victim| victim.violates.is_some()) {
-            self = self.require(
-                "no pod is preempted past its PDB",
-                false,
-                format!("a new pod could preempt {victim}"),
-            );
+            self.needs.add(GateId::Preemption, format!("a new pod could preempt {victim}"));
         } else if !victims.is_empty() {
             self.effect += &format!("; could preempt {}", abbreviate(victims, MAX_LISTED));
         }
         Self { forecast, ..self }
+    }
+}
+
+/// Returns the finding under which a drain reports that a pod would not run again.
+fn loss_finding(replacement: &Replacement) -> Option<GateId> {
+    match replacement {
+        Replacement::Nowhere { returns: false, .. } => Some(GateId::NoNode),
+        Replacement::CannotStart { .. } => Some(GateId::CannotStart),
+        Replacement::FailsJob { .. } => Some(GateId::JobFails),
+        Replacement::Behind { .. } => Some(GateId::BehindAnother),
+        _ => None,
     }
 }

@@ -10,12 +10,6 @@ use crate::remedy::facts::CoveredPod;
 use crate::remedy::{Remedy, kubectl};
 use std::collections::BTreeSet;
 
-fn check_has_controller(pod: &CoveredPod) -> Condition {
-    let owner = pod.row.owner.as_ref().map(|owner| format!("{} {}", owner.kind, owner.name));
-    let reason = owner.unwrap_or_else(|| "it has no owner".to_owned());
-    Condition::check("a controller will recreate the pod", pod.row.owner.is_some(), reason)
-}
-
 /// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it discards its
 /// progress.
 fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition {
@@ -45,7 +39,6 @@ pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .eviction_offer(Remedy::DeleteUnready, "Deletes a pod that is not Ready; no extra downtime")
         .require("the pod is not Ready", true, pod.row.key.name.as_str())
         .with_condition(check_wont_recover(diagnosis, pod))
-        .with_condition(check_has_controller(pod))
         .with_command(kubectl::delete(&pod.row.key, Some(&pod.resource_version)))
         .with_warning("bypasses the PDB; applies only if the pod is unchanged (UID and resourceVersion)");
     Some(
@@ -61,7 +54,6 @@ pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
 
     let offer = diagnosis
         .eviction_offer(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
-        .with_condition(check_has_controller(pod))
         .removing_one(diagnosis, &pod.row)
         .with_command(kubectl::delete(&pod.row.key, None))
         .with_warning("bypasses the PDB; other replicas may be down at the same time");
@@ -104,7 +96,6 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
         .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
         .with_warning("bypasses all PDBs for pods on the node, not only this one")
-        .removing(diagnosis, &removed)
-        .unless_target_is_lost(diagnosis);
+        .removing(diagnosis, &removed);
     Some(add_operator_risk(diagnosis, offer))
 }

@@ -79,6 +79,7 @@ mod tests {
             targets: vec![target],
             ready_while_cordoned: None,
             awaits_cordon: false,
+            is_unreplaced: false,
             is_unsure: false,
             healthy: Some(1),
             pending: crate::remedy::PendingNodes::default(),

@@ -71,11 +71,16 @@ impl Request {
         Self { drain, resolve: Some(resolution), ..Self::new(Kind::Resolve, nodes) }
     }
 
-    /// Adopts the drain options of a running drain or the command line, but keeps `disable_eviction` and drains one
-    /// node at a time.
+    /// Adopts the options of a running drain or the command line for a remedy. Only `disable-eviction` drains the whole
+    /// node, so the others take just the options that allow an eviction.
     #[must_use]
-    pub fn with_drain(self, drain: &DrainOptions) -> Self {
-        let disable_eviction = self.drain.disable_eviction;
-        Self { drain: DrainOptions { disable_eviction, parallel: 1, wait: None, ..drain.clone() }, ..self }
+    pub fn with_drain(mut self, drain: &DrainOptions) -> Self {
+        if self.drain.disable_eviction {
+            self.drain = DrainOptions { disable_eviction: true, parallel: 1, wait: None, ..drain.clone() };
+        } else {
+            self.drain.force = drain.force;
+            self.drain.delete_emptydir_data = drain.delete_emptydir_data;
+        }
+        self
     }
 }

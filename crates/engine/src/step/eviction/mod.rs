@@ -25,10 +25,13 @@ mod progress;
 mod replacement;
 mod response;
 mod safeguards;
+mod selection;
 mod services;
 mod stop_times;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use selection::{Removal, Selection};
 
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::command::LazyText;
@@ -64,9 +67,14 @@ pub async fn run(ctx: &StepContext) -> StepResult {
     if let Ok(ready) = &endpoints_before {
         services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
     }
-    let result = nodes::Drain::new(ctx, nodes).run().await;
+    let result = nodes::Drain::new(ctx, nodes, ctx.shared.plan.drain.clone()).run().await;
     if result.is_ok() {
         services::warn_about_lost_endpoints(ctx, endpoints_before).await;
     }
     result
+}
+
+/// Removes one pod without waiting for it to terminate. The outcome is `Skipped`, with the reason, if it has to wait.
+pub(crate) async fn remove(ctx: &StepContext, selection: Selection) -> StepResult {
+    Box::pin(nodes::Drain::for_selection(ctx, selection).run()).await
 }

@@ -43,6 +43,8 @@ pub(super) enum DrainAction {
 pub(super) struct NodeDrain {
     pub(super) node: NodeName,
     options: DrainOptions,
+    /// The pod to which the drain is limited, if any.
+    pub(super) only: Option<PodKey>,
     pub(super) host: PodHost,
     pub(super) pods: BTreeMap<PodKey, PodDrain>,
     /// Whether the initial pod list has arrived.
@@ -88,6 +90,7 @@ impl NodeDrain {
             host: PodHost { name: node.0.clone().into(), ..PodHost::default() },
             node,
             options,
+            only: None,
             pods: BTreeMap::new(),
             is_listed: false,
             names: BTreeSet::new(),
@@ -133,6 +136,9 @@ impl NodeDrain {
     }
 
     fn observe_pod(&mut self, row: &PodRow, daemonsets: &Daemonsets, now: Instant) {
+        if self.only.as_ref().is_some_and(|only| *only != row.key) {
+            return;
+        }
         let row = &self.host.to_local_time(row);
         let class = if self.skipped.contains(&row.key) && row.deleting.is_none() {
             skipped_class()

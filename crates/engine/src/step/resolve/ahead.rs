@@ -1,7 +1,7 @@
 //! Resolves a PDB before a rolling update reaches it, with a surge that lasts until the update has passed its pods.
 
 use super::access::analyze_for_user;
-use super::surge::ensure_surge_intact;
+use super::temporary::ensure_intact;
 use super::{load_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Cluster;
@@ -54,7 +54,7 @@ pub(super) async fn keep_surge(ctx: &StepContext, surge: &TemporaryChange) -> St
             Ok(nodes) => {
                 let nodes = abbreviate(nodes, MAX_LISTED_NODES);
                 ctx.set_status(format!("keeping the extra pods until the update has drained {nodes}"));
-                ensure_surge_intact(ctx, surge).await?;
+                ensure_intact(ctx, surge).await?;
             }
             // The update may be replacing an API server.
             Err(failure) if failure.kind.is_transient() => ctx.set_status(failure.to_line()),

@@ -10,6 +10,7 @@ mod ahead;
 mod eviction;
 mod out_of_service;
 mod read;
+mod recheck;
 mod recovery;
 mod relax;
 pub mod remote;
@@ -28,6 +29,7 @@ pub(crate) use skip_node::skip_node;
 pub use temporary::revert;
 
 use crate::context::{StepContext, StepResult};
+use crate::step::eviction::Removal;
 use access::analyze_for_user;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -44,8 +46,6 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Timeout for one round of a remedy, including all waits. The step's timeout is two minutes longer, which leaves time
 /// to revert temporary changes.
 const REMEDY_TIMEOUT: Duration = Duration::from_mins(13);
-/// How long a refused eviction is retried.
-const EVICTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Determines why a PDB blocks evictions and which remedies apply. Read-only.
 pub async fn diagnose_budget(
@@ -91,12 +91,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     let remedy = resolution.remedy;
     ctx.set_status("reading the PDB, its pods and their owners");
-    let facts = fetch_facts(ctx).await?;
-    let inspect = || async {
-        let mut facts = facts.clone();
-        read::inspect_replacements(ctx.cluster(), &mut facts).boxed().await.map(|()| facts)
-    };
-    let facts = ctx.retry("checking the replacement pods", inspect).await?;
+    let facts = recheck::inspect(ctx, &resolution.targets).await?;
     let analysis = analyze_for_user(ctx.cluster(), &facts).boxed().await;
     let items: Vec<String> =
         analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
@@ -105,10 +100,11 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::Done(analysis.summary));
     }
     let outcome = check_preconditions(&analysis, remedy)?;
+    recheck::ensure_consent(ctx, &analysis).await?;
     match analysis.offer(remedy) {
         Some(offer) if offer.leaves_shortfall() && resolution.ready_while_cordoned.is_none() => {
             Err(failure!(Denied, "the impact of {remedy} has changed since it was chosen: {}", offer.effect)
-                .with_hint(format!("review it with {}", cmd!("pitstop plan resolve {}", resolution.budget))))
+                .with_hint(resolution.review_hint()))
         }
         _ => Ok(outcome),
     }
@@ -169,14 +165,21 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
     if remedy.can_lose_data() {
         deny_data_risk(&fetch_facts(ctx).boxed().await?, remedy)?;
     }
+    let resolution = planned_resolution(ctx)?;
+    // `relax` does this before each of its rounds.
+    if remedy.moves_pods() && remedy != Remedy::Relax {
+        recheck::before_change(ctx, &resolution.targets).boxed().await?;
+    }
     let future = match remedy {
-        Remedy::Wait => wait::wait_for_disruption(ctx).boxed(),
+        Remedy::Wait => wait::until_unblocked(ctx).boxed(),
         Remedy::Surge => surge::surge(ctx).boxed(),
         Remedy::Restart => restart::restart_rollout(ctx).boxed(),
         Remedy::AllowUnhealthy => relax::allow_unhealthy(ctx).boxed(),
         Remedy::Relax => relax::relax_and_evict(ctx).boxed(),
-        Remedy::DeleteUnready => eviction::delete_unready(ctx).boxed(),
-        Remedy::DeleteHealthy => eviction::delete_healthy(ctx).boxed(),
+        Remedy::DeleteUnready => eviction::remove_all(ctx, Removal::DeleteUnready).boxed(),
+        Remedy::DeleteHealthy => {
+            eviction::remove_all(ctx, Removal::DeleteHealthy(Box::new(resolution.clone()))).boxed()
+        }
         Remedy::SkipPod => eviction::skip_pod(ctx).boxed(),
         Remedy::OutOfService => out_of_service::mark_out_of_service(ctx).boxed(),
         // The first two are planned as other steps.
@@ -232,14 +235,8 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
             format!("{} is no longer blocking; a drain can evict its pods normally", resolution.budget);
         return Ok(Some(Outcome::not_needed(message)));
     }
-    let mut messages = vec![format!("{} now allows disruptions", resolution.budget)];
-    for target in resolution.targets.iter().filter(|target| facts.pod(&target.pod).is_some()) {
-        let allowed = wait::check_disruption_allowed;
-        wait::watch_budget_until(ctx, &resolution.budget, WAIT_TIMEOUT, allowed, || async { Ok(()) }).await?;
-        messages.push(eviction::evict(ctx, target).await?);
-        eviction::wait_for_deletion(ctx, target).await?;
-    }
-    Ok(Some(Outcome::Done(messages.join("; "))))
+    ctx.note(format!("{} now allows disruptions", resolution.budget)).await;
+    eviction::remove_all(ctx, Removal::Evict).await.map(Some)
 }
 
 /// Checks that bypassing PDBs is still justified before a node's pods are deleted.
@@ -259,7 +256,8 @@ pub(crate) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<O
         ))));
     }
     deny_data_risk(&facts, resolution.remedy)?;
-    eviction::ensure_health_unchanged(resolution, facts.healthy())?;
+    recheck::before_change(ctx, &resolution.targets).boxed().await?;
+    resolution.ensure_health_unchanged(facts.healthy())?;
     crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
     Ok(None)
 }

@@ -3,8 +3,8 @@
 //! A dead node cannot be drained because no kubelet stops its pods. Once the machine is known to be powered off, the
 //! out-of-service taint lets Kubernetes release them.
 
-use super::eviction::wait_for_deletion;
 use super::planned_resolution;
+use super::wait::until_gone;
 use crate::check::gate::verify_still_lost;
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::cluster::node::OUT_OF_SERVICE;
@@ -33,7 +33,7 @@ pub(super) async fn mark_out_of_service(ctx: &StepContext) -> StepResult {
     let change = Change::OutOfService(node.clone());
     ctx.apply_change(&change, cluster.taint_out_of_service(node, ctx.permit())).await?;
     for target in targets {
-        wait_for_deletion(ctx, target).await?;
+        until_gone(ctx, target).await?;
     }
     Ok(Outcome::Done(format!(
         "{node} is marked out of service and its pods will be rescheduled; once it is back, run {}",

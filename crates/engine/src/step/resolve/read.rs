@@ -13,8 +13,8 @@ use pitstop_domain::remedy::impact::NodeImpact;
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::pinning_volumes;
 use pitstop_domain::{
-    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, FailureKind, Shared, TableKind,
-    UnhealthyPolicy,
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, Delta, FailureKind,
+    Observation, Shared, TableKind, UnhealthyPolicy,
 };
 
 /// Operation name for not-found errors whose message is complete without further context.
@@ -79,6 +79,16 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
     let pods: Vec<PodRow> = facts.pods.iter().map(|pod| PodRow::clone(&pod.row)).collect();
     if let Ok(state) = &mut facts.cluster {
         state.inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?.into();
+        if pods.iter().any(|pod| pod.owner_kind() == "Job") {
+            match cluster.list_jobs().await {
+                Ok(jobs) => {
+                    state.observe(Observation::Jobs(Delta::Reset(jobs)));
+                }
+                Err(error) if error.kind.is_transient() => return Err(error),
+                // The forecast then reports that it could not check the Job.
+                Err(_) => {}
+            }
+        }
     }
     Ok(())
 }

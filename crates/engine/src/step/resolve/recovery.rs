@@ -26,6 +26,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits for the replacements, and fails if they do not appear or do not become Ready in time.
 pub(crate) async fn await_recovery(ctx: &StepContext) -> StepResult {
     let chosen = planned_resolution(ctx)?;
+    if chosen.is_unreplaced {
+        for target in &chosen.targets {
+            super::wait::until_gone(ctx, target).await?;
+        }
+        return Ok(Outcome::Done("the pod is gone; as announced, no replacement is expected".to_owned()));
+    }
     // The replacement of an unhealthy pod is not expected to be healthy.
     let was_unhealthy = matches!(chosen.remedy, Remedy::AllowUnhealthy | Remedy::DeleteUnready);
     let outcome = if was_unhealthy { wait_until_created(ctx).await? } else { wait_for_recovery(ctx).await? };

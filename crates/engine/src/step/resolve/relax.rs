@@ -1,12 +1,13 @@
 //! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The original
 //! spec is restored right afterwards.
 
-use super::{eviction, fetch_facts, planned_resolution, temporary, wait};
+use super::{eviction, fetch_facts, planned_resolution, recheck, temporary};
 use crate::context::{StepContext, StepResult};
+use crate::step::eviction::Removal;
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::remedy::{PodToMove, analyze};
-use pitstop_domain::{BudgetRow, BudgetSpec, Failure, Outcome, PodKey, Remedy, UnhealthyPolicy};
+use pitstop_domain::remedy::PodToMove;
+use pitstop_domain::{BudgetSpec, Failure, Outcome, PodKey, Remedy, UnhealthyPolicy};
 use std::time::Duration;
 
 /// How long to wait for the disruption controller to update the status of a changed PDB.
@@ -42,32 +43,19 @@ pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
 
 /// Evicts `target`, first relaxing the PDB by one pod if it allows no disruptions.
 async fn evict_with_relaxed_budget(ctx: &StepContext, target: &PodToMove) -> Result<String, Failure> {
+    let analysis = Box::pin(recheck::before_change(ctx, std::slice::from_ref(target))).await?;
     let original = fetch_budget(ctx).await?;
-    let facts = fetch_facts(ctx).await?;
-    if facts.pod(&target.pod).is_none() {
-        return Ok(format!("{} was already deleted", target.pod));
+    if !analysis.is_blocked || original.row.allows_disruption() {
+        return eviction::remove(ctx, target, Removal::Evict, STATUS_TIMEOUT).await;
     }
-    if original.row.allows_disruption() {
-        return eviction::evict(ctx, target).await;
-    }
-    let Some(relaxed) = analyze(&facts).offer(Remedy::Relax).and_then(|offer| offer.relaxed) else {
+    let Some(relaxed) = analysis.offer(Remedy::Relax).and_then(|offer| offer.relaxed) else {
         bail!(Denied, "the PDB cannot be relaxed to allow exactly one eviction");
     };
     let relaxed_spec = BudgetSpec { demand: relaxed, ..original.spec };
     temporary::change_budget(ctx, &original, relaxed_spec, &format!("the eviction of {}", target.pod))
         .await?;
     ctx.set_status(format!("{} is set to {relaxed} until {} is evicted", original.row.key, target.pod));
-    let evaluate = |row: &BudgetRow| {
-        if row.demand == relaxed && row.allows_disruption() {
-            return wait::BudgetCheck::Satisfied;
-        }
-        wait::BudgetCheck::Pending(format!(
-            "waiting for the disruption controller: generation {} of {}",
-            row.observed, row.generation
-        ))
-    };
-    wait::watch_budget_until(ctx, &original.row.key, STATUS_TIMEOUT, evaluate, || async { Ok(()) }).await?;
-    eviction::evict(ctx, target).await
+    eviction::remove(ctx, target, Removal::Evict, STATUS_TIMEOUT).await
 }
 
 /// Sets the PDB's unhealthy pod eviction policy to `AlwaysAllow` and evicts the targets that are not Ready.
@@ -91,7 +79,7 @@ pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
             messages.push(format!("{} is now Ready and was not evicted", target.pod));
             continue;
         }
-        messages.push(eviction::evict(ctx, target).await?);
+        messages.push(eviction::remove(ctx, target, Removal::Evict, STATUS_TIMEOUT).await?);
     }
     Ok(Outcome::Done(messages.join("; ")))
 }

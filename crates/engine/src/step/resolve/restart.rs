@@ -1,9 +1,9 @@
 //! The restart remedy, which has a Deployment replace all of its pods. A rollout that does not complete is rolled back.
 
-use super::stall::Stall;
 use super::surge::target_workload;
 use super::temporary::RevertOutcome;
-use super::{WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
+use super::wait::{self, Wait};
+use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::{now, rfc3339};
@@ -67,8 +67,8 @@ pub(super) async fn finish(ctx: &StepContext, change: &TemporaryChange) -> StepR
 }
 
 async fn wait_for_rollout(ctx: &StepContext, key: &ObjectKey) -> StepResult {
-    let stall = Stall::new(ctx);
-    let (mut updated, mut progressed) = (0, Instant::now());
+    let mut wait = Wait::new(ctx, WAIT_TIMEOUT);
+    let mut updated = 0;
     loop {
         let current = ctx.retry("reading the rollout status", || fetch(ctx, key)).await?;
         if current.is_rolled_out() {
@@ -77,22 +77,16 @@ async fn wait_for_rollout(ctx: &StepContext, key: &ObjectKey) -> StepResult {
         let rollout = &current.rollout;
         if rollout.updated != updated {
             // A large Deployment may take any time, as long as it makes progress.
-            ctx.extend(progressed.elapsed());
-            (updated, progressed) = (rollout.updated, Instant::now());
+            wait.renew();
+            updated = rollout.updated;
         }
         if let Some((false, reason)) = &rollout.progressing {
-            return Err(stall.explain(failure!(Refused, "{key} is stuck: {reason}")));
+            return Err(wait.explain(failure!(Refused, "{key} is stuck: {reason}")));
         }
-        if progressed.elapsed() >= WAIT_TIMEOUT {
-            return Err(stall.explain(failure!(Timeout, "timed out waiting for the rollout of {key}")));
-        }
-        stall.report(describe_progress(&current)).await;
-        if ctx.cancel.run_until_cancelled(ctx.sleep_poll_interval()).await.is_none() {
-            bail!(Cancelled, "stopped during the rollout");
-        }
+        wait.pause(describe_progress(&current)).await?;
     }
     for target in &planned_resolution(ctx)?.targets {
-        eviction::wait_for_deletion(ctx, target).await?;
+        wait::until_gone(ctx, target).await?;
     }
     Ok(Outcome::Done(format!("{key} restarted; its pods have left the node")))
 }

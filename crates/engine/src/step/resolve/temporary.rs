@@ -63,6 +63,44 @@ fn conflicting_change_error(message: &str) -> Error {
     Error::from(Failure::new(FailureKind::Refused, message).with_hint(hint))
 }
 
+/// Fails if another client has overwritten `change`. The remedy stops instead of reapplying it.
+pub(super) async fn ensure_intact(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
+    match ctx.retry("checking the temporary change", || find_overwrite(ctx, change)).await? {
+        Some(what) => Err(overwritten(&what)),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn overwritten(what: &str) -> Failure {
+    failure!(Refused, "another user or tool {what}").with_hint(
+        "suspend the operator, autoscaler or GitOps tool that manages it, or choose another remedy",
+    )
+}
+
+async fn find_overwrite(ctx: &StepContext, change: &TemporaryChange) -> Result<Option<String>, Error> {
+    let cluster = ctx.cluster();
+    Ok(match change {
+        TemporaryChange::OwnerScaled { owner, ours, .. } => {
+            let replicas = cluster.fetch_scale(owner).await?.replicas;
+            (replicas != *ours).then(|| format!("set {owner} to {replicas}"))
+        }
+        TemporaryChange::HpaRaised { autoscaler, ours, .. } => {
+            let min = cluster.fetch_min_replicas(autoscaler).await?.min.unwrap_or(1);
+            (min != *ours).then(|| format!("set {autoscaler} to {min}"))
+        }
+        TemporaryChange::BudgetChanged { budget, ours, .. } => {
+            let spec = cluster.fetch_budget(budget).await?.spec;
+            (spec != *ours).then(|| format!("set PDB {budget} to {spec}"))
+        }
+        // A later restart replaces the pods as well, so only the original template undoes this one.
+        TemporaryChange::Restarting { owner, before, .. } => {
+            let workload = cluster.fetch_workload(&owner.namespace, &owner.as_owner()).await?;
+            (workload.restarted_at == *before).then(|| format!("restored the pod template of {owner}"))
+        }
+        TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => None,
+    })
+}
+
 /// Reverts all pending temporary changes in reverse order, and merges what happened into the step's `result`.
 pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepResult {
     let mut messages = Vec::new();

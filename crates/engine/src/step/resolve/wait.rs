@@ -1,111 +1,140 @@
-//! Waits for a PDB to allow a disruption.
+//! The wait that all remedies share. It follows the pod, and fails if the remedy's temporary change is reverted.
 
-use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
+use super::stall::Stall;
+use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution, temporary};
 use crate::context::{StepContext, StepResult};
-use futures::StreamExt;
-use pitstop_domain::remedy::analyze;
-use pitstop_domain::{BudgetKey, BudgetRow, Delta, Failure, FailureKind, Outcome, Progress, Waiting, cmd};
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::forecast::eviction;
+use pitstop_domain::remedy::{PodToMove, detect, is_blocking, summary};
+use pitstop_domain::{Failure, FailureKind, Outcome, Waiting};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Polling interval for state that the PDB watch does not cover, such as owners and pod status reasons.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The first polls are frequent, because a relaxed PDB is usually recomputed within milliseconds.
+const FIRST_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval between two diagnoses, each of which lists all pods.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The result of evaluating a wait condition against a PDB.
-pub(super) enum BudgetCheck {
-    Satisfied,
-    /// The condition does not hold yet. Carries the progress message.
-    Pending(String),
+/// How far a pod is on its way off the node. The texts describe what it is waiting for.
+pub(super) enum PodState {
+    Blocked(String),
+    Evictable,
+    Terminating(String),
+    Gone,
 }
 
-/// Watches a PDB until `evaluate` is satisfied.
-///
-/// Also calls `check` periodically and stops if it fails. Fails on timeout, on cancellation or if the PDB is deleted.
-pub(super) async fn watch_budget_until<Fut: Future<Output = Result<(), Failure>>>(
-    ctx: &StepContext,
-    key: &BudgetKey,
+impl PodState {
+    pub(super) async fn read(ctx: &StepContext, target: &PodToMove) -> Result<Self, Failure> {
+        let cluster = ctx.cluster();
+        let pod = &target.pod;
+        let Some((row, _)) = ctx.retry("reading the pod", || cluster.fetch_pod_by_uid(pod)).await? else {
+            return Ok(Self::Gone);
+        };
+        if row.deleting.is_some() {
+            let reason = if row.finalizers.is_empty() {
+                "its containers have not stopped yet".to_owned()
+            } else {
+                format!("blocked by finalizer {}", row.finalizers.join(", "))
+            };
+            return Ok(Self::Terminating(format!("{pod} is terminating: {reason}")));
+        }
+
+        // An operator may release a pod by deleting the PDB, or by changing the pod's labels.
+        let key = &planned_resolution(ctx)?.budget;
+        let budget = match ctx.retry("reading the PDB", || cluster.fetch_budget(key)).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => return Ok(Self::Evictable),
+            detail => detail?.row,
+        };
+        Ok(if !budget.covers(&row) || eviction::check(&row, &[&budget]).is_ok() {
+            Self::Evictable
+        } else if budget.is_current() {
+            Self::Blocked(format!("PDB {key} requires {} healthy and has {}", budget.desired, budget.healthy))
+        } else {
+            Self::Blocked(format!("waiting for the disruption controller to update PDB {key}"))
+        })
+    }
+}
+
+/// Paces a loop that polls the cluster.
+pub(super) struct Wait<'a> {
+    ctx: &'a StepContext,
+    stall: Stall<'a>,
+    started: Instant,
     timeout: Duration,
-    evaluate: impl Fn(&BudgetRow) -> BudgetCheck,
-    mut check: impl FnMut() -> Fut,
-) -> Result<BudgetRow, Failure> {
-    // Start a new watch because an earlier listing may predate the last change.
-    let mut watch = ctx.cluster().watch_budgets_uncached();
-    let deadline = Instant::now() + timeout;
-    let mut last_message = String::new();
-    let mut next_poll = Instant::now() + POLL_INTERVAL;
+    interval: Duration,
+}
+
+impl<'a> Wait<'a> {
+    pub(super) fn new(ctx: &'a StepContext, timeout: Duration) -> Self {
+        Self { ctx, stall: Stall::new(ctx), started: Instant::now(), timeout, interval: FIRST_INTERVAL }
+    }
+
+    /// Restarts the timeout after progress, and extends that of the step to match.
+    pub(super) fn renew(&mut self) {
+        self.ctx.extend(self.started.elapsed());
+        self.started = Instant::now();
+    }
+
+    /// Adds the cause of the delay to `failure`, if it is known.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        self.stall.explain(failure)
+    }
+
+    /// Shows `status` until the next poll is due. Fails on a revert, a timeout or a cancellation.
+    pub(super) async fn pause(&mut self, status: String) -> Result<(), Failure> {
+        let ctx = self.ctx;
+        for change in ctx.checkpoint().pending_reverts {
+            Box::pin(temporary::ensure_intact(ctx, &change)).await?;
+        }
+        if self.started.elapsed() >= self.timeout {
+            let failure = failure!(Timeout, "still waiting after {}", format_duration(self.timeout));
+            return Err(self
+                .explain(failure.with_cause(status))
+                .with_hint(planned_resolution(ctx)?.review_hint()));
+        }
+
+        self.stall.report(status).await;
+        if ctx.cancel.run_until_cancelled(tokio::time::sleep(self.interval)).await.is_none() {
+            bail!(Cancelled, "stopped while waiting");
+        }
+        self.interval = (self.interval * 2).min(MAX_INTERVAL).min(ctx.settings().timing.poll);
+        Ok(())
+    }
+}
+
+/// Waits until `target` no longer exists.
+pub(super) async fn until_gone(ctx: &StepContext, target: &PodToMove) -> Result<(), Failure> {
+    let mut wait = Wait::new(ctx, WAIT_TIMEOUT);
     loop {
-        let row = tokio::select! {
-            biased;
-            () = ctx.cancel.cancelled() => {
-                bail!(Cancelled, "stopped while waiting");
-            }
-            change = watch.next() => match change {
-                Some(Ok(Delta::Reset(rows))) => Some(rows.into_iter().find(|row| row.key == *key)),
-                Some(Ok(Delta::Upsert(row))) if row.key == *key => Some(Some(row)),
-                Some(Ok(Delta::Remove(row))) if row.key == *key => Some(None),
-                Some(Err(error)) if matches!(error.kind, FailureKind::Forbidden | FailureKind::Unauthorized) => {
-                    return Err(error.into());
-                }
-                _ => None,
-            },
-            () = tokio::time::sleep_until(next_poll) => {
-                next_poll = Instant::now() + POLL_INTERVAL;
-                check().await?;
-                None
-            }
-            () = tokio::time::sleep_until(deadline) => {
-                let timeout = pitstop_domain::base::time::format_duration(timeout);
-                let failure = failure!(Timeout, "PDB {key} did not allow a disruption within {timeout}");
-                return Err(failure.with_cause(last_message));
+        let status = match PodState::read(ctx, target).await? {
+            PodState::Gone => return Ok(()),
+            PodState::Terminating(status) => status,
+            PodState::Blocked(_) | PodState::Evictable => {
+                format!("{} is still on {}", target.pod, target.node)
             }
         };
-        let Some(row) = row else { continue };
-        let row = row.ok_or_else(|| failure!(NotFound, "PDB {key} was deleted"))?;
-        let BudgetCheck::Pending(message) = evaluate(&row) else { return Ok(row) };
-        if message != last_message {
-            ctx.set_status(message.clone());
-        }
-        last_message = message;
+        wait.pause(status).await?;
     }
 }
 
-/// Checks whether the PDB allows at least one disruption.
-pub(super) fn check_disruption_allowed(row: &BudgetRow) -> BudgetCheck {
-    if row.allows_disruption() {
-        return BudgetCheck::Satisfied;
-    }
-    BudgetCheck::Pending(format!("PDB {} requires {} healthy and has {}", row.key, row.desired, row.healthy))
-}
-
-/// Runs the wait remedy, which ends once the PDB allows a disruption.
-pub(super) async fn wait_for_disruption(ctx: &StepContext) -> StepResult {
-    let key = &planned_resolution(ctx)?.budget;
+/// Runs the wait remedy, which ends once each target is gone or evictable.
+pub(super) async fn until_unblocked(ctx: &StepContext) -> StepResult {
+    let resolution = planned_resolution(ctx)?;
     // Time out before the driver does, whose failure message would lack the details.
-    let timeout = WAIT_TIMEOUT.saturating_sub(Duration::from_secs(10));
-    let row =
-        watch_budget_until(ctx, key, timeout, check_disruption_allowed, || ensure_waiting_helps(ctx)).await?;
-    Ok(Outcome::Done(format!("{key} is unblocked (allowed disruptions: {})", row.allowed)))
-}
-
-/// Repeats the diagnosis and reports it as progress. Fails if waiting can no longer unblock the PDB.
-async fn ensure_waiting_helps(ctx: &StepContext) -> Result<(), Failure> {
-    let facts = fetch_facts(ctx).await?;
-    let analysis = analyze(&facts);
-    let items: Vec<String> =
-        analysis.findings.iter().flat_map(|finding| finding.evidence.iter().cloned()).collect();
-    ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
-    let permanent = analysis.findings.iter().find(|finding| finding.waiting == Waiting::Never);
-    let Some(finding) = permanent.filter(|_| analysis.is_blocked) else { return Ok(()) };
-    let failure = failure!(Denied, "waiting will not unblock the PDB: {}", finding.summary());
-    Err(failure.with_hint(cmd!("pitstop plan resolve {}", analysis.budget)))
-}
-
-/// Returns the number of healthy pods from the PDB status, or from the pods if the status is unusable.
-pub(super) async fn count_healthy(ctx: &StepContext, budget: &BudgetRow) -> Result<i32, Failure> {
-    if budget.has_valid_status() {
-        return Ok(budget.healthy);
+    let mut wait = Wait::new(ctx, WAIT_TIMEOUT.saturating_sub(DIAGNOSIS_INTERVAL * 2));
+    loop {
+        let facts = match fetch_facts(ctx).await {
+            Ok(facts) if is_blocking(&facts) => facts,
+            Err(failure) if failure.kind != FailureKind::NotFound => return Err(failure),
+            _ => return Ok(Outcome::Done(format!("{} is unblocked", resolution.budget))),
+        };
+        let findings = detect(&facts);
+        if let Some(finding) = findings.iter().find(|finding| finding.waiting == Waiting::Never) {
+            let failure = failure!(Denied, "waiting will not unblock the PDB: {}", finding.summary());
+            return Err(failure.with_hint(resolution.review_hint()));
+        }
+        wait.interval = DIAGNOSIS_INTERVAL;
+        wait.pause(summary(&facts, &findings)).await?;
     }
-    let pods =
-        ctx.retry("listing pods", || ctx.cluster().list_pods_in_namespace(&budget.key.namespace)).await?;
-    Ok(i32::try_from(pods.iter().filter(|pod| budget.counts_as_healthy(pod)).count()).unwrap_or(i32::MAX))
 }

@@ -9,6 +9,7 @@ fn remedy_request(remedy: Remedy, is_unsure: bool) -> Request {
     Request::from_resolution(Resolution {
         ready_while_cordoned: None,
         awaits_cordon: false,
+        is_unreplaced: false,
         budget,
         remedy,
         targets: vec![target],

@@ -1,6 +1,7 @@
 //! The main loop of a drain. It feeds watch events to the per-node drains and sends the evictions that they select.
 
 mod obstacles;
+mod selected;
 mod watch;
 
 use super::block_times::BlockTimes;
@@ -12,6 +13,7 @@ use super::pod_drain::{Obstacle, PodDrain};
 use super::progress::{DrainSummary, build_progress, replacement_lines};
 use super::replacement::Replacements;
 use super::safeguards::Safeguards;
+use super::selection::{Selection, is_retryable};
 use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK, manifest};
 use crate::context::{StepContext, StepResult};
 use crate::setup::text::{join, millis};
@@ -57,6 +59,7 @@ impl NodeState {
 pub(super) struct Drain<'a> {
     ctx: &'a StepContext,
     options: DrainOptions,
+    selection: Option<Selection>,
     nodes: Vec<NodeName>,
     drains: Vec<NodeDrain>,
     states: Vec<NodeState>,
@@ -79,11 +82,10 @@ pub(super) struct Drain<'a> {
 }
 
 impl<'a> Drain<'a> {
-    pub(super) fn new(ctx: &'a StepContext, nodes: Vec<NodeName>) -> Self {
+    pub(super) fn new(ctx: &'a StepContext, nodes: Vec<NodeName>, options: DrainOptions) -> Self {
         let checkpoint = ctx.checkpoint();
         // Pods that an earlier attempt evicted still count as evicted.
         let mut previously_moved = checkpoint.moved.get(&ctx.index).cloned().unwrap_or_default();
-        let options = ctx.shared.plan.drain.clone();
         let mut drain = |node: &NodeName| {
             let mut drain =
                 NodeDrain::new(node.clone(), options.clone(), std::mem::take(&mut previously_moved));
@@ -96,6 +98,7 @@ impl<'a> Drain<'a> {
             states: nodes.iter().map(|_| NodeState::Queued).collect(),
             cordoned_uids: vec![None; nodes.len()],
             options,
+            selection: None,
             replacements: Replacements::new(nodes.clone()),
             block_times: BlockTimes::default(),
             nodes,
@@ -118,8 +121,11 @@ impl<'a> Drain<'a> {
         let mut in_flight = PendingEvictions::new();
         let mut freshness = PodFreshness::default();
         let mut safeguards = Safeguards::new(self.ctx);
-        self.load_admission_webhooks().await?;
-        measure_clock_offset(&cluster, &mut self.drains).await;
+        // One pod needs no order, and its termination is not awaited.
+        if self.selection.is_none() {
+            self.load_admission_webhooks().await?;
+            measure_clock_offset(&cluster, &mut self.drains).await;
+        }
         loop {
             let wake = self.next_wake(Instant::now());
             tokio::select! {
@@ -168,6 +174,12 @@ impl<'a> Drain<'a> {
             self.update_node_states();
             self.flush_events().await;
             self.report_progress();
+            if self.selection.is_some() && !in_flight.is_empty() {
+                continue;
+            }
+            if let Some(outcome) = self.selection_outcome() {
+                return Ok(outcome);
+            }
             if let Some(result) = self.result() {
                 self.save_stop_times()?;
                 return self.conclude(result?).await;
@@ -289,6 +301,12 @@ impl<'a> Drain<'a> {
 
     fn handle_response(&mut self, (index, key, response): EvictionResponse) -> Result<(), Failure> {
         self.ctx.record_result_unsynced(&self.eviction_change(&self.drains[index], &key), &response);
+        if let Err(error) = &response
+            && self.selection.is_some()
+            && !is_retryable(error)
+        {
+            return Err(error.to_failure());
+        }
         let action = self.drains[index].handle_response(&key, &response, &mut self.ledger, Instant::now());
         self.record_moved();
         match action {
@@ -348,8 +366,11 @@ impl<'a> Drain<'a> {
         let node = self.nodes[index].clone();
         let grace = (self.options.grace_period >= 0).then_some(self.options.grace_period);
         let disable_eviction = self.options.disable_eviction;
+        let deletion = self.selection.clone().filter(Selection::deletes);
         async move {
-            let response = if disable_eviction {
+            let response = if let Some(selection) = deletion {
+                selection.delete(&cluster, &permit).await
+            } else if disable_eviction {
                 cluster.delete_pod(&key, &node, grace, &permit).await
             } else {
                 cluster.evict(&key, &node, grace, &permit).await
@@ -482,6 +503,9 @@ impl<'a> Drain<'a> {
     }
 
     fn eviction_change(&self, drain: &NodeDrain, key: &PodKey) -> Change {
+        if let Some(selection) = &self.selection {
+            return selection.change();
+        }
         let (node, pod) = (Some(drain.node.clone()), key.clone());
         if self.options.disable_eviction {
             Change::Delete { node, pod, why: String::new() }

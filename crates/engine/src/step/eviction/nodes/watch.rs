@@ -140,7 +140,8 @@ impl Drain<'_> {
             Some(uid) if *uid != row.uid => {
                 bail!(Identity, "{name} was replaced by a new node with the same name")
             }
-            _ if row.cordoned => {
+            // The user can select a pod of a schedulable node for a remedy.
+            _ if row.cordoned || self.selection.is_some() => {
                 self.cordoned_uids[index] = Some(row.uid);
                 return Ok(());
             }
