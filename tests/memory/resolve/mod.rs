@@ -4,6 +4,7 @@
 mod blocks;
 pub(crate) mod fixture;
 mod leftovers;
+mod members;
 mod outcomes;
 mod protections;
 mod recheck;

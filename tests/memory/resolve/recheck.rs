@@ -86,7 +86,10 @@ async fn refuses_deletion_if_replica_failed_after_confirmation() {
         let crash = json!({ "do": "crash", "namespace": "a", "name": name });
         fixture.env.sim.act(serde_json::from_value(crash).expect("an action")).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let view = run_to_end(fixture.start_resolution(resolution).await, |_| {}).await;
+        // Not even an acceptance covers a failure that the user has not seen.
+        let mut request = Request::from_resolution(resolution);
+        request.accept.insert("members-down".to_owned(), "agreed".to_owned());
+        let view = run_to_end(User::new(&fixture.env.backends).begin(&request).await.run, |_| {}).await;
         assert_eq!(view.state, RunState::Failed, "{remedy}");
         let Outcome::Failed(failure) = outcome(&view, kind) else { panic!("{remedy}: {view:#?}") };
         assert!(failure.to_string().contains("down from 3"), "{failure}");

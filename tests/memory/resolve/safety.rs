@@ -34,7 +34,7 @@ async fn only_primary_is_not_evicted_even_with_yes() {
     let analysis = bench.diagnose("data/orders-primary").await;
     for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
         let offer = analysis.offer(remedy).expect("an offer");
-        assert!(offer.downtime && !offer.is_runnable(), "{offer:?}");
+        assert!(offer.downtime && !offer.needs.risks.is_empty(), "{offer:?}");
         let view = run_to_end(bench.start_resolution(analysis.choose(remedy)).await, |_| {}).await;
         assert_eq!(view.state, RunState::Failed, "{remedy}");
     }
@@ -57,7 +57,11 @@ async fn remedies_do_not_destroy_a_claim_that_is_being_deleted() {
     marked.expect("the claim");
     let options = pitstop::sim::store::DeleteOptions::default();
     bench.env.sim.store().delete(claims, "data", "data-books-0", &options).expect("the claim");
-    let resolution = bench.diagnose("data/books").await.choose(Remedy::DeleteHealthy);
+    let analysis = bench.diagnose("data/books").await;
+    for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction, Remedy::DeleteBudget] {
+        assert!(analysis.offer(remedy).expect("an offer").first_unmet().is_some(), "{remedy}");
+    }
+    let resolution = analysis.choose(Remedy::DeleteHealthy);
     // Once the PDB no longer blocks, the remedy evicts the pod normally.
     bench.modify_budget("data/books", |budget| budget["spec"]["maxUnavailable"] = json!(1));
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;

@@ -3,7 +3,6 @@
 //! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for healthy.
 
 use super::block::NodeChoice;
-use super::impact::NodeImpact;
 use super::managers::Ownership;
 use crate::base::ids::{PodKey, Text};
 use crate::base::shared::Shared;
@@ -182,8 +181,6 @@ pub struct BudgetFacts {
     pub cluster: Fetched<Shared<ClusterState>>,
     /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under another PDB.
     pub peers: Vec<Shared<PodRow>>,
-    /// The effect of deleting every pod on the node of the first target.
-    pub node_impact: Fetched<NodeImpact>,
 }
 
 impl BudgetFacts {
@@ -222,7 +219,6 @@ impl BudgetFacts {
             server_minor: Err(unread()),
             cluster: Err(unread()),
             peers: peers.cloned().collect(),
-            node_impact: Err(unread()),
         }
     }
 

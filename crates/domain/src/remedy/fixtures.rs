@@ -95,7 +95,6 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         server_minor: Ok(34),
         cluster: Err("not built".into()),
         peers: Vec::new(),
-        node_impact: Ok(super::impact::NodeImpact::default()),
         budget,
     }
 }

@@ -1,106 +1,95 @@
-//! What a remedy that bypasses a PodDisruptionBudget (PDB) puts at risk: data and availability.
+//! What taking a pod past its PodDisruptionBudget (PDB) puts at risk, judged by the members that remain Ready.
 
-use super::{BudgetFacts, Remedy};
-use crate::base::ids::{BudgetKey, NodeName};
+use super::facts::Workload;
+use super::{BudgetFacts, Consent};
+use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
-use crate::cluster::state::ClusterState;
+use crate::health::gate::GateId;
+use std::collections::BTreeSet;
 
-/// Why a pod may hold data that its PDB protects. Returns `None` only for a pod that is known to be stateless.
-fn holds_data(pod: &PodRow) -> Option<String> {
-    let name = &pod.key.name;
-    if let Some(operator) = Operator::from_labels(&pod.labels) {
-        return Some(format!("{name} is managed by {} ({})", operator.name, operator.loss));
-    }
-    if let Some(claim) = pod.claims.iter().find(|claim| !pod.is_ephemeral(claim)) {
-        return Some(format!("{name} mounts PersistentVolumeClaim {claim}"));
-    }
-    if let Some(path) = pod.rules.iter().flat_map(|rules| &rules.host_paths).next() {
-        return Some(format!("{name} stores data in hostPath {path}"));
-    }
-    let owner = pod.owner.as_ref().filter(|owner| owner.kind == "StatefulSet" || !owner.is_builtin())?;
-    Some(format!("{name} belongs to {} {}", owner.kind, owner.name))
+const MAX_LISTED: usize = 3;
+
+/// Whether the pod is one of several identical copies, as opposed to a member with an identity of its own.
+pub(super) fn is_interchangeable(pod: &PodRow) -> bool {
+    matches!(pod.owner_kind(), "ReplicaSet" | "ReplicationController" | "Job")
+        && Operator::from_labels(&pod.labels).is_none()
+}
+
+fn is_healthy(pod: &PodRow) -> bool {
+    pod.ready && pod.deleting.is_none()
 }
 
 /// Whether removing the `removed` pods leaves one of the workloads in `pods` without a healthy pod.
 pub(super) fn causes_downtime(pods: &[&PodRow], removed: impl Fn(&PodRow) -> bool) -> bool {
-    let healthy = || pods.iter().copied().filter(|pod| pod.ready && pod.deleting.is_none());
+    let healthy = || pods.iter().copied().filter(|pod| is_healthy(pod));
     let has_survivor =
         |lost: &PodRow| healthy().any(|pod| !removed(pod) && pod.workload() == lost.workload());
     healthy().any(|pod| removed(pod) && !has_survivor(pod))
 }
 
-/// The effect of deleting every pod of a node, over all PDBs that cover one of them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeImpact {
-    /// The PDBs that would be violated and that may guard data, each with the evidence.
-    pub guarded: Vec<(BudgetKey, String)>,
-    /// The PDBs under which a workload would have no healthy pod left.
-    pub down: Vec<BudgetKey>,
-}
-
-impl NodeImpact {
-    /// Computes the impact for `node`. `cluster` must contain the pods and PDBs of all namespaces.
-    pub fn of(node: &NodeName, cluster: &ClusterState) -> Self {
-        let is_removed =
-            |pod: &PodRow| pod.node.as_ref() == Some(node) && pod.needs_eviction() && pod.deleting.is_none();
-        let mut impact = Self::default();
-        for budget in cluster.budgets().values() {
-            let pods: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
-            let removed: Vec<&PodRow> = pods.iter().copied().filter(|pod| is_removed(pod)).collect();
-            let is_allowed = budget.allows_disruption()
-                && usize::try_from(budget.allowed).is_ok_and(|n| n >= removed.len());
-            // These operators decide on each eviction request, whatever the PDB allows.
-            let is_vetoed = |pod: &PodRow| {
-                Operator::from_labels(&pod.labels)
-                    .is_some_and(|operator| operator.intercepts_evictions(cluster.pods().all()))
-            };
-            let mut bypassed = removed.iter().copied().filter(|pod| !is_allowed || is_vetoed(pod));
-            impact.guarded.extend(bypassed.find_map(holds_data).map(|why| (budget.key.clone(), why)));
-            if causes_downtime(&pods, is_removed) {
-                impact.down.push(budget.key.clone());
-            }
+/// Adds the findings that the user must accept before the `removed` pods go at once, despite their PDB.
+pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&PodRow]) {
+    for pod in removed {
+        if let Some(operator) = Operator::from_labels(&pod.labels).filter(|operator| operator.has_procedure())
+        {
+            needs.add(GateId::OperatorBypass, format!("it bypasses {} ({})", operator.name, operator.loss));
         }
-        impact
-    }
-}
-
-/// Why `remedy` must not run: it would bypass a PDB that guards data, or that cannot be ruled out. No flag overrides this.
-pub fn data_risk(facts: &BudgetFacts, remedy: Remedy) -> Option<String> {
-    if !remedy.can_lose_data() {
-        return None;
-    }
-    if remedy == Remedy::Relax && is_sole_replica(facts) {
-        return None;
-    }
-    if let Some(why) = facts.pods.iter().find_map(|pod| holds_data(&pod.row)) {
-        return Some(format!("may cause data loss: {why}"));
-    }
-    if remedy != Remedy::DisableEviction {
-        return None;
-    }
-    match &facts.node_impact {
-        Ok(impact) => {
-            let (budget, why) = impact.guarded.first()?;
-            Some(format!("may cause data loss: it also bypasses PDB {budget}, and {why}"))
+        // A member that is not Ready may still vote, or have the latest data. A mere copy has nothing to lose.
+        if (pod.ready || !is_interchangeable(pod))
+            && let Some(evidence) = other_members_down(facts, pod)
+        {
+            needs.add(GateId::MembersDown, evidence);
         }
-        Err(why) => Some(format!("could not check the node's other pods for data: {why}")),
+    }
+    let members = removed.iter().filter(|pod| !is_interchangeable(pod)).count();
+    if members > 1 {
+        needs.add(
+            GateId::MembersDown,
+            format!("{members} members of {} would stop at once", facts.budget.key),
+        );
     }
 }
 
-/// Whether the PDB covers the only replica of a workload that no operator manages. Such a pod is no member of a quorum,
-/// and finds its data again after a graceful eviction.
-fn is_sole_replica(facts: &BudgetFacts) -> bool {
-    let ([pod], Some(workload)) = (&facts.pods[..], facts.single_workload()) else { return false };
-    let is_managed = Operator::from_labels(&pod.row.labels).is_some()
-        || workload.ownership.operator().is_some()
-        || facts.ownership.operator().is_some();
-    let is_pinned = || {
-        facts.cluster.as_ref().is_ok_and(|cluster| {
-            crate::forecast::placement::SchedulingModel::for_pods(cluster, []).pinned_node(&pod.row).is_some()
-        })
+/// Describes the members other than `pod` that are not Ready or do not exist.
+fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<String> {
+    // A PDB may cover only the primary, so the members include the other pods of its owner and its operator.
+    let workloads = facts.workloads.as_deref().unwrap_or_default();
+    let operator = Operator::from_labels(&pod.labels);
+    let is_relative = |other: &&PodRow| {
+        workloads.iter().any(|workload| workload.owns(other))
+            || operator.is_some_and(|operator| operator.are_peers(pod, other))
     };
-    let leaves_data_behind =
-        pod.row.rules.as_ref().is_some_and(|rules| !rules.host_paths.is_empty()) && !is_pinned();
-    workload.replicas == Some(1) && !is_managed && !leaves_data_behind
+    let neighbors = facts.cluster.iter().flat_map(|cluster| cluster.pods().in_namespace(&pod.key.namespace));
+    let uncovered = neighbors.map(|row| &**row).filter(|row| !row.is_finished() && !facts.budget.covers(row));
+    let mut members: Vec<&PodRow> = facts.pods.iter().map(|covered| &*covered.row).collect();
+    members.extend(uncovered.filter(is_relative));
+
+    let is_up =
+        |other: &PodRow| other.key == pod.key || (is_healthy(other) && facts.dead_node_of(other).is_none());
+    let shortfall = |workload: &Workload| {
+        let up = members.iter().filter(|other| workload.owns(other) && is_up(other)).count();
+        Some(usize::try_from(workload.replicas?).ok()?.saturating_sub(up))
+    };
+    // The extra pod of a rollout, or one that has been replaced, is not missed.
+    let is_spare = |other: &PodRow| {
+        other.owner_kind() == "Job"
+            || workloads.iter().any(|workload| workload.owns(other) && shortfall(workload) == Some(0))
+    };
+    let down = members.iter().filter(|other| !is_up(other) && !is_spare(other));
+    let down: BTreeSet<String> = down.map(|other| other.key.to_string()).collect();
+    if !down.is_empty() {
+        let verb = if down.len() == 1 { "is" } else { "are" };
+        return Some(format!("{} {verb} already down", abbreviate(down, MAX_LISTED)));
+    }
+
+    // Without the replica counts, only the PDB shows how many members there should be.
+    let counted = workloads.iter().map(shortfall).sum::<Option<usize>>().filter(|_| !workloads.is_empty());
+    let expected = facts
+        .budget
+        .expected
+        .saturating_sub(i32::try_from(facts.finished_pods.len()).unwrap_or(0))
+        .max(facts.budget.desired);
+    let missing = counted.unwrap_or(usize::try_from(expected).unwrap_or(0).saturating_sub(facts.pods.len()));
+    (missing > 0).then(|| format!("{} already lacks {}", facts.budget.key, pluralize(missing, "pod")))
 }

@@ -12,7 +12,7 @@ pub mod detect;
 pub mod facts;
 #[cfg(test)]
 mod fixtures;
-pub mod impact;
+mod impact;
 mod kubectl;
 pub mod managers;
 mod offer;
@@ -36,7 +36,7 @@ use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How a remedy gets past the block. This selects its confirmation, its permit and whether pods with data are protected.
+/// How a remedy gets past the block. This selects its confirmation and its permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Means {
     /// pitstop only prints the commands.
@@ -130,11 +130,6 @@ impl Remedy {
         self.means() == Means::BypassesBudget
     }
 
-    /// Returns whether the remedy must be refused for pods that may hold data.
-    pub fn can_lose_data(self) -> bool {
-        self.weakens_protection() || self.means() == Means::DeletesUnready
-    }
-
     /// Returns whether the remedy evicts or deletes the target pods itself.
     pub fn moves_pods(self) -> bool {
         !matches!(self.means(), Means::Manual | Means::Indirect)
@@ -181,6 +176,11 @@ pub struct Resolution {
 }
 
 impl Resolution {
+    /// Returns whether the remedy takes a Ready pod past its PDB, so that the configured health checks must pass first.
+    pub fn needs_health_checks(&self) -> bool {
+        self.remedy.weakens_protection() && self.targets.iter().any(|target| target.is_ready)
+    }
+
     /// Fails if the PDB has fewer healthy pods than when the user confirmed the remedy.
     pub fn ensure_health_unchanged(&self, healthy: i32) -> Result<(), Failure> {
         let Some(confirmed) = self.healthy.filter(|confirmed| healthy < *confirmed) else { return Ok(()) };

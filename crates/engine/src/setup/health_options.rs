@@ -76,5 +76,6 @@ impl fmt::Display for Bounds {
 /// Returns whether `plan` takes a node or its pods out of service.
 pub(crate) fn disrupts_nodes(plan: &Plan) -> bool {
     let rules = plan.kind.rules();
-    (rules.drains || rules.cuts_power || rules.may_replace_nodes) && !plan.nodes.is_empty()
+    let passes_budget = plan.resolve.as_ref().is_some_and(pitstop_domain::Resolution::needs_health_checks);
+    (rules.drains || rules.cuts_power || rules.may_replace_nodes || passes_budget) && !plan.nodes.is_empty()
 }

@@ -33,7 +33,7 @@ pub fn risk(offer: &Offer) -> FactTone {
     if offer.downtime || !offer.needs.risks.is_empty() || offer.remedy >= Remedy::DeleteHealthy {
         FactTone::Bad
     } else if offer.remedy.weakens_protection()
-        || offer.remedy == Remedy::DeleteUnready
+        || matches!(offer.remedy, Remedy::DeleteUnready | Remedy::SkipPod)
         || offer.is_uncertain()
     {
         FactTone::Attention

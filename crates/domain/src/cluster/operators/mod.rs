@@ -101,6 +101,20 @@ impl Operator {
         self.is_node_bound && self.release == Release::WhenDataIsSafe
     }
 
+    /// Returns `true` if the operator has a safer way to move a pod than a plain eviction.
+    pub fn has_procedure(&self) -> bool {
+        !matches!(self.release, Release::OneByOne | Release::WhileStopping)
+    }
+
+    /// Returns `true` if `other`, a pod of the same namespace, is another member of the cluster of `pod`.
+    pub fn are_peers(&self, pod: &PodRow, other: &PodRow) -> bool {
+        let cluster = other.labels.get(self.cluster_label);
+        other.key != pod.key
+            && !other.is_finished()
+            && cluster.is_some()
+            && cluster == pod.labels.get(self.cluster_label)
+    }
+
     /// Describes the operator's condition, such as `Longhorn allows the eviction when …`.
     pub fn describe(&self) -> String {
         format!("{} allows the eviction {}", self.name, self.when)
@@ -144,14 +158,8 @@ pub fn find_budget_manager<'a>(
     neighbors: impl IntoIterator<Item = &'a PodRow>,
 ) -> Option<BudgetManager> {
     if let Some(operator) = Operator::from_labels(&pod.labels) {
-        let cluster_of = |pod: &PodRow| pod.labels.get(operator.cluster_label).map(str::to_owned);
-        let is_member = |other: &&PodRow| {
-            other.key != pod.key
-                && !other.is_finished()
-                && cluster_of(other) == cluster_of(pod)
-                && other.labels.contains_key(operator.cluster_label)
-        };
-        let others: Vec<&PodRow> = neighbors.into_iter().filter(is_member).collect();
+        let others: Vec<&PodRow> =
+            neighbors.into_iter().filter(|other| operator.are_peers(pod, other)).collect();
         // A switchover requires all other instances to be Ready and on other nodes.
         let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
         let allows = match operator.release {

@@ -10,9 +10,8 @@ mod surge;
 mod wait;
 
 use super::class::{BlockClass, BlockFinding};
-use super::detect::known_operator;
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
-use super::impact::{causes_downtime, data_risk};
+use super::impact::causes_downtime;
 use super::managers::{DeployTool, Ownership};
 use super::{Consent, Remedy, size};
 use crate::base::text::{abbreviate, join};
@@ -23,8 +22,6 @@ use serde::{Deserialize, Serialize};
 
 /// The stored value of `Offer::restores` for a remedy that reverts nothing.
 const NO_UNDO: &str = "nothing";
-const QUORUM_WARNING: &str =
-    "in a quorum-based application, a member that is not Ready may have the latest data";
 
 enum_table! {
     /// Whether a remedy's precondition is met.
@@ -254,16 +251,26 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
                 .contains(&offer.remedy)
         });
     }
-    for offer in &mut offers {
-        if let Some(reason) = data_risk(facts, offer.remedy) {
-            offer.conditions.insert(0, Condition::new("the PDB does not protect data", Met::No, reason));
-        }
-    }
+    withhold_broad_remedies(&mut offers);
     offers.sort_by_key(|offer| offer.remedy);
     notes
         .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
     notes.extend(facts.nodes.as_ref().err().map(|reason| format!("could not load nodes ({reason})")));
     (offers, notes)
+}
+
+/// Makes the remedies that expose many pods unavailable while even a single pod may not be removed.
+fn withhold_broad_remedies(offers: &mut [Offer]) {
+    let is_broad = |offer: &Offer| matches!(offer.remedy, Remedy::DisableEviction | Remedy::DeleteBudget);
+    let narrow = || offers.iter().filter(|offer| offer.remedy.moves_pods() && !is_broad(offer));
+    if narrow().any(Offer::is_runnable) {
+        return;
+    }
+    let unmet = narrow().rev().find_map(Offer::first_unmet);
+    let reason = unmet.map_or("no remedy for a single pod applies", Condition::unmet_reason).to_owned();
+    for offer in offers.iter_mut().filter(|offer| is_broad(offer)) {
+        offer.conditions.push(Condition::check("a single pod could be removed", false, &reason));
+    }
 }
 
 /// The facts about a PDB and the findings derived from them.
@@ -318,13 +325,6 @@ impl<'a> Diagnosis<'a> {
         };
         Offer::new(remedy, effect).require("a pod needs to be evicted", !names.is_empty(), reason)
     }
-}
-
-/// Lists first what bypassing the PDB of a known operator would cost.
-fn add_operator_risk(diagnosis: &Diagnosis<'_>, mut offer: Offer) -> Offer {
-    let Some((operator, _)) = known_operator(diagnosis.facts) else { return offer };
-    offer.traps.insert(0, operator.loss.to_owned());
-    offer
 }
 
 /// Returns the PDB's expected pod count, or the number of covered pods if the status has none.

@@ -3,13 +3,16 @@
 use super::{Condition, Diagnosis, Met, Offer};
 use crate::base::text::{abbreviate, join};
 use crate::cluster::inspection::Hazard;
+use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play};
 use crate::health::gate::GateId;
 use crate::remedy::facts::Fetched;
+use crate::remedy::impact::{add_risks, is_interchangeable};
 use std::collections::BTreeSet;
 
 const COMPLETES: &str = "the new pods can start";
+const REPLICATION_WARNING: &str = "Ready does not prove that the other members have replicated its data";
 const MAX_LISTED: usize = 3;
 
 impl Diagnosis<'_> {
@@ -80,6 +83,15 @@ impl Offer {
         forecast: Fetched<RemedyForecast>,
         pods: &[&PodRow],
     ) -> Self {
+        let covered: Vec<&PodRow> =
+            pods.iter().copied().filter(|pod| diagnosis.facts.budget.covers(pod)).collect();
+        add_risks(&mut self.needs, diagnosis.facts, &covered);
+        if let Some(member) = covered.iter().find(|pod| !is_interchangeable(pod)) {
+            let operator = Operator::from_labels(&member.labels).filter(|operator| !operator.has_procedure());
+            self.traps.extend(operator.map(|operator| operator.loss.to_owned()));
+            self = self.warn_if(diagnosis.facts.pods.len() > 1, REPLICATION_WARNING);
+        }
+
         match &forecast {
             Err(why) => self.conditions.push(Condition::new("the pod can run again", Met::Unknown, why)),
             Ok(RemedyForecast { replacement, .. }) => match loss_finding(replacement) {

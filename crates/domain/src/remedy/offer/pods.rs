@@ -1,14 +1,16 @@
 //! Remedies that bypass the PDB by deleting an unready pod, a healthy pod or all remaining pods of a node.
 
-use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk};
+use super::{Condition, Diagnosis, Met, Offer};
 use crate::base::text::pluralize;
 use crate::base::time::format_duration;
 use crate::cluster::node::OUT_OF_SERVICE;
+use crate::cluster::operators::Operator;
+use crate::cluster::pod::PodRow;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::STARTUP_GRACE;
-use crate::remedy::facts::CoveredPod;
+use crate::remedy::facts::{BudgetFacts, CoveredPod};
+use crate::remedy::impact::{add_risks, causes_downtime};
 use crate::remedy::{Remedy, kubectl};
-use std::collections::BTreeSet;
 
 /// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it discards its
 /// progress.
@@ -41,11 +43,7 @@ pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_condition(check_wont_recover(diagnosis, pod))
         .with_command(kubectl::delete(&pod.row.key, Some(&pod.resource_version)))
         .with_warning("bypasses the PDB; applies only if the pod is unchanged (UID and resourceVersion)");
-    Some(
-        offer
-            .removing(diagnosis, &[&pod.row])
-            .warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING),
-    )
+    Some(offer.removing(diagnosis, &[&pod.row]))
 }
 
 /// Offers to delete a healthy pod, which reduces availability until its replacement is Ready.
@@ -56,8 +54,8 @@ pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .eviction_offer(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
         .removing_one(diagnosis, &pod.row)
         .with_command(kubectl::delete(&pod.row.key, None))
-        .with_warning("bypasses the PDB; other replicas may be down at the same time");
-    Some(add_operator_risk(diagnosis, offer))
+        .with_warning("bypasses the PDB, so a concurrent drain could remove another pod");
+    Some(offer)
 }
 
 /// Offers the out-of-service taint if one of the PDB's pods is on a dead node.
@@ -84,18 +82,44 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
 /// Offers to drain the node by deleting its pods, which bypasses every PDB.
 pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let node = diagnosis.targets().next()?.row.node.as_ref()?;
-    let is_down = diagnosis.is_down_without(|pod| pod.node.as_ref() == Some(node));
-    let own = is_down.then_some(&diagnosis.facts.budget.key);
-    let others = diagnosis.facts.node_impact.iter().flat_map(|impact| &impact.down);
-    let down: BTreeSet<String> = own.into_iter().chain(others).map(ToString::to_string).collect();
-    let down = Vec::from_iter(down).join(", ");
-    let residents = diagnosis.facts.cluster.iter().flat_map(|cluster| cluster.pods().on_node(node));
-    let removed: Vec<_> = residents.map(|pod| &**pod).filter(|pod| pod.needs_eviction()).collect();
-    let offer = diagnosis
-        .eviction_offer(Remedy::DisableEviction, "Deletes the node's pods, bypassing all PDBs")
+    let facts = diagnosis.facts;
+    let mut offer =
+        diagnosis.eviction_offer(Remedy::DisableEviction, "Deletes the node's pods, bypassing all PDBs");
+    let cluster = match &facts.cluster {
+        Ok(cluster) => cluster,
+        Err(why) => return Some(offer.require("the node's other pods are known", false, why)),
+    };
+    let residents = cluster.pods().on_node(node).iter().map(|pod| &**pod);
+    let removed: Vec<&PodRow> = residents.filter(|pod| pod.needs_eviction()).collect();
+
+    // These operators decide on each eviction request, whatever the PDB allows.
+    let is_vetoed = |pod: &&PodRow| {
+        Operator::from_labels(&pod.labels)
+            .is_some_and(|operator| operator.intercepts_evictions(cluster.pods().all()))
+    };
+    let mut down = Vec::new();
+    for budget in cluster.budgets().values() {
+        let covered: Vec<&PodRow> =
+            removed.iter().copied().filter(|pod| budget.covers(pod) && pod.deleting.is_none()).collect();
+        if covered.is_empty() {
+            continue;
+        }
+        let is_allowed = budget.allows_disruption()
+            && usize::try_from(budget.allowed).is_ok_and(|allowed| allowed >= covered.len());
+        if budget.key != facts.budget.key && (!is_allowed || covered.iter().any(is_vetoed)) {
+            add_risks(&mut offer.needs, &BudgetFacts::from_state(budget, cluster, facts.now), &covered);
+        }
+        let pods: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
+        if causes_downtime(&pods, |pod| covered.iter().any(|gone| gone.key == pod.key)) {
+            down.push(budget.key.to_string());
+        }
+    }
+
+    let down = down.join(", ");
+    let offer = offer
         .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
         .with_warning("bypasses all PDBs for pods on the node, not only this one")
         .removing(diagnosis, &removed);
-    Some(add_operator_risk(diagnosis, offer))
+    Some(offer)
 }

@@ -1,6 +1,6 @@
 //! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
-use super::{Condition, Diagnosis, Met, Offer, QUORUM_WARNING, add_operator_risk, expected_pods};
+use super::{Condition, Diagnosis, Met, Offer, expected_pods};
 use crate::base::text::join;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::temporary_change::BudgetSpec;
@@ -40,7 +40,6 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
         .with_command(apply)
         .with_commands(unready.iter().map(|pod| kubectl::evict(&pod.row.key)))
         .with_command(revert)
-        .warn_if(diagnosis.has(BlockClass::OperatorOwned), QUORUM_WARNING)
         .with_warning("pods that are still starting can also be evicted while the policy applies")
         .with_undo("the policy is restored immediately after the evictions")
         .removing(diagnosis, &unready.iter().map(|pod| &*pod.row).collect::<Vec<_>>());
@@ -50,14 +49,7 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
 
 /// Offers to relax the PDB just enough for one eviction.
 pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    let classes = [
-        BlockClass::StructuralZero,
-        BlockClass::AppUnhealthy,
-        BlockClass::Uncomputed,
-        BlockClass::NoCapacity,
-        BlockClass::Stranded,
-    ];
-    if !diagnosis.has_any(&classes) || diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
+    if diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
         return None;
     }
     let facts = diagnosis.facts;
@@ -107,7 +99,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
             .play(&rounds)
             .is_ok_and(|forecast| forecast.stall.is_some() || !forecast.preempts.is_empty());
     }
-    Some(add_operator_risk(diagnosis, offer))
+    Some(offer)
 }
 
 fn relaxed_demand(diagnosis: &Diagnosis<'_>) -> Option<BudgetConstraint> {

@@ -8,6 +8,7 @@ use super::*;
 use crate::cluster::budget::Amount::{self, Percent, Pods};
 use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
 use crate::cluster::pod::Owner;
+use crate::health::gate::GateId;
 
 fn remedy_names(facts: &BudgetFacts) -> Vec<&'static str> {
     analyze(facts).offers.iter().map(|offer| offer.remedy.name()).collect()
@@ -308,19 +309,13 @@ fn operator_gets_handover_and_data_pdb_is_not_bypassed() {
         );
         for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
             let bypass = offer(&facts, remedy);
-            assert!(
-                !bypass.is_runnable()
-                    && ["lose their disks", "data may be lost"]
-                        .iter()
-                        .any(|word| bypass.traps[0].contains(word)),
-                "{bypass:?}"
-            );
+            assert!(bypass.needs.risk(&GateId::OperatorBypass).is_some(), "{bypass:?}");
             assert!(!bypass.restores.contains("on another node"));
         }
     }
     let vm = facts_with_label(("kubevirt.io", "virt-launcher"));
     let delete = offer(&vm, Remedy::DeleteHealthy);
-    assert!(!delete.is_runnable() && delete.traps[0].contains("shut down"), "{delete:?}");
+    assert!(delete.needs.risk(&GateId::OperatorBypass).is_some(), "{delete:?}");
 }
 
 /// Builds a PDB that cannot be computed because it selects a Job's pod as well as three Deployment pods.

@@ -6,12 +6,12 @@ use crate::cluster::node::{CordonNote, NodeRow};
 use crate::cluster::pod::PodPhase;
 use crate::cluster::pod::{PodRow, sample_of};
 use crate::cluster::state::ClusterState;
+use crate::health::gate::GateId;
 use crate::remedy::Remedy;
 use crate::remedy::class::Waiting;
 use crate::remedy::detect::detect;
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::fixtures::{analyze, crash_pod, facts, node};
-use crate::remedy::impact::NodeImpact;
 
 const BYPASSES: [Remedy; 5] = [
     Remedy::AllowUnhealthy,
@@ -22,7 +22,7 @@ const BYPASSES: [Remedy; 5] = [
 ];
 
 /// A PDB with one healthy and one crashing pod on the cordoned node, so that every bypass is offered.
-fn available_bypasses(change: impl Fn(&mut PodRow)) -> Vec<Remedy> {
+fn bypasses_without_risk(change: impl Fn(&mut PodRow)) -> Vec<Remedy> {
     let mut facts = facts(MinAvailable(Pods(3)), 3);
     crash_pod(&mut facts, 1);
     facts.pods[1].is_target = true;
@@ -31,17 +31,39 @@ fn available_bypasses(change: impl Fn(&mut PodRow)) -> Vec<Remedy> {
         change(&mut pod.row);
     }
     let analysis = analyze(&facts);
-    BYPASSES.into_iter().filter(|remedy| analysis.offer(*remedy).unwrap().is_runnable()).collect()
+    BYPASSES.into_iter().filter(|remedy| analysis.offer(*remedy).unwrap().needs.risks.is_empty()).collect()
 }
 
 #[test]
-fn bypasses_are_available_only_for_stateless_pods() {
-    assert_eq!(available_bypasses(|_| {}), BYPASSES);
-    assert_eq!(available_bypasses(|pod| pod.empty_dirs.push("cache".into())), BYPASSES);
-    assert_eq!(available_bypasses(|pod| pod.claims.push("data".into())), []);
-    assert_eq!(available_bypasses(|pod| pod.owner.as_mut().unwrap().kind = "StatefulSet".into()), []);
-    assert_eq!(available_bypasses(|pod| pod.owner.as_mut().unwrap().api_version = "db.io/v1".into()), []);
-    assert_eq!(available_bypasses(|pod| pod.labels.extend([("cnpg.io/cluster", "a")])), []);
+fn risk_depends_on_the_other_members_and_not_on_volumes() {
+    let of_the_crashing_pod = [Remedy::AllowUnhealthy, Remedy::DeleteUnready];
+    assert_eq!(bypasses_without_risk(|_| {}), of_the_crashing_pod);
+    assert_eq!(bypasses_without_risk(|pod| pod.claims.push("data".into())), of_the_crashing_pod);
+    assert_eq!(
+        bypasses_without_risk(|pod| pod.owner.as_mut().unwrap().kind = "StatefulSet".into()),
+        of_the_crashing_pod
+    );
+    assert_eq!(bypasses_without_risk(|pod| pod.labels.extend([("cnpg.io/cluster", "a")])), []);
+}
+
+#[test]
+fn missing_or_crashing_members_count_as_down() {
+    let is_risky = |facts: &BudgetFacts, remedy| {
+        analyze(facts).offer(remedy).unwrap().needs.risk(&GateId::MembersDown).is_some()
+    };
+    let mut short = facts(MinAvailable(Pods(3)), 3);
+    short.pods.pop();
+    assert!(is_risky(&short, Remedy::Relax));
+    short.workloads = Err("forbidden".into());
+    assert!(is_risky(&short, Remedy::Relax));
+
+    let mut crashing = facts(MinAvailable(Pods(2)), 3);
+    (0..3).for_each(|index| crash_pod(&mut crashing, index));
+    assert!(!is_risky(&crashing, Remedy::AllowUnhealthy));
+    for pod in &mut crashing.pods {
+        pod.row.owner.as_mut().unwrap().kind = "StatefulSet".into();
+    }
+    assert!(is_risky(&crashing, Remedy::AllowUnhealthy));
 }
 
 #[test]
@@ -53,23 +75,26 @@ fn disable_eviction_considers_every_pdb_on_the_node() {
         budget.selector.labels.insert("app".into(), "db".into());
         let pod = |on: &&str| PodRow {
             node: Some((*on).into()),
-            claims: vec!["data".into()],
+            ready: *on != "worker-3",
             ..sample_of("shop", "db", &format!("db-{on}"))
         };
-        let cluster = ClusterState::from_rows([node("worker-1", true)], replicas.iter().map(pod), [budget]);
-        facts.node_impact = Ok(NodeImpact::of(&"worker-1".into(), &cluster));
-        analyze(&facts).offer(Remedy::DisableEviction).cloned().unwrap()
+        let cluster = ClusterState::from_rows(
+            [node("worker-1", true), node("worker-2", false)],
+            replicas.iter().map(pod),
+            [budget],
+        );
+        facts.cluster = Ok(cluster.into());
+        crate::remedy::analyze(&facts).offer(Remedy::DisableEviction).cloned().unwrap()
     };
-    let violated = offer(0, &["worker-1", "worker-2"]);
-    assert!(violated.first_unmet().unwrap().why.contains("PDB shop/db"), "{violated:?}");
+    let violated = offer(0, &["worker-1", "worker-2", "worker-3"]);
+    assert!(violated.needs.risk(&GateId::MembersDown).is_some(), "{violated:?}");
     let allowed = offer(1, &["worker-1", "worker-2"]);
     assert!(allowed.is_runnable() && !allowed.downtime, "{allowed:?}");
     assert!(offer(1, &["worker-1"]).effect.starts_with("DOWNTIME for shop/db"));
     assert!(offer(0, &["worker-2"]).is_runnable());
 
-    let mut unknown = facts(MaxUnavailable(Pods(0)), 3);
-    unknown.node_impact = Err("forbidden".into());
-    assert!(!analyze(&unknown).offer(Remedy::DisableEviction).unwrap().is_runnable());
+    let unknown = facts(MaxUnavailable(Pods(0)), 3);
+    assert!(!crate::remedy::analyze(&unknown).offer(Remedy::DisableEviction).unwrap().is_runnable());
 }
 
 #[test]

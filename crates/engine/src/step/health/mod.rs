@@ -17,4 +17,4 @@ pub(crate) use evaluate::preview;
 pub(crate) use hooks::run_hook;
 pub(crate) use silence::{end_silences, update as update_silences};
 pub(crate) use steps::insert_steps;
-pub(crate) use wait::{recheck_if_stale, run_checks};
+pub(crate) use wait::{ensure_recent_pass, recheck_if_stale, run_checks};

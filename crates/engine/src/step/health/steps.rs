@@ -33,7 +33,8 @@ pub(crate) fn insert_steps(mut plan: Plan, input: &PlanInput) -> Plan {
     insert_after_preflight(&mut plan.steps, plan_checks(StepKind::Health, first, options));
     // Each node run of a roll ends with its own checks, so the roll needs no final round.
     let has_node_runs = plan.steps.iter().any(|step| step.kind == StepKind::NodeRun);
-    if !has_node_runs {
+    // A remedy ends in the middle of a drain, when the checks are not expected to pass yet.
+    if !has_node_runs && plan.resolve.is_none() {
         insert_before_unlock(&mut plan.steps, plan_checks(StepKind::HealthAfter, last, options));
     }
     plan

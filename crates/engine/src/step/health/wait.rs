@@ -65,6 +65,17 @@ pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Waits for the checks before a remedy removes a pod, unless they have just passed. A pass is valid for one pod.
+pub(crate) async fn ensure_recent_pass(ctx: &StepContext) -> Result<(), Failure> {
+    let options = &ctx.settings().service.health;
+    let passed = ctx.shared.health_passed.lock().take();
+    if options.timeouts().next().is_none() || passed.is_some_and(|at| now().since(at) <= MAX_RESULT_AGE) {
+        return Ok(());
+    }
+    ctx.extend(step_timeout(options));
+    wait_until_passing(ctx).await.map(drop)
+}
+
 /// What one wait evaluates.
 struct Scope {
     checks: Vec<HealthCheck>,

@@ -35,7 +35,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_backend::Cluster;
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::remedy::impact::data_risk;
 use pitstop_domain::remedy::{BudgetFacts, Targets, is_blocking};
 use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution, cmd};
 use std::time::Duration;
@@ -161,10 +160,6 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
     if let Some(outcome) = finish_if_unblocked(ctx).boxed().await? {
         return Ok(outcome);
     }
-    // Checked here too, because a resumed run does not repeat the diagnosis.
-    if remedy.can_lose_data() {
-        deny_data_risk(&fetch_facts(ctx).boxed().await?, remedy)?;
-    }
     let resolution = planned_resolution(ctx)?;
     // `relax` does this before each of its rounds.
     if remedy.moves_pods() && remedy != Remedy::Relax {
@@ -248,25 +243,12 @@ pub(crate) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<O
     if resolution.remedy != Remedy::DisableEviction || ctx.checkpoint().moved.contains_key(&ctx.index) {
         return Ok(None);
     }
-    let facts = fetch_facts(ctx).await?;
-    if !is_blocking(&facts) {
+    if !recheck::before_change(ctx, &resolution.targets).boxed().await?.is_blocked {
         return Ok(Some(Outcome::not_needed(format!(
             "{} is no longer blocking, so nothing was deleted; drain the node normally",
             resolution.budget
         ))));
     }
-    deny_data_risk(&facts, resolution.remedy)?;
-    recheck::before_change(ctx, &resolution.targets).boxed().await?;
-    resolution.ensure_health_unchanged(facts.healthy())?;
     crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
     Ok(None)
-}
-
-/// Fails if the remedy would bypass a PDB that may guard data.
-fn deny_data_risk(facts: &BudgetFacts, remedy: Remedy) -> Result<(), Failure> {
-    match data_risk(facts, remedy).filter(|_| is_blocking(facts)) {
-        Some(reason) => Err(failure!(Denied, "refusing to run {remedy}: {reason}")
-            .with_hint("choose another remedy, or move the pod with the application's own tools")),
-        None => Ok(()),
-    }
 }

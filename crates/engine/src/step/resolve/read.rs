@@ -9,7 +9,6 @@ use pitstop_domain::PodRow;
 use pitstop_domain::cluster::node::unknown::unknown_node;
 use pitstop_domain::remedy::Targets;
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
-use pitstop_domain::remedy::impact::NodeImpact;
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::pinning_volumes;
 use pitstop_domain::{
@@ -63,13 +62,7 @@ pub async fn fetch_budget_facts(
     facts.workloads = fetch_workloads(cluster, key, &facts.pods).await.map_err(error_message);
     let has_full_state = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
 
-    // The same choice of node as in the offer, which skips pods that are already terminating.
-    let target = facts.targets().find(|pod| pod.row.deleting.is_none());
-    let node = target.into_iter().chain(&facts.pods).find_map(|pod| pod.row.node.as_ref());
-    let impact =
-        has_full_state.clone().map(|()| node.map(|node| NodeImpact::of(node, &state)).unwrap_or_default());
     facts.cluster = has_full_state.map(|()| state.into());
-    facts.node_impact = impact;
     fetch_resource_versions(cluster, &mut facts).await?;
     Ok(facts)
 }

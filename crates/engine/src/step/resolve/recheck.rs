@@ -34,6 +34,11 @@ pub(super) async fn ensure_consent(ctx: &StepContext, analysis: &Analysis) -> Re
 
 /// Repeats the diagnosis just before `targets` are removed. The first one can be old, and a resumed run omits it.
 pub(super) async fn before_change(ctx: &StepContext, targets: &[PodToMove]) -> Result<Analysis, Failure> {
+    let resolution = planned_resolution(ctx)?;
+    if resolution.needs_health_checks() {
+        crate::step::health::ensure_recent_pass(ctx).boxed().await?;
+    }
+
     let mut facts = inspect(ctx, targets).await?;
     // A pod that an earlier attempt or another drain has evicted needs nothing more.
     for pod in &mut facts.pods {
@@ -42,5 +47,9 @@ pub(super) async fn before_change(ctx: &StepContext, targets: &[PodToMove]) -> R
 
     let analysis = analyze(&facts);
     ensure_consent(ctx, &analysis).await?;
+    // To accept that one member is down is not to accept that another fails later.
+    if analysis.is_blocked && resolution.remedy.weakens_protection() {
+        resolution.ensure_health_unchanged(analysis.healthy)?;
+    }
     Ok(analysis)
 }
