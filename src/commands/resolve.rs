@@ -6,7 +6,7 @@
 use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
 use crate::cli::flag_groups::{ACCEPT, EVICTION, Group};
-use crate::domain::remedy::{Consent, Met, NodeChoice, Offer, PodToMove, Targets};
+use crate::domain::remedy::{Consent, Met, NodeChoice, Offer, PodToMove, Recommendation, Targets};
 use crate::domain::run::guard::required_level;
 use crate::domain::{
     Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, NodeName,
@@ -135,6 +135,7 @@ struct ResolveJson<'a> {
     summary: &'a str,
     findings: Vec<FindingJson<'a>>,
     targets: &'a [PodToMove],
+    recommended: Option<Recommendation>,
     remedies: Vec<OfferJson<'a>>,
     notes: &'a [String],
     /// Whether the run would start. Present only in a dry run with `--remedy`.
@@ -218,6 +219,7 @@ async fn explain(
                 })
                 .collect(),
             targets: &analysis.targets,
+            recommended: analysis.recommendation(),
             remedies: offers,
             notes: &analysis.notes,
             result,
@@ -298,13 +300,11 @@ fn format_analysis(
             width(),
         ));
     }
-    if offers.iter().any(|offer| offer.confirm.is_some()) {
-        let mut command = crate::cmd!("pitstop resolve {} --remedy NAME", analysis.budget);
-        if !analysis.pending.is_empty() {
-            command += " --ahead";
-        }
-        lines.extend([String::new(), "to apply a remedy, run".to_owned()]);
-        lines.extend(wrap_command("  ", &command, width()));
+    // Last, so that it is still on the screen after a long list.
+    if let Some(Recommendation { remedy, reason, commands }) = analysis.recommendation() {
+        lines.push(String::new());
+        lines.extend(wrap_labeled("recommended: ", &format!("{remedy} ({reason})"), width()));
+        lines.extend(commands.iter().flat_map(|command| wrap_command("  ", command, width())));
     }
     lines
 }

@@ -55,6 +55,6 @@ def blocking_budgets(plan: Json) -> set[str]:
 
 
 def recommended(diagnosis: Json) -> Json | None:
-    """Returns the safest available remedy that moves a pod, other than `disable-eviction`."""
-    moving = ["surge", "restart", "allow-unhealthy", "delete-unready", "relax", "delete-healthy"]
-    return next((offer for offer in diagnosis["remedies"] if offer["may_run"] and offer["remedy"] in moving), None)
+    """Returns the offer of the remedy that pitstop recommends."""
+    remedy = (diagnosis["recommended"] or {}).get("remedy")
+    return next((offer for offer in diagnosis["remedies"] if offer["remedy"] == remedy), None)

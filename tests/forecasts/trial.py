@@ -100,7 +100,7 @@ class Trial:
         """Applies the recommended remedy, if there is one. Returns whether the case can continue."""
         cluster, app = self.cluster, budget.split("/")[1]
         offer = recommended(self.pitstop.query("plan", "resolve", budget))
-        if not offer:
+        if not offer or "forecast" not in offer:
             self.score.counts["blocks without a remedy", ""] += 1
             return True
         objects, before, specs = cluster.dump(), cluster.pods(), self.specs()

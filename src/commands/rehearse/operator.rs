@@ -5,7 +5,7 @@ use super::monitor::ClusterMonitor;
 use super::sandbox::RehearsalCluster;
 use crate::backend::clock;
 use crate::domain::base::time::format_duration;
-use crate::domain::remedy::{Met, Targets};
+use crate::domain::remedy::Targets;
 use crate::domain::run::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
 use crate::domain::{
     Attendance, BudgetKey, Confirmation, Failure, FailureKind, Kind, Outcome, Policy, Remedy, Request,
@@ -24,18 +24,7 @@ const BLOCK_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_RUN_DURATION: Duration = Duration::from_hours(24);
 /// How long to keep observing the cluster after the run ends.
 const SETTLE_TIME: Duration = Duration::from_mins(2);
-const MAX_REMEDIES: usize = 2;
 const MAX_DECISIONS: usize = 400;
-
-/// The remedies that can be applied before a run starts.
-const PREVENTIVE_REMEDIES: [Remedy; 6] = [
-    Remedy::Capacity,
-    Remedy::HandOver,
-    Remedy::Narrow,
-    Remedy::Surge,
-    Remedy::AllowUnhealthy,
-    Remedy::Relax,
-];
 
 /// Responds to a simulated run in place of a user.
 struct AutoOperator<'a> {
@@ -184,12 +173,9 @@ impl AutoOperator<'_> {
             else {
                 continue;
             };
-            let offers = analysis.offers.iter().filter(|offer| {
-                PREVENTIVE_REMEDIES.contains(&offer.remedy)
-                    && offer.conditions.iter().all(|condition| condition.met != Met::No)
-            });
-            let remedies =
-                offers.take(MAX_REMEDIES).map(|offer| format!("{}: {}", offer.remedy.name(), offer.title));
+            // The simulated run has already waited.
+            let recommended = analysis.recommendation().into_iter().filter(|it| it.remedy != Remedy::Wait);
+            let remedies = recommended.map(|it| format!("{}: {}", it.remedy, it.remedy.title()));
             self.remedies.insert(budget, remedies.collect());
         }
     }

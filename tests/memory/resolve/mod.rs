@@ -8,6 +8,7 @@ mod members;
 mod outcomes;
 mod protections;
 mod recheck;
+mod recommended;
 mod safety;
 
 use fixture::{Fixture, assert_done, outcome, run_to_end};

@@ -87,4 +87,6 @@ pub struct Quota {
     pub scopes: Selector,
     /// The limit minus the usage of each resource, in thousandths.
     pub free: BTreeMap<String, i128>,
+    /// The limit of each resource, in thousandths.
+    pub hard: BTreeMap<String, i128>,
 }

@@ -18,6 +18,7 @@ pub mod managers;
 mod offer;
 pub mod ownership;
 pub mod placement;
+mod recommend;
 pub mod size;
 
 pub use ahead::PendingNodes;
@@ -27,6 +28,7 @@ pub use consent::{Consent, Risk};
 pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
 pub use offer::{Condition, Met, Offer};
+pub use recommend::{Harm, Recommendation};
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
@@ -218,6 +220,9 @@ pub struct Analysis {
     pub targets: Vec<PodToMove>,
     #[serde(default, skip_serializing_if = "NodeChoice::is_certain")]
     pub node_choice: NodeChoice,
+    /// Whether a new pod could start on the node itself, because it is not cordoned yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_node_schedulable: bool,
     /// The pods that `out-of-service` releases, if they are on another node than the targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stranded: Vec<PodToMove>,
@@ -354,6 +359,10 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         findings,
         targets: facts.targets().filter_map(to_move).collect(),
         node_choice: facts.node_choice.clone(),
+        is_node_schedulable: facts
+            .targets()
+            .filter_map(|pod| facts.node_of(&pod.row))
+            .any(|node| !node.cordoned && node.is_ready()),
         stranded: others.filter(|pod| Some(&pod.node) == dead_node).collect(),
         offers,
         notes,

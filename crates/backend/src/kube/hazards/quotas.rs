@@ -113,5 +113,10 @@ fn to_quota(object: KubeObject<QuotaSpec, QuotaStatus>) -> Quota {
         name: sanitize_owned(metadata.name),
         scopes: Selector { expressions: plain.chain(selected).collect(), ..Selector::default() },
         free: status.hard.iter().filter_map(free).collect(),
+        hard: status
+            .hard
+            .iter()
+            .filter_map(|(name, hard)| Some((sanitize_owned(name.clone()), amount(hard)?)))
+            .collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! A single confirmation dialog that applies the safest remedy to every PDB that blocks a node.
+//! A single confirmation dialog that applies the recommended remedy to every PDB that blocks a node.
 
 use super::content::{build, capture_targets, foreign_lock, guard_input};
 use super::{Choice, ConfirmDialog, Toggle};
@@ -7,7 +7,7 @@ use crate::dialogs::remedies::{build_request, unresolved_budgets};
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::remedy::BlockClass;
+use pitstop_domain::remedy::Harm;
 use pitstop_domain::run::guard::required_batch_level;
 use pitstop_domain::{BudgetKey, Failure, FailureKind, LockChoice, NodeName, Remedy, Request};
 
@@ -39,7 +39,11 @@ pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Con
     let mut facts: Vec<Fact> = remedies.iter().flat_map(|way| remedy_facts(model, way)).collect();
     facts.extend(unresolved.iter().enumerate().map(|(index, budget)| {
         let label = if index == 0 { "unresolved" } else { "" };
-        Fact::with_tone(FactTone::Attention, label, format!("{budget}: select a remedy manually"))
+        let text = match model.analysis(budget).and_then(pitstop_domain::Analysis::recommendation) {
+            Some(recommended) => format!("{budget}: review {} separately", recommended.remedy),
+            None => format!("{budget}: select a remedy manually"),
+        };
+        Fact::with_tone(FactTone::Attention, label, text)
     }));
     let title = format!("Resolve {} on {node}?", pluralize(remedies.len(), "blocking PDB"));
     let mut remedies = remedies.into_iter();
@@ -91,39 +95,21 @@ fn remedy_facts(model: &Model, request: &Request) -> Vec<Fact> {
     {
         let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
         facts.push(Fact::with_tone(tone, "", format!("  {}", offer.effect)));
+        if let Some(warning) = offer.traps.first().filter(|_| offer.remedy.weakens_protection()) {
+            facts.push(Fact::with_tone(FactTone::Attention, "", format!("  {warning}")));
+        }
     }
     facts
 }
 
-/// Returns the safest remedy that respects the PDB and can run now.
-///
-/// Relaxing is not selected if it would leave no pod serving or if an operator manages the PDB; those cases need an
-/// individual decision.
-pub fn safest_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
+/// Returns the recommended remedy, unless it is manual, or does harm and so needs a decision of its own.
+pub fn bulk_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
     let analysis = model.analysis(budget)?;
-    let is_operator_owned =
-        analysis.findings.iter().any(|finding| finding.class == BlockClass::OperatorOwned);
-    let may_relax = analysis.healthy > 1 && !is_operator_owned;
-    let respects_pdb = |remedy: Remedy| {
-        matches!(
-            remedy,
-            Remedy::Surge | Remedy::Restart | Remedy::AllowUnhealthy | Remedy::DeleteUnready | Remedy::Relax
-        )
-    };
-    let is_eligible = |remedy: Remedy| respects_pdb(remedy) && (remedy != Remedy::Relax || may_relax);
-    let mut offers = analysis.offers.iter();
-    offers
-        .find(|offer| {
-            is_eligible(offer.remedy)
-                && offer.is_runnable()
-                && offer.needs.risks.is_empty()
-                && !offer.downtime
-                && !offer.leaves_shortfall()
-        })
-        .map(|offer| offer.remedy)
+    let remedy = analysis.recommendation()?.remedy;
+    (analysis.offer(remedy)?.harm() == Some(Harm::Brief) && !remedy.bypasses_budget()).then_some(remedy)
 }
 
-/// Builds one dialog that applies the safest remedy to every blocking PDB.
+/// Builds one dialog that applies the recommended remedy to every blocking PDB.
 ///
 /// If `skips` is set, pods whose PDB has no safe remedy stay on the node. Fails if a diagnosis is still pending or
 /// there is nothing to apply.
@@ -146,7 +132,7 @@ pub(crate) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, F
     // The safe remedies come first, so that they select the node.
     let mut without_remedy = Vec::new();
     for budget in budgets {
-        if let Some(remedy) = safest_remedy(model, &budget)
+        if let Some(remedy) = bulk_remedy(model, &budget)
             && let Some(request) = batch.request(model, &budget, remedy)
         {
             plan.remedies.push(request);

@@ -16,7 +16,7 @@ use pitstop_domain::{Analysis, BudgetKey, Failure, Level};
 
 pub(crate) enum Action {
     ChooseSelected,
-    /// Applies the safest remedy to every blocking PDB.
+    /// Applies the recommended remedy to every blocking PDB.
     ResolveAll,
     OtherBudget {
         is_backward: bool,

@@ -3,7 +3,6 @@
 pub mod keys;
 pub(super) mod view;
 
-use super::confirm::bulk::safest_remedy;
 use super::confirm::content::build;
 use super::step::{self, StepDialog};
 use super::{Dialog, confirm, message};
@@ -13,7 +12,7 @@ use crate::pages::state::{Page, Subject};
 use crate::panes;
 use crate::status::blocks;
 use crate::update::msg::Effect;
-use pitstop_domain::remedy::{NodeChoice, Offer};
+use pitstop_domain::remedy::NodeChoice;
 use pitstop_domain::{
     Analysis, BudgetKey, Failure, FailureKind, NodeName, Remedy, Request, RunView, StepKind,
 };
@@ -54,17 +53,12 @@ pub(crate) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
     effects
 }
 
-/// Returns the index of the remedy to preselect, which is the safest one that can run now.
+/// Returns the index of the remedy to preselect: the recommended one, or else one that changes nothing.
 fn default_selection(model: &Model, budget: &BudgetKey) -> usize {
-    let safest = safest_remedy(model, budget);
-    let offers = model.analysis(budget).map_or(&[][..], |analysis| &analysis.offers);
-    let is_default = |offer: &Offer| {
-        safest.map_or(offer.is_runnable() && offer.remedy != Remedy::DisableEviction, |safest| {
-            offer.remedy == safest
-        })
-    };
-    let harmless = || offers.iter().position(|offer| !offer.is_runnable());
-    offers.iter().position(is_default).or_else(harmless).unwrap_or(0)
+    let Some(analysis) = model.analysis(budget) else { return 0 };
+    let remedy = analysis.recommendation().map_or(Remedy::Wait, |recommendation| recommendation.remedy);
+    let position = |remedy| analysis.offers.iter().position(|offer| offer.remedy == remedy);
+    position(remedy).or_else(|| position(Remedy::OutOfService)).unwrap_or(0)
 }
 
 fn is_recently_diagnosed(model: &Model, budget: &BudgetKey) -> bool {
@@ -119,6 +113,7 @@ pub(crate) fn handle_diagnosis(
         model.analysis(&budget).iter().flat_map(|it| &it.offers).map(|offer| offer.remedy).collect()
     };
     let before = remedies(model);
+    let previous_default = default_selection(model, &budget);
     model.analyses.insert(budget.clone(), result);
     let after = remedies(model);
     let default_index = default_selection(model, &budget);
@@ -126,9 +121,9 @@ pub(crate) fn handle_diagnosis(
         if let Dialog::Remedies(page) = dialog
             && page.budget == budget
         {
-            // The selection stays on its remedy when the order changes.
-            page.at =
-                after.iter().position(|remedy| before.get(page.at) == Some(remedy)).unwrap_or(default_index);
+            // The selection follows the recommendation, unless the user has moved it to another remedy.
+            let chosen = before.get(page.at).filter(|_| page.at != previous_default);
+            page.at = after.iter().position(|remedy| chosen == Some(remedy)).unwrap_or(default_index);
         }
     }
     Vec::new()

@@ -36,6 +36,10 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         Some(Err(report)) => body.extend(wrapped_lines(style, Tone::Bad, &report.to_line(), max_width)),
         Some(Ok(analysis)) => {
             body.extend(diagnosis_lines(style, analysis, max_width));
+            if let Some(recommended) = analysis.recommendation() {
+                let text = format!("Recommended: {} ({})", recommended.remedy, recommended.reason);
+                body.extend(wrapped_lines(style, Tone::Accent, &text, max_width));
+            }
             selected_line = body.len() + page.at;
             let lines = remedy_lines(style, &analysis.offers, page.at, max_width);
             count = lines.len();
@@ -157,8 +161,8 @@ fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_wid
     let key = shortcut_key(offer.remedy).unwrap_or(' ');
     let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
     let (risk, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
-        (false, _) => (None, format!("manual: {}", offer.title)),
-        (true, Some(missing)) => (None, format!("unavailable: {}", missing.unmet_reason())),
+        (_, Some(missing)) => (None, format!("unavailable: {}", missing.unmet_reason())),
+        (false, None) => (None, format!("manual: {}", offer.title)),
         (true, None) => (Some(risk(offer)), offer.effect.clone()),
     };
     menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
@@ -206,6 +210,9 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             &format!("Unavailable: {}", missing.unmet_reason()),
             max_width,
         ));
+    }
+    for command in offer.commands.iter().filter(|_| offer.advice.is_some() && !offer.remedy.is_automated()) {
+        lines.extend(wrapped_lines(style, Tone::Text, &format!("$ {command}"), max_width));
     }
     for risk in &offer.needs.risks {
         lines.extend(wrapped_lines(

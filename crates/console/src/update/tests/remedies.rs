@@ -2,7 +2,7 @@
 
 use super::{confirm_dialog, enter, observe, step, type_keys};
 use crate::dialogs::Dialog;
-use crate::dialogs::confirm::bulk::safest_remedy;
+use crate::dialogs::confirm::bulk::bulk_remedy;
 use crate::model::Model;
 use crate::samples;
 use crate::update::msg::{Effect, Msg};
@@ -51,6 +51,7 @@ fn send_diagnosis(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         findings: Vec::new(),
         node_choice: pitstop_domain::remedy::NodeChoice::Certain,
         stranded: Vec::new(),
+        is_node_schedulable: false,
         targets: vec![PodToMove { pod, node: "worker-1".into(), is_ready: true }],
         offers: vec![serde_json::from_value(offer).expect("an offer")],
         notes: Vec::new(),
@@ -121,11 +122,11 @@ fn no_safe_remedy_for_last_healthy_pod() {
     let mut model = blocked_drain();
     let budget = BudgetKey { namespace: "team-a".into(), name: "api".into() };
     send_diagnosis(&mut model, &budget, Remedy::Relax);
-    assert_eq!(safest_remedy(&model, &budget), Some(Remedy::Relax));
+    assert_eq!(bulk_remedy(&model, &budget), Some(Remedy::Relax));
     if let Some(Ok(analysis)) = model.analyses.get_mut(&budget) {
-        analysis.healthy = 1;
+        analysis.offers[0].downtime = true;
     }
-    assert_eq!(safest_remedy(&model, &budget), None);
+    assert_eq!(bulk_remedy(&model, &budget), None);
 }
 
 #[test]

@@ -63,6 +63,15 @@ pub fn is_stranded(pod: &PodRow, node: &NodeRow) -> bool {
     node.readiness == Readiness::Unknown && !pod.is_finished() && !is_replaced
 }
 
+/// Returns the Job of a healthy pod that will leave its node by finishing.
+pub fn running_job(pod: &PodRow) -> Option<String> {
+    let is_working = pod.is_active() && pod.container_error().is_none();
+    pod.owner
+        .as_ref()
+        .filter(|owner| is_working && owner.kind == "Job")
+        .map(|owner| format!("Job {}", owner.name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

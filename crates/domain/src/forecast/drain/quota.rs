@@ -48,6 +48,21 @@ impl Usage<'_> {
     }
 }
 
+/// Returns how much each resource of `quota` lacks, in thousandths, to admit `count` more pods like `pod`.
+pub(crate) fn quota_shortage(
+    inspection: &Inspection,
+    quota: &Quota,
+    pod: &PodRow,
+    count: i32,
+) -> BTreeMap<String, i128> {
+    let limits = inspection.new_pods.get(&pod.key).map(|new| &new.limits);
+    let usage = Usage { pod: inspection.successor(pod), limits };
+    let used = quota.free.iter().filter(|(resource, _)| usage.is_covered_by(quota) && usage.of(resource) > 0);
+    let shortage =
+        used.map(|(resource, free)| (resource.clone(), usage.of(resource) * i128::from(count) - free));
+    shortage.filter(|(_, amount)| *amount > 0).collect()
+}
+
 /// The quotas during one simulation.
 pub(super) struct QuotaModel<'a> {
     inspection: &'a Inspection,

@@ -244,6 +244,8 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
             let condition = if awaited.len() == 1 { "it becomes Ready" } else { "they become Ready" };
             let helps =
                 (!awaited.is_empty()).then(|| condition.to_owned()).or_else(|| describe_lag(input, block));
+            let helps =
+                helps.or_else(|| super::running_job(scenarios[0].row).map(|job| format!("{job} finishes")));
             Expectation::Blocked { budget, why, helps }
         } else {
             Expectation::Unclear { budget, why }

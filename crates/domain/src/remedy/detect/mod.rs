@@ -8,7 +8,7 @@ use crate::base::time::format_duration;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
-use crate::forecast::drain::{Health, is_stranded, predict_health};
+use crate::forecast::drain::{Health, is_stranded, predict_health, running_job};
 use crate::forecast::eviction;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,6 +44,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
         |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_exhausted.then(|| rule(facts)).flatten();
     let findings = [
         detect_non_pdb_block(facts),
+        detect_running_job(facts),
         detect_overlap(facts),
         if_exhausted(detect_uncomputed),
         if_exhausted(detect_stranded),
@@ -86,6 +87,10 @@ pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
 
 /// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
 fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
+    // A pod that has finished is not subject to any PDB.
+    if findings.iter().any(|finding| finding.class == BlockClass::RunningJob) {
+        return Waiting::Helps;
+    }
     let release = release(facts);
     let causes = findings.iter().filter_map(|finding| match (finding.class, finding.waiting, release) {
         // These describe the PDB or its pods, but none of them refuses an eviction.
@@ -141,6 +146,15 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
         Waiting::MayHelp
     };
     finding(BlockClass::Recovering, waiting, &brief, evidence)
+}
+
+fn detect_running_job(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let describe = |pod: &CoveredPod| {
+        let job = running_job(&pod.row).filter(|_| facts.dead_node_of(&pod.row).is_none())?;
+        Some(format!("{} belongs to {job}", pod.row.key.name))
+    };
+    let evidence = relevant_pods(facts).map(describe).collect::<Option<_>>()?;
+    finding(BlockClass::RunningJob, Waiting::Helps, "a Job is running", evidence)
 }
 
 fn detect_stranded(facts: &BudgetFacts) -> Option<BlockFinding> {

@@ -1,14 +1,13 @@
 //! Remedies that pitstop explains but does not apply, because they need a human decision or credentials that it lacks.
 
 use super::{Condition, Diagnosis, Offer};
-use crate::base::table::Table;
 use crate::cluster::operators::{AllowsEviction, Release};
 use crate::cluster::pod::{Owner, PodRow};
 use crate::cmd;
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{known_operator, release};
-use crate::remedy::facts::{BudgetFacts, Workload};
+use crate::remedy::facts::BudgetFacts;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -21,11 +20,10 @@ const CONTROLLER_LABELS: [&str; 5] = [
     "pod-template-generation",
 ];
 
-/// Offers the harmless manual remedies: adding capacity, an operator handover and narrowing the PDB.
+/// Offers the harmless manual remedies: an operator handover and narrowing the PDB.
 pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
-    let is_degraded = diagnosis.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy]);
     let is_wide = diagnosis.has_any(&[BlockClass::Overlap, BlockClass::WideSelector]);
-    let mut offers = Vec::from_iter(is_degraded.then(|| offer_capacity(diagnosis)));
+    let mut offers = Vec::new();
     offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis)));
     offers.extend((is_wide || has_unscalable_pods(diagnosis)).then(|| offer_narrow(diagnosis)));
     offers
@@ -51,7 +49,10 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         _ => "One member is down until it restarts",
     };
     let is_alone = release(diagnosis.facts) == Some(AllowsEviction::Never);
-    Offer::new(Remedy::HandOver, effect)
+    let advice = diagnosis
+        .operator_in_charge()
+        .map(|operator| format!("{} has its own procedure to move the pod", operator.name));
+    Offer { advice, ..Offer::new(Remedy::HandOver, effect) }
         .downtime_if(is_alone, "until the only instance is back")
         .with_commands(operator.commands(&pod.row))
         .with_warning(operator.describe())
@@ -62,28 +63,6 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
 fn resource_args(owner: &Owner) -> String {
     let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
     format!("{}.{group}", owner.kind.to_lowercase()).trim_end_matches('.').to_owned()
-}
-
-fn offer_capacity(diagnosis: &Diagnosis<'_>) -> Offer {
-    let facts = diagnosis.facts;
-    let namespace = &facts.budget.key.namespace;
-    let cordoned = facts.nodes.iter().flat_map(Table::values).filter(|node| {
-        node.cordoned
-            && node.is_ready()
-            && !facts.targets().any(|pod| pod.row.node.as_ref() == Some(&node.name))
-    });
-    let broken = facts.pods.iter().filter(|pod| pod.row.unschedulable_reason().is_some() || pod.is_failing());
-    let deployments = facts.workloads.iter().flatten().filter(|one| one.key.kind == "Deployment");
-    let undo = |name| cmd!("kubectl -n {} rollout undo {}  # after a bad rollout", namespace, name);
-    Offer::new(Remedy::Capacity, "Add capacity or fix the application")
-        .with_commands(
-            cordoned.map(|node| cmd!("kubectl uncordon {}  # unless it is under maintenance", node.name)),
-        )
-        .with_commands(
-            broken.take(3).map(|pod| cmd!("kubectl -n {} describe pod {}", namespace, pod.row.key.name)),
-        )
-        .with_commands(deployments.map(Workload::kubectl_name).map(undo))
-        .with_warning("do not uncordon a node that another run is using")
 }
 
 /// Returns whether the PDB is not computed because it selects pods whose owner has no replica count.

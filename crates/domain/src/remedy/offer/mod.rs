@@ -5,17 +5,20 @@ mod manual;
 mod outcome;
 mod pods;
 mod relax;
+mod repair;
 mod skip;
 mod surge;
 mod wait;
 
 use super::class::{BlockClass, BlockFinding};
+use super::detect::{is_blocking, known_operator};
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::causes_downtime;
 use super::managers::{DeployTool, Ownership};
 use super::{Consent, Remedy, size};
 use crate::base::text::{abbreviate, join};
 use crate::cluster::budget::BudgetConstraint;
+use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::Replacement;
 use serde::{Deserialize, Serialize};
@@ -87,6 +90,12 @@ pub struct Offer {
     pub conditions: Vec<Condition>,
     #[serde(default, skip_serializing_if = "Consent::is_empty")]
     pub needs: Consent,
+    /// Why this remedy comes before any that moves a pod, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
+    /// The tool or operator that may revert the remedy's change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reverted_by: Option<String>,
     /// The expected impact on the application.
     pub effect: String,
     /// Whether it leaves a workload without a healthy pod. `effect` then starts with `DOWNTIME`.
@@ -145,7 +154,7 @@ impl Offer {
     }
 
     /// Adds the precondition that no deployment tool reverts changes to `field`, and a warning if one may.
-    fn with_manager_check(self, ownership: &Ownership, field: &str, namespace: &str) -> Self {
+    fn with_manager_check(mut self, ownership: &Ownership, field: &str, namespace: &str) -> Self {
         let condition = |met, reason| Condition::new(&format!("no other tool reverts {field}"), met, reason);
         let Some(manager) = ownership.manager_of(&[field]) else {
             let others = join(ownership.other_trackers(&[field]).into_iter().map(DeployTool::name), ", ");
@@ -158,6 +167,7 @@ impl Offer {
         };
         let (tool, evidence) = (manager.tool.name(), &manager.evidence);
         if manager.tool.reverts_changes() {
+            self.reverted_by = Some(tool.to_owned());
             let reason = format!("{evidence}; {tool} reverts it within minutes unless suspended");
             self.with_condition(condition(Met::Unknown, reason))
                 .with_warning(format!("suspend {tool} first: {}", manager.suspend_command(namespace)))
@@ -228,19 +238,15 @@ impl Offer {
 /// Returns the applicable offers, safest first, and notes on what was ruled out or could not be fetched.
 pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Offer>, Vec<String>) {
     let mut notes = Vec::new();
-    if findings.is_empty() {
+    if !is_blocking(facts) {
         return (Vec::new(), notes);
     }
     let diagnosis = Diagnosis { facts, findings };
-    let mut offers = vec![wait::offer_wait(&diagnosis)];
+    let mut offers = narrow_offers(&diagnosis, &mut notes);
+    offers.extend(repair::offer_capacity(&diagnosis, &offers));
+    offers.push(wait::offer_wait(&diagnosis));
     offers.extend(manual::safe_offers(&diagnosis));
-    offers.extend(surge::offer_surge(&diagnosis, &mut notes));
-    offers.extend(surge::offer_restart(&diagnosis));
-    offers.extend(relax::offer_allow_unhealthy(&diagnosis));
-    offers.extend(pods::offer_delete_unready(&diagnosis));
-    offers.extend(relax::offer_relax(&diagnosis));
     offers.extend(skip::skip_offers(&diagnosis));
-    offers.extend(pods::offer_delete_healthy(&diagnosis));
     offers.extend(pods::offer_disable_eviction(&diagnosis));
     offers.extend(pods::offer_out_of_service(&diagnosis));
     offers.extend(manual::offer_last_resort(&diagnosis));
@@ -257,6 +263,19 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
         .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
     notes.extend(facts.nodes.as_ref().err().map(|reason| format!("could not load nodes ({reason})")));
     (offers, notes)
+}
+
+/// Returns the offers that move the pods of this PDB, and no others.
+fn narrow_offers(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) -> Vec<Offer> {
+    let offers = [
+        surge::offer_surge(diagnosis, notes),
+        surge::offer_restart(diagnosis),
+        relax::offer_allow_unhealthy(diagnosis),
+        pods::offer_delete_unready(diagnosis),
+        relax::offer_relax(diagnosis),
+        pods::offer_delete_healthy(diagnosis),
+    ];
+    offers.into_iter().flatten().collect()
 }
 
 /// Makes the remedies that expose many pods unavailable while even a single pod may not be removed.
@@ -286,6 +305,17 @@ impl<'a> Diagnosis<'a> {
 
     fn has_any(&self, classes: &[BlockClass]) -> bool {
         classes.iter().any(|class| self.has(*class))
+    }
+
+    /// Returns whether a pod is down and will not recover by itself.
+    fn is_degraded(&self) -> bool {
+        self.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy, BlockClass::Stranded])
+    }
+
+    /// Returns the operator whose own procedure comes first. None can proceed while the application is degraded.
+    fn operator_in_charge(&self) -> Option<&'static Operator> {
+        let (operator, _) = known_operator(self.facts)?;
+        (operator.has_procedure() && !self.is_degraded()).then_some(operator)
     }
 
     /// Whether removing the `removed` pods leaves a workload of this PDB without a healthy pod.

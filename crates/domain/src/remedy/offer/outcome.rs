@@ -89,7 +89,9 @@ impl Offer {
         if let Some(member) = covered.iter().find(|pod| !is_interchangeable(pod)) {
             let operator = Operator::from_labels(&member.labels).filter(|operator| !operator.has_procedure());
             self.traps.extend(operator.map(|operator| operator.loss.to_owned()));
-            self = self.warn_if(diagnosis.facts.pods.len() > 1, REPLICATION_WARNING);
+            if diagnosis.facts.pods.len() > 1 {
+                self.traps.insert(0, REPLICATION_WARNING.to_owned());
+            }
         }
 
         match &forecast {

@@ -76,7 +76,14 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
                 OUT_OF_SERVICE
             ))
             .with_undo(format!("run {untaint} once {node} is back, or replace the node with {replace}"));
-    Some(offer.with_warning(warning))
+
+    // Releasing a pod does not bring it back if its volume is on the dead node.
+    let mut on_node = facts.pods.iter().filter(|pod| pod.row.node.as_ref() == Some(node));
+    let helps =
+        on_node.any(|pod| pod.is_target || (diagnosis.has(BlockClass::Stranded) && pod.pins.is_empty()));
+    let advice = helps
+        .then(|| format!("{node} is down; if you cannot bring it back, power it off and release its pods"));
+    Some(Offer { advice, ..offer }.with_warning(warning))
 }
 
 /// Offers to drain the node by deleting its pods, which bypasses every PDB.

@@ -79,6 +79,7 @@ fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autosc
     let reason = format!("{} allows at most {}", autoscaler.key.name, autoscaler.max);
     let operator = autoscaler.ownership.operator();
     if let Some(owner) = operator {
+        offer.reverted_by = Some(format!("{} {}", owner.kind, owner.name));
         let message = format!("{} {} manages the autoscaler", owner.kind, owner.name);
         offer.conditions.push(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
     }
@@ -163,6 +164,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_manager_check(&workload.ownership, "spec.template", namespace);
     if let Some(operator) = workload.ownership.operator() {
         let owner = format!("{} {}", operator.kind, operator.name);
+        offer.reverted_by = Some(owner.clone());
         offer.conditions.push(Condition::new("no operator manages the pod template", Met::Unknown, owner));
     }
     Some(offer.with_undo("a rollout that does not complete is rolled back"))

@@ -1,19 +1,30 @@
 //! The remedy of waiting, for a limited time, until the PDB allows a disruption.
 
 use super::{Condition, Diagnosis, Met, Offer};
-use crate::remedy::class::Waiting;
+use crate::cluster::operators::Release;
+use crate::remedy::class::{BlockClass, Waiting};
 use crate::remedy::{Remedy, kubectl};
 
 /// Offers to wait, with evidence for whether waiting can help.
 pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
     let first_summary = diagnosis.findings.first();
     let cause = first_summary.map(super::BlockFinding::summary).unwrap_or_default();
-    let (met, reason) = match first_summary.map(|finding| finding.waiting).unwrap_or_default() {
+    let (met, reason) = match first_summary.map_or(Waiting::MayHelp, |finding| finding.waiting) {
         Waiting::Helps => (Met::Yes, cause),
         Waiting::MayHelp => (Met::Unknown, cause),
         Waiting::Never => (Met::No, Waiting::Never.to_string()),
     };
-    Offer::new(Remedy::Wait, "Waits for an allowed disruption; changes nothing")
+
+    // An operator that depends on an optional component may never act by itself.
+    let operator = diagnosis.operator_in_charge().filter(|operator| {
+        operator.release.is_automatic() && !matches!(operator.release, Release::OnRequestTo(_))
+    });
+    let is_passing = met == Met::Yes || (diagnosis.has(BlockClass::Recovering) && !diagnosis.is_degraded());
+    let advice = match operator {
+        Some(operator) => Some(operator.describe()),
+        None => first_summary.filter(|_| is_passing).map(|finding| finding.class.description().to_owned()),
+    };
+    Offer { advice, ..Offer::new(Remedy::Wait, "Waits until the pod can leave; changes nothing") }
         .with_condition(Condition::new("waiting can help", met, reason))
         .with_command(kubectl::watch(diagnosis.facts))
         .with_warning("stops after 10m, or when waiting can no longer help")

@@ -373,3 +373,18 @@ fn uncomputed_pdb_counts_pods_and_reports_cause() {
         "a running Job is not deleted"
     );
 }
+
+#[test]
+fn recommends_an_undo_only_if_the_failing_pod_has_a_new_revision() {
+    for (revision, is_undone) in [("new", true), ("old", false)] {
+        let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+        crash_pod(&mut facts, 2);
+        for (pod, hash) in facts.pods.iter_mut().zip(["old", "old", revision]) {
+            pod.row.labels.insert("pod-template-hash".into(), hash.into());
+        }
+        facts.workloads.as_mut().unwrap()[0].rollout.updated = 1;
+        let recommended = analyze(&facts).recommendation().unwrap();
+        assert_eq!(recommended.remedy, Remedy::Capacity);
+        assert_eq!(recommended.commands == ["kubectl -n shop rollout undo deployment/web"], is_undone);
+    }
+}

@@ -12,6 +12,7 @@ use crate::setup::reservations::{BudgetReservation, ReservationPurpose, Reservat
 use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
 use pitstop_domain::cluster::operators;
+use pitstop_domain::forecast::drain::running_job;
 use pitstop_domain::{
     BudgetKey, BudgetRow, ClusterState, Delta, PodKey, PodPhase, PodRow, TableKind, UnhealthyPolicy, Waiting,
 };
@@ -250,7 +251,8 @@ impl Ledger {
             operators::find_budget_manager(pod, pods.in_namespace(&pod.key.namespace).map(|pod| &**pod))
                 .filter(|_| pods.rows().contains_key(&pod.key));
         let is_alone = manager.is_some_and(|manager| manager.allows == operators::AllowsEviction::Never);
-        Some(match operators::awaited_condition(pod).filter(|_| !is_alone) {
+        let job = running_job(pod).map(|job| format!("waiting for {job} to finish"));
+        Some(match job.or_else(|| operators::awaited_condition(pod).filter(|_| !is_alone)) {
             Some(description) => {
                 Wait::for_budget(budget, format!("refused by PDB {budget}: {description}")).uncertain()
             }

@@ -1,0 +1,136 @@
+//! Selects the one remedy that every front end recommends.
+
+use super::{Analysis, Offer, Remedy};
+use crate::cmd;
+use serde::Serialize;
+
+/// What to do about a block, and why.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Recommendation {
+    pub remedy: Remedy,
+    pub reason: String,
+    /// The commands that follow it, in order.
+    pub commands: Vec<String>,
+}
+
+/// The worst effect of a remedy that moves a pod, from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Harm {
+    /// At most one pod is missing, until its replacement is Ready.
+    Brief,
+    /// A pod of this or another application is missing while the node is cordoned.
+    Shortfall,
+    Downtime,
+    /// The application is down while the node is cordoned.
+    LongDowntime,
+    /// Nothing recreates the pod.
+    Loss,
+}
+
+impl Offer {
+    /// Rates a remedy that moves only the PDB's pods. Returns `None` for any other, or if a finding must be accepted.
+    pub fn harm(&self) -> Option<Harm> {
+        let is_narrow = self.remedy == Remedy::Restart
+            || (self.remedy.moves_pods() && self.remedy != Remedy::DisableEviction);
+        if !is_narrow || !self.needs.risks.is_empty() || !(self.is_runnable() || self.is_forbidden) {
+            return None;
+        }
+        let preempts = self.forecast.as_ref().is_some_and(|forecast| !forecast.preempts.is_empty());
+        Some(if self.loses_pod() {
+            Harm::Loss
+        } else if self.downtime && self.leaves_shortfall() {
+            Harm::LongDowntime
+        } else if self.downtime {
+            Harm::Downtime
+        } else if self.leaves_shortfall() || preempts {
+            Harm::Shortfall
+        } else {
+            Harm::Brief
+        })
+    }
+}
+
+impl Analysis {
+    /// Returns what to do first. This is never a remedy that exposes other pods, leaves the pod to a reboot, or needs a
+    /// finding to be accepted.
+    pub fn recommendation(&self) -> Option<Recommendation> {
+        let (offer, reason) = self.advised().or_else(|| self.least_harmful()).or_else(|| self.fallback())?;
+        Some(Recommendation { remedy: offer.remedy, reason, commands: self.commands_for(offer) })
+    }
+
+    fn available(&self) -> impl Iterator<Item = &Offer> {
+        self.offers.iter().filter(|offer| offer.first_unmet().is_none())
+    }
+
+    fn advised(&self) -> Option<(&Offer, String)> {
+        let advised = self.available().filter_map(|offer| Some((offer, offer.advice.clone()?)));
+        advised.min_by_key(|(offer, _)| offer.remedy)
+    }
+
+    fn least_harmful(&self) -> Option<(&Offer, String)> {
+        let rated = || self.offers.iter().filter_map(|offer| Some((offer, offer.harm()?)));
+        let (best, harm) = rated().min_by_key(|(offer, harm)| {
+            (offer.is_forbidden, *harm, offer.reverted_by.is_some(), offer.remedy)
+        })?;
+
+        let mut reason = vec![
+            match harm {
+                Harm::Brief if matches!(best.remedy, Remedy::Surge | Remedy::Restart) => {
+                    "a new pod is Ready before the old one stops"
+                }
+                Harm::Brief if matches!(best.remedy, Remedy::AllowUnhealthy | Remedy::DeleteUnready) => {
+                    "the pod is already down"
+                }
+                Harm::Brief => "the other members are Ready, and only one pod stops",
+                Harm::Shortfall => "the application stays up, although a pod may have to wait for a node",
+                Harm::Downtime | Harm::LongDowntime => "no available remedy avoids the DOWNTIME",
+                Harm::Loss => "the pod cannot move, so it is DELETED and you must recreate it",
+            }
+            .to_owned(),
+        ];
+        let mut gentler = rated().filter(|(offer, _)| offer.remedy < best.remedy);
+        if let Some(tool) = &best.reverted_by {
+            reason.push(format!("suspend {tool} first"));
+        } else {
+            reason.extend(gentler.find_map(|(offer, _)| {
+                Some(format!("{} may revert {}", offer.reverted_by.as_ref()?, offer.remedy))
+            }));
+        }
+        reason.extend(best.first_unmet().map(|denial| format!("you have {}", denial.unmet_reason())));
+        Some((best, reason.join("; ")))
+    }
+
+    /// Returns what is left if no pod can be moved safely.
+    fn fallback(&self) -> Option<(&Offer, String)> {
+        let harmless = [Remedy::Capacity, Remedy::Wait, Remedy::HandOver, Remedy::Narrow];
+        let offer =
+            harmless.iter().find_map(|remedy| self.available().find(|offer| offer.remedy == *remedy))?;
+        let narrow = self.offers.iter().filter(|offer| offer.remedy != Remedy::DisableEviction);
+        let reason = match narrow.flat_map(|offer| &offer.needs.risks).next() {
+            Some(risk) => format!("postpone the drain, because {}", risk.evidence),
+            None => "no pod can be moved safely now".to_owned(),
+        };
+        Some((offer, reason))
+    }
+
+    fn commands_for(&self, offer: &Offer) -> Vec<String> {
+        if !offer.remedy.is_automated() {
+            return offer.commands.clone();
+        }
+        let mut commands = Vec::new();
+        let apply = match self.choose(offer.remedy).targets.first().filter(|_| self.pending.is_empty()) {
+            Some(target) => {
+                if self.is_node_schedulable && self.node() == Some(&target.node) {
+                    commands.push(cmd!("pitstop cordon {}", target.node));
+                }
+                cmd!("pitstop resolve {} --node {} --remedy {}", self.budget, target.node, offer.remedy)
+            }
+            None if self.pending.is_empty() => {
+                cmd!("pitstop resolve {} --remedy {}", self.budget, offer.remedy)
+            }
+            None => cmd!("pitstop resolve {} --remedy {} --ahead", self.budget, offer.remedy),
+        };
+        commands.push(apply + &offer.needs.flags());
+        commands
+    }
+}

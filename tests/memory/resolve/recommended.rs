@@ -1,0 +1,67 @@
+//! The recommendation for everyday blocks.
+
+use super::fixture::{APP, Fixture, assert_done};
+use pitstop::domain::Remedy;
+use pitstop::domain::remedy::Recommendation;
+use pitstop::sim::store::resources::{DEPLOYMENTS, RESOURCE_QUOTAS};
+use serde_json::json;
+use std::time::Duration;
+
+const SINGLE: &str = "kind = 'Deployment', port = 80, budget = { min_available = 1 }";
+
+async fn recommend(fixture: &Fixture) -> Recommendation {
+    fixture.cordon_node_of("shop", "app");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    fixture.diagnose(APP).await.recommendation().expect("a recommendation")
+}
+
+#[tokio::test(start_paused = true)]
+async fn recommends_the_narrowest_remedy() {
+    for (fields, required, expected) in [
+        ("kind = 'Deployment'", 1, Remedy::Surge),
+        ("kind = 'StatefulSet', claim = true, replicas = 3", 3, Remedy::Relax),
+        ("kind = 'StatefulSet', claim = true, crash = true", 1, Remedy::AllowUnhealthy),
+        ("kind = 'StatefulSet', crash = true, replicas = 3", 2, Remedy::Capacity),
+        ("kind = 'Job', backoff_limit = 0", 1, Remedy::Wait),
+        ("kind = 'Pod', owned_by = 'example.net/v1 Cache app'", 1, Remedy::Relax),
+        ("kind = 'StatefulSet', labels = { 'longhorn.io/component' = 'instance-manager' }", 1, Remedy::Wait),
+        ("kind = 'StatefulSet', replicas = 3, labels = { 'strimzi.io/cluster' = 'a' }", 3, Remedy::HandOver),
+    ] {
+        let fixture = Fixture::with_app(&format!("{fields}, budget = {{ min_available = {required} }}"));
+        assert_eq!(recommend(&fixture).await.remedy, expected, "{fields}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn prefers_a_remedy_that_gitops_does_not_revert() {
+    let fixture = Fixture::with_app(SINGLE);
+    let managers = json!([{"manager": "argocd-controller", "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
+    let store = fixture.env.sim.store();
+    store
+        .modify(&DEPLOYMENTS, "shop", "app", |it| it["metadata"]["managedFields"] = managers)
+        .expect("the owner");
+    assert_eq!(recommend(&fixture).await.remedy, Remedy::Restart);
+    assert_done(&fixture.run_remedy(APP, Remedy::Restart).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn raises_a_quota_to_avoid_downtime() {
+    let fixture = Fixture::with_app(SINGLE);
+    let quota = json!({"metadata": {"name": "team", "namespace": "shop"}, "spec": {"hard": {"pods": "1"}}});
+    fixture.env.sim.store().create(&RESOURCE_QUOTAS, quota).expect("a quota");
+    let command =
+        r#"kubectl -n shop patch resourcequota team --type merge -p '{"spec":{"hard":{"pods":"2"}}}'"#;
+    assert_eq!(recommend(&fixture).await.commands, [command]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn uncordons_a_node_only_if_the_pod_fits_there() {
+    let pinned = ", node_selector = { 'kubernetes.io/hostname' = 'worker-2' }";
+    for (fields, expected) in [("", Remedy::Capacity), (pinned, Remedy::Relax)] {
+        let fixture = Fixture::with_app(&format!("{SINGLE}{fields}"));
+        (1..=4).for_each(|number| fixture.cordon(&format!("worker-{number}")));
+        let recommended = recommend(&fixture).await;
+        assert_eq!(recommended.remedy, expected);
+        assert_eq!(recommended.commands[0].starts_with("kubectl uncordon"), expected == Remedy::Capacity);
+    }
+}
