@@ -168,6 +168,14 @@ pub(crate) fn ignore_not_found<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
+/// Fails only if a retry may help.
+pub(crate) fn ignore_permanent<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind.is_transient() => Err(error),
+        result => Ok(result.ok()),
+    }
+}
+
 /// Awaits `work`, or drops it and fails with [`FailureKind::Cancelled`] once `cancel` is cancelled.
 pub(crate) async fn cancellable<T>(
     cancel: &CancellationToken,

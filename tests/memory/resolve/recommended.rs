@@ -3,7 +3,9 @@
 use super::fixture::{APP, Fixture, assert_done};
 use pitstop::domain::Remedy;
 use pitstop::domain::remedy::Recommendation;
-use pitstop::sim::store::resources::{DEPLOYMENTS, RESOURCE_QUOTAS};
+use pitstop::sim::store::DeleteOptions;
+use pitstop::sim::store::resources::{DEPLOYMENTS, REPLICA_SETS, RESOURCE_QUOTAS};
+use pitstop_testkit::env::TestEnv;
 use serde_json::json;
 use std::time::Duration;
 
@@ -64,4 +66,50 @@ async fn uncordons_a_node_only_if_the_pod_fits_there() {
         assert_eq!(recommended.remedy, expected);
         assert_eq!(recommended.commands[0].starts_with("kubectl uncordon"), expected == Remedy::Capacity);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn surge_scales_a_custom_owner_if_the_role_allows_it() {
+    let (oncall, _) = with_rollout(Some("oncall"));
+    assert_eq!(recommend(&oncall).await.remedy, Remedy::Relax);
+    assert!(oncall.diagnose(APP).await.offer(Remedy::Surge).expect("an offer").is_forbidden);
+
+    let (fixture, set) = with_rollout(None);
+    // The test takes the place of the Rollout's controller.
+    fixture.env.excuse("report/setting");
+    assert_eq!(recommend(&fixture).await.remedy, Remedy::Surge);
+    let controller = async {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let store = fixture.env.sim.store();
+        store.modify(&REPLICA_SETS, "shop", &set, |set| set["spec"]["replicas"] = json!(2)).expect("the set");
+    };
+    let (view, ()) = tokio::join!(fixture.run_remedy(APP, Remedy::Surge), controller);
+    assert_done(&view);
+    assert_eq!(
+        fixture.write_requests(),
+        [r#"patch scale {"replicas":2}"#, "create eviction", r#"patch scale {"replicas":1}"#]
+    );
+}
+
+/// Hands the ReplicaSet of a Deployment to an Argo Rollout. Also returns the name of the ReplicaSet.
+fn with_rollout(user: Option<&str>) -> (Fixture, String) {
+    let scenario = format!(
+        "workload = [{{ namespace = 'shop', name = 'app', {SINGLE} }}]\n\
+         [[object]]\nkind = 'argoproj.io/v1alpha1 Rollout'\nnamespace = 'shop'\nname = 'app'\n\
+         scale = true\nspec = {{ replicas = 1 }}\n"
+    );
+    let fixture = Fixture { env: TestEnv::with_user(&scenario, user) };
+    let store = fixture.env.sim.store();
+    let rollouts = store.kinds().find_kind("argoproj.io/v1alpha1", "Rollout").expect("the kind");
+    let owners = json!([{
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout", "name": "app", "controller": true,
+        "uid": fixture.object(rollouts, APP)["metadata"]["uid"],
+    }]);
+    let name =
+        store.list(&REPLICA_SETS, Some("shop"))[0]["metadata"]["name"].as_str().expect("a name").to_owned();
+    store
+        .modify(&REPLICA_SETS, "shop", &name, |set| set["metadata"]["ownerReferences"] = owners)
+        .expect("the set");
+    store.delete(&DEPLOYMENTS, "shop", "app", &DeleteOptions::default()).expect("the Deployment");
+    (fixture, name)
 }

@@ -9,7 +9,7 @@ use crate::error::affix;
 use k8s_openapi::api::authentication::v1::SelfSubjectReviewStatus;
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewStatus;
 use pitstop_domain::base::text::sanitize;
-use pitstop_domain::run::access::{AccessReview, AccessRule, Permission};
+use pitstop_domain::run::access::{AccessReview, Permission};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
@@ -75,7 +75,7 @@ impl Cluster {
     /// An empty `name` means every object, and an empty `namespace` means none.
     pub async fn review_object_access(
         &self,
-        (verb, group, resource): AccessRule,
+        (verb, group, resource): (&str, &str, &str),
         namespace: &str,
         name: &str,
     ) -> Result<Option<String>> {

@@ -27,6 +27,7 @@ mod cache;
 mod connect;
 mod control_plane;
 mod cordon;
+mod custom;
 mod daemonsets;
 mod denial;
 mod describe;

@@ -1,6 +1,7 @@
 //! Reads the desired replica counts of workloads, and why they fail to create pods.
 
 use super::Cluster;
+use super::custom::CustomLocation;
 use super::request::{ApiRequest, core_path, path};
 use super::rows::sanitize_owned;
 use super::shapes::{KubeObject, ObjectStatus};
@@ -18,21 +19,6 @@ type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
 struct WorkloadSpec {
     replicas: Option<usize>,
     template: KubeObject,
-}
-
-/// The discovery document of an API group version.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ResourceList {
-    resources: Vec<ApiResource>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ApiResource {
-    name: String,
-    kind: String,
-    namespaced: bool,
 }
 
 /// Adds up the desired replicas of the objects that make up `app`. Those that are being deleted need none.
@@ -135,22 +121,10 @@ impl Cluster {
 
     /// Reads the `scale` subresource of a custom resource, or else its `spec.replicas`.
     async fn fetch_custom_size(&self, app: &Application, api_version: &str) -> Result<Option<usize>> {
-        let Some((group, version)) = api_version.split_once('/') else { return Ok(None) };
-        if [group, version, app.namespace.as_str(), app.name.as_str()]
-            .iter()
-            .any(|part| part.starts_with('.'))
-        {
-            return Ok(None);
-        }
-        let root = path(&["apis", group, version]);
-        let ResourceList { resources } = self.get("discover API", api_version, root.clone()).await?;
-        let is_kind =
-            |resource: &&ApiResource| resource.kind == app.kind.as_str() && !resource.name.contains('/');
-        let Some(resource) = resources.iter().find(is_kind) else { return Ok(None) };
-        let scope = if resource.namespaced { path(&["namespaces", &app.namespace]) } else { String::new() };
-        let url = format!("{root}{scope}{}", path(&[&resource.name, &app.name]));
+        let found = self.locate_custom(api_version, &app.kind, &app.namespace, &app.name).await?;
+        let Some(CustomLocation { url, has_scale }) = found else { return Ok(None) };
         let replicas = |object: &Value| usize::try_from(object["spec"]["replicas"].as_u64()?).ok();
-        if resources.iter().any(|other| other.name.strip_suffix("/scale") == Some(resource.name.as_str()))
+        if has_scale
             && let Ok(scale) = self.get_opt::<Value>("read the size of", app, format!("{url}/scale")).await
         {
             // A Scale omits zero replicas.

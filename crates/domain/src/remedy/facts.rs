@@ -123,7 +123,7 @@ pub struct Workload {
     pub ownership: Ownership,
     /// `spec.replicas`, or `None` if the kind has no such field.
     pub replicas: Option<i32>,
-    /// Whether pitstop can scale this kind (an apps/v1 Deployment or ReplicaSet).
+    /// Whether it has a `scale` subresource and is not a StatefulSet.
     pub is_scalable: bool,
     pub strategy: Strategy,
     pub rollout: Rollout,
@@ -148,7 +148,7 @@ impl Workload {
 
     /// Returns the name in kubectl's `kind/name` form, such as `deployment/web`.
     pub fn kubectl_name(&self) -> String {
-        format!("{}/{}", self.key.kind.to_lowercase(), self.key.name)
+        format!("{}/{}", self.key.kubectl_type(), self.key.name)
     }
 
     /// Returns whether the pod belongs to this workload, directly or through a ReplicaSet.

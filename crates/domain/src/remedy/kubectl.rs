@@ -48,6 +48,9 @@ pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
 
 /// Formats a command that waits for a workload's rollout.
 pub fn rollout_status(workload: &Workload) -> String {
+    if workload.key.kind != "Deployment" {
+        return crate::cmd!("kubectl -n {} get {} -w", workload.key.namespace, workload.kubectl_name());
+    }
     crate::cmd!("kubectl -n {} rollout status {}", workload.key.namespace, workload.kubectl_name())
 }
 

@@ -1,6 +1,7 @@
 //! Reads what namespaces contribute to a forecast: their ResourceQuotas and their labels.
 
 use crate::Result;
+use crate::error::ignore_permanent;
 use crate::kube::Cluster;
 use crate::kube::request::{ApiRequest, core_path};
 use crate::kube::shapes::KubeObject;
@@ -63,7 +64,8 @@ impl Cluster {
         };
         // The roles of earlier versions do not allow this, and a denied request would appear in audit logs.
         if !matches!(self.review_access("list", "", "resourcequotas", "", scope).await, Ok(Some(_))) {
-            let objects = optional(self.fetch_items(&ApiRequest::list("list ResourceQuotas", url)).await)?;
+            let objects =
+                ignore_permanent(self.fetch_items(&ApiRequest::list("list ResourceQuotas", url)).await)?;
             inspection.quotas = objects.map(|all| {
                 all.into_iter().map(to_quota).filter(|quota| namespaces.contains(&quota.namespace)).collect()
             });
@@ -76,19 +78,12 @@ impl Cluster {
             .any(|rules| rules.apart.iter().chain(&rules.near).any(|term| term.namespace_selector.is_some()))
         {
             let request = ApiRequest::list("list namespaces", "/api/v1/namespaces".to_owned());
-            let objects: Vec<KubeObject> = optional(self.fetch_items(&request).await)?.unwrap_or_default();
+            let objects: Vec<KubeObject> =
+                ignore_permanent(self.fetch_items(&request).await)?.unwrap_or_default();
             inspection.namespace_labels =
                 objects.into_iter().map(|object| (object.metadata.name, object.metadata.labels)).collect();
         }
         Ok(())
-    }
-}
-
-/// Fails only if a retry may help.
-fn optional<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.kind.is_transient() => Err(error),
-        result => Ok(result.ok()),
     }
 }
 

@@ -4,7 +4,7 @@
 use super::Cluster;
 use super::request::{ApiRequest, core_path, path};
 use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
-use crate::error::ignore_not_found;
+use crate::error::{ignore_not_found, ignore_permanent};
 use crate::{Error, Result, clock};
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     /// Follows a pod's owner references to its top-level workload, such as the Deployment behind a ReplicaSet. For a
-    /// custom kind, only the reference is returned.
+    /// custom kind that cannot be scaled, only the reference is returned.
     pub async fn fetch_workload(&self, namespace: &str, owner: &Owner) -> Result<Workload> {
         let mut uids = Vec::new();
         let mut owner = owner.clone();
@@ -73,18 +73,54 @@ impl Cluster {
         for _ in 0..3 {
             uids.push(owner.uid.clone());
             let key = owner_key(namespace, &owner);
-            let Some(url) = object_path(&key, &[]) else { return Ok(custom_workload(key, &owner, uids)) };
+            let Some(url) = object_path(&key, &[]) else {
+                return Box::pin(self.with_custom_scale(key.clone(), custom_workload(key, uids))).await;
+            };
             let object: Value = self.get("read pod owner", &key, url).await?;
             let management = parse_management(&object);
             match &management.controller {
                 Some(parent) if parent.is_builtin() => owner = parent.clone(),
                 _ => {
                     let autoscaler = self.find_autoscaler(&key).await.map_err(|error| error.to_string());
-                    return Ok(parse_workload(key, &object, management, autoscaler, uids));
+                    // A ReplicaSet is only one revision of its owner, such as an Argo Rollout.
+                    let parent = management
+                        .operator()
+                        .filter(|_| key.kind == "ReplicaSet")
+                        .map(|it| owner_key(namespace, it));
+                    let workload = parse_workload(key, &object, management, autoscaler, uids);
+                    return match parent {
+                        Some(parent) => Box::pin(self.with_custom_scale(parent, workload)).await,
+                        None => Ok(workload),
+                    };
                 }
             }
         }
         Err(Error::unexpected("read pod owner", &owner.name, "ownerReferences chain is too long"))
+    }
+
+    /// Returns the custom resource `key` as the workload if it has a `scale` subresource, and otherwise `base`.
+    async fn with_custom_scale(&self, key: ObjectKey, base: Workload) -> Result<Workload> {
+        let Some(url) = ignore_permanent(self.scalable_path(&key).await)? else { return Ok(base) };
+        let scale = ignore_permanent(self.fetch_scale(&key).await)?;
+        let Some(replicas) = scale.map(|scale| scale.replicas).or(base.replicas) else { return Ok(base) };
+        // A role may grant the subresource alone. A revert by an unseen manager still ends the surge.
+        let object: Option<Value> = ignore_permanent(self.get("read pod owner", &key, url).await)?;
+
+        // A custom status has no standard form, so without a ReplicaSet only the pods show whether it is healthy.
+        let mut rollout = base.rollout.clone();
+        if base.replicas.is_none() {
+            rollout.replicas = replicas;
+            rollout.available = replicas;
+        }
+        Ok(Workload {
+            ownership: object.as_ref().map(parse_management).unwrap_or_default(),
+            replicas: Some(replicas),
+            is_scalable: true,
+            rollout,
+            autoscaler: self.find_autoscaler(&key).await.map_err(|error| error.to_string()),
+            key,
+            ..base
+        })
     }
 
     async fn find_autoscaler(&self, workload: &ObjectKey) -> Result<Option<Autoscaler>> {
@@ -148,10 +184,10 @@ fn owner_key(namespace: &str, owner: &Owner) -> ObjectKey {
 }
 
 /// Creates a placeholder workload for a custom kind, which is managed by an operator and not fetched.
-fn custom_workload(key: ObjectKey, owner: &Owner, uids: Vec<Text>) -> Workload {
+fn custom_workload(key: ObjectKey, uids: Vec<Text>) -> Workload {
     Workload {
         key,
-        ownership: Ownership { controller: Some(owner.clone()), ..Ownership::default() },
+        ownership: Ownership::default(),
         replicas: None,
         is_scalable: false,
         strategy: Strategy::None,
@@ -177,7 +213,7 @@ fn parse_workload(
 
     Workload {
         replicas: as_i32(&spec["replicas"]),
-        is_scalable: matches!(key.kind.as_str(), "Deployment" | "ReplicaSet"),
+        is_scalable: matches!(key.kind.as_str(), "Deployment" | "ReplicaSet" | "ReplicationController"),
         strategy: parse_strategy(&key.kind, spec),
         rollout: parse_rollout(object),
         has_probe: !containers.is_empty() && containers.iter().all(|item| item["readinessProbe"].is_object()),

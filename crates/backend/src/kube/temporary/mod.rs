@@ -69,10 +69,10 @@ impl Cluster {
         updated.filter(|updated| updated.spec == *spec).ok_or_else(|| not_applied_error(&request, "object"))
     }
 
-    /// Fetches the `/scale` subresource of a built-in workload.
+    /// Fetches the `/scale` subresource of a workload.
     pub async fn fetch_scale(&self, key: &ObjectKey) -> Result<ScaleObject> {
         let op = "read the scale of";
-        let object = self.get(op, key, builtin_path(op, key, &["scale"])?).await?;
+        let object = self.get(op, key, self.scalable_path(key).await? + "/scale").await?;
         parse_scale(&object).ok_or_else(|| Error::unexpected(op, key, "invalid Scale object"))
     }
 
@@ -87,7 +87,7 @@ impl Cluster {
     ) -> Result<ScaleObject> {
         permit.check(change)?;
         let body = conditional_patch(&current.uid, &current.resource_version, json!({"replicas": replicas}));
-        let request = ApiRequest::merge_patch("scale", key, builtin_path("scale", key, &["scale"])?, &body);
+        let request = ApiRequest::merge_patch("scale", key, self.scalable_path(key).await? + "/scale", &body);
         let updated = parse_scale(&self.fetch(&request).await?);
         updated
             .filter(|updated| updated.replicas == replicas)

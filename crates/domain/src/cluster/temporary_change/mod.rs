@@ -26,6 +26,17 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
+    /// Returns the API group, which is empty for the core group.
+    pub fn group(&self) -> &str {
+        self.api_version.split_once('/').map_or("", |(group, _)| group)
+    }
+
+    /// Returns the resource type for kubectl. That of a custom kind has its group, because several may share a name.
+    pub fn kubectl_type(&self) -> String {
+        let kind = self.kind.to_lowercase();
+        if self.as_owner().is_builtin() { kind } else { format!("{kind}.{}", self.group()) }
+    }
+
     /// Returns the reference that a dependent object would have.
     pub fn as_owner(&self) -> crate::cluster::pod::Owner {
         crate::cluster::pod::Owner {
@@ -257,7 +268,7 @@ impl TemporaryChange {
             Self::OwnerScaled { owner, before, ours } => crate::cmd!(
                 "kubectl -n {} scale {}/{} --current-replicas={} --replicas={}",
                 owner.namespace,
-                owner.kind.to_lowercase(),
+                owner.kubectl_type(),
                 owner.name,
                 ours,
                 before

@@ -94,7 +94,7 @@ fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autosc
 }
 
 fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
-    let description = "its pods belong to one Deployment or ReplicaSet";
+    let description = "its pods belong to one workload that can be scaled";
     Condition::from_fetched(description, &diagnosis.workload(), |workload| match workload {
         None => (false, "they belong to none or several".to_owned()),
         Some(workload) if workload.key.kind == "StatefulSet" => {
@@ -104,7 +104,13 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
         Some(workload) if workload.ownership.operator().is_some() => {
             (false, format!("an operator manages {}", workload.key))
         }
-        Some(workload) => (workload.is_scalable, workload.key.to_string()),
+        Some(workload) if !workload.is_scalable => {
+            (false, format!("{} has no scale subresource that you can read", workload.key))
+        }
+        Some(workload) if diagnosis.targets().any(|pod| pod.row.operator().is_some()) => {
+            (false, format!("scaling {} would change its members", workload.key))
+        }
+        Some(workload) => (true, workload.key.to_string()),
     })
 }
 
@@ -124,7 +130,7 @@ fn check_readiness_probe(workload: &Workload) -> Condition {
     let (met, reason) = if workload.has_probe {
         (Met::Yes, "")
     } else {
-        (Met::Unknown, "missing on some containers, so Ready only means started")
+        (Met::Unknown, "not found on every container, so Ready may only mean started")
     };
     Condition::new("a readiness probe shows when the new pod is serving", met, reason)
 }

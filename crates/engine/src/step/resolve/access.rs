@@ -3,12 +3,13 @@
 use super::surge::target_workload;
 use pitstop_backend::Cluster;
 use pitstop_domain::remedy::{BudgetFacts, analyze};
-use pitstop_domain::run::access::AccessRule;
 use pitstop_domain::{Analysis, Remedy};
 
 /// The write that a remedy makes in addition to evictions. Reverting it needs the same permission.
 struct Write {
-    rule: AccessRule,
+    verb: &'static str,
+    group: String,
+    resource: String,
     namespace: String,
     /// The object's name, or empty if there can be several.
     name: String,
@@ -21,9 +22,10 @@ pub(super) async fn analyze_for_user(cluster: &Cluster, facts: &BudgetFacts) -> 
     let mut analysis = analyze(facts);
     let runnable = analysis.offers.iter_mut().filter(|offer| offer.is_runnable());
     let reviews = runnable.map(|offer| async move {
-        let Some(write) = required_write(offer.remedy, facts) else { return };
-        if let Ok(Some(denial)) =
-            cluster.review_object_access(write.rule, &write.namespace, &write.name).await
+        let Some(write) = required_write(cluster, offer.remedy, facts).await else { return };
+        if let Ok(Some(denial)) = cluster
+            .review_object_access((write.verb, &write.group, &write.resource), &write.namespace, &write.name)
+            .await
         {
             offer.forbid(denial);
         }
@@ -32,19 +34,23 @@ pub(super) async fn analyze_for_user(cluster: &Cluster, facts: &BudgetFacts) -> 
     analysis
 }
 
-fn required_write(remedy: Remedy, facts: &BudgetFacts) -> Option<Write> {
+async fn required_write(cluster: &Cluster, remedy: Remedy, facts: &BudgetFacts) -> Option<Write> {
     let budget = &facts.budget.key;
-    let namespaced =
-        |rule, name: &str| Write { rule, namespace: budget.namespace.to_string(), name: name.to_owned() };
+    let namespaced = |(verb, group, resource): (&'static str, &str, &str), name: &str| Write {
+        verb,
+        group: group.to_owned(),
+        resource: resource.to_owned(),
+        namespace: budget.namespace.to_string(),
+        name: name.to_owned(),
+    };
     Some(match remedy {
         Remedy::Surge => {
             let workload = target_workload(facts).ok()?;
             if let Ok(Some(autoscaler)) = &workload.autoscaler {
                 namespaced(("patch", "autoscaling", "horizontalpodautoscalers"), &autoscaler.key.name)
-            } else if workload.key.kind == "Deployment" {
-                namespaced(("patch", "apps", "deployments/scale"), &workload.key.name)
             } else {
-                namespaced(("patch", "apps", "replicasets/scale"), &workload.key.name)
+                let resource = cluster.scale_resource(&workload.key).await.ok()?;
+                namespaced(("patch", workload.key.group(), &resource), &workload.key.name)
             }
         }
         Remedy::Restart => {
@@ -58,7 +64,7 @@ fn required_write(remedy: Remedy, facts: &BudgetFacts) -> Option<Write> {
         }
         Remedy::SkipNode | Remedy::OutOfService => {
             let node = facts.targets().find_map(|pod| pod.row.node.as_ref())?;
-            Write { rule: ("patch", "", "nodes"), namespace: String::new(), name: node.to_string() }
+            Write { namespace: String::new(), ..namespaced(("patch", "", "nodes"), node.as_str()) }
         }
         Remedy::Wait
         | Remedy::SkipPod
