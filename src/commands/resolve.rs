@@ -13,7 +13,7 @@ use crate::domain::{
     Policy, Remedy, Request,
 };
 use crate::engine::prepare::Readiness;
-use crate::engine::resolve::{diagnose_ahead, diagnose_budget, remote, restrict_skips};
+use crate::engine::resolve::{diagnose_ahead, diagnose_budget, list_blocks, remote, restrict_skips};
 use crate::engine::{Backends, Caller, PlanInput, prepare};
 use crate::output::text::{width, wrap_command, wrap_labeled};
 use crate::output::{Format, print_json, print_line};
@@ -26,7 +26,7 @@ pub(crate) const FLAGS: &[Group] = &[ACCEPT, EVICTION, &["remedy", "node", "pod"
 /// The arguments of `plan resolve` and `run resolve`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolveArgs {
-    /// The PDB as `NAMESPACE/NAME`. Exactly one is required.
+    /// The PDB as `NAMESPACE/NAME`. Without one, the command lists what blocks.
     pub budgets: Vec<String>,
     /// The value of `--remedy`.
     pub remedy: Option<Remedy>,
@@ -171,6 +171,11 @@ pub async fn plan(
     args: &ResolveArgs,
     options: PreviewOptions,
 ) -> Result<Exit, Failure> {
+    if args.budgets.is_empty() && args.pods.is_empty() && !args.is_ahead {
+        let blocks = Box::pin(list_blocks(&backends.cluster, args.node.as_ref())).await?;
+        crate::output::blocks::print(&policy.context, args.node.as_ref(), &blocks, options.format)?;
+        return Ok(if blocks.is_empty() { Exit::Done } else { Exit::Findings });
+    }
     explain(backends, policy, args, options, None).await
 }
 
@@ -353,18 +358,8 @@ pub async fn run(
     args: &ResolveArgs,
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
-    let budget = args.budget()?;
-    if options.is_dry_run && args.remedy.is_none() {
-        return plan(&backends, policy, args, options.preview()).await;
-    }
     let Some(remedy) = args.remedy else {
-        let names: Vec<&str> =
-            Remedy::ALL.into_iter().filter(|one| one.is_automated()).map(Remedy::name).collect();
-        return Err(usage_error(format!("resolve requires --remedy (one of {})", names.join(", ")))
-            .with_hint(format!(
-                "run {} to list applicable remedies",
-                crate::cmd!("pitstop plan resolve {}", budget)
-            )));
+        return plan(&backends, policy, args, options.preview()).await;
     };
     let mut analysis = args.diagnose(&backends).await?;
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {

@@ -5,6 +5,7 @@
 //!
 //! Errors go to stderr, as text or, with `-o json`, as `{"error": {"kind", "message", "causes", "hint"}}`.
 
+pub(crate) mod blocks;
 pub mod embedding;
 pub(crate) mod forecast;
 pub mod json_log;

@@ -106,3 +106,25 @@ fn plan_does_not_wrap_a_command_in_a_reason() {
     let (_, output) = run(&served, "plan reboot worker-2");
     assert!(output.contains("sudo dpkg --configure -a on the host, and sudo apt-get -f install"), "{output}");
 }
+
+#[test]
+fn resolve_lists_blocks_and_needs_a_node_if_there_are_several() {
+    let served = serve(
+        "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 3\nbudget = { min_available = 3 }\n",
+    );
+    let query = |args: &str| {
+        let (code, output) = run(&served, &format!("{args} -o json"));
+        (code, serde_json::from_str::<Value>(&output).expect("JSON"))
+    };
+    assert_eq!(run(&served, "resolve").0, 0);
+    assert_eq!(run(&served, "cordon worker-1 worker-2 --yes").0, 0);
+    let (code, list) = query("resolve");
+    assert_eq!((code, list["blocks"].as_array().map(Vec::len)), (2, Some(2)));
+
+    let (code, page) = query("resolve shop/web --node worker-2");
+    assert!(code == 2 && page["node"] == "worker-2" && page["recommended"]["remedy"] == "surge", "{page}");
+    assert_eq!(run(&served, "resolve shop/web --remedy surge --yes").0, 2);
+    assert_eq!(run(&served, "resolve shop/web --remedy surge --node worker-2 --yes").0, 0);
+    assert_eq!(run(&served, "resolve --node worker-2").0, 0);
+    assert_eq!(run(&served, "resolve --node worker-1").0, 2);
+}

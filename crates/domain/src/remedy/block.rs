@@ -1,9 +1,11 @@
 //! A block is a PDB and a node. Finds the PDBs that block a node, and the node that a PDB blocks.
 
-use super::detect::is_pod_blocked;
+use super::detect::{detect, is_pod_blocked};
 use super::facts::{BudgetFacts, CoveredPod};
+use super::{budgets_on_dead_nodes, summary};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::natural_cmp;
+use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
 use crate::forecast::eviction;
 use serde::{Deserialize, Serialize};
@@ -51,6 +53,35 @@ pub fn budgets_blocking(cluster: &ClusterState, node: &NodeName) -> BTreeSet<Bud
         }
     }
     blocking
+}
+
+/// A PDB that keeps a node from being drained.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Block {
+    pub budget: BudgetKey,
+    pub node: NodeName,
+    pub summary: String,
+}
+
+/// Returns the blocks of `node`, or else those of every cordoned or dead node.
+pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) -> Vec<Block> {
+    let mut blocks = Vec::new();
+    for row in cluster.nodes.values().filter(|row| node.is_none_or(|node| row.name == *node)) {
+        let mut keys = BTreeSet::from_iter(budgets_on_dead_nodes(cluster, [&row.name]));
+        if row.cordoned || node.is_some() {
+            keys.extend(budgets_blocking(cluster, &row.name));
+        }
+        for budget in keys.iter().filter_map(|key| cluster.budgets().get(key)) {
+            let mut facts = BudgetFacts::from_state(budget, cluster, now);
+            facts.select(&Targets::OnNode(row.name.clone()));
+            blocks.push(Block {
+                budget: budget.key.clone(),
+                node: row.name.clone(),
+                summary: summary(&facts, &detect(&facts)),
+            });
+        }
+    }
+    blocks
 }
 
 impl BudgetFacts {

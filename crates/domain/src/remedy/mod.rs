@@ -22,7 +22,7 @@ mod recommend;
 pub mod size;
 
 pub use ahead::PendingNodes;
-pub use block::{NodeChoice, Targets, budgets_blocking};
+pub use block::{Block, NodeChoice, Targets, budgets_blocking, find_blocks};
 pub use class::{BlockClass, BlockFinding, Waiting};
 pub use consent::{Consent, Risk};
 pub use detect::{detect, is_blocking};

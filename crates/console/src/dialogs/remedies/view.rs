@@ -100,14 +100,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
     for (index, finding) in analysis.findings.iter().enumerate() {
         let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
         let cause = match finding.class {
-            BlockClass::StructuralZero => format!(
-                "The PDB requires {}",
-                if analysis.healthy == 1 {
-                    "its only pod".to_owned()
-                } else {
-                    format!("all {} pods", analysis.healthy)
-                }
-            ),
+            BlockClass::StructuralZero => "The PDB requires all its pods".to_owned(),
             class => class.description().to_owned(),
         };
         let waiting = match finding.waiting {

@@ -26,7 +26,7 @@ pub(super) const OPERATORS: &[Operator] = &[
         labels: &[("strimzi.io/cluster", "")],
         cluster_label: "strimzi.io/cluster",
         release: Release::OnRequestTo("strimzi-drain-cleaner"),
-        when: "if no partition would drop below its minimum replicas; it restarts the broker within a few minutes",
+        when: "by restarting the broker when that is safe; without its Drain Cleaner, annotate the pod first",
         loss: "topics at their minimum replica count are unavailable until the broker is back",
         is_node_bound: false,
         commands: &[

@@ -374,6 +374,10 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
 }
 
 fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
+    // An operator may give each member a workload of its own, and covers them together by design.
+    if known_operator(facts).is_some() {
+        return None;
+    }
     let names: Vec<String> = match &facts.workloads {
         Ok(workloads) => workloads.iter().map(super::facts::Workload::kubectl_name).collect(),
         Err(_) => {

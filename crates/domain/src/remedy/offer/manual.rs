@@ -126,11 +126,15 @@ fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {
     let others =
         facts.other_budgets.iter().filter(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
     let others: Vec<&str> = others.map(|other| other.key.name.as_str()).collect();
-    let condition = if others.is_empty() {
-        Condition::check("the PDB covers multiple workloads", true, "use one PDB per workload")
-    } else {
-        Condition::check("another PDB covers the same pods", true, others.join(", "))
-    };
+    if others.is_empty() {
+        return Offer::new(
+            Remedy::Narrow,
+            "No downtime; pods that it no longer selects lose their protection",
+        )
+        .require("the PDB covers multiple workloads", true, "use one PDB per workload")
+        .with_command(cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
+    }
+    let condition = Condition::check("another PDB covers the same pods", true, others.join(", "));
     let names = [key.name.as_str()].into_iter().chain(others);
     Offer::new(Remedy::Narrow, "No downtime; the other PDB still protects the pods")
         .with_condition(condition)

@@ -388,3 +388,10 @@ fn recommends_an_undo_only_if_the_failing_pod_has_a_new_revision() {
         assert_eq!(recommended.commands == ["kubectl -n shop rollout undo deployment/web"], is_undone);
     }
 }
+
+#[test]
+fn narrow_is_not_offered_for_the_workloads_of_one_operator() {
+    let mut facts = facts_with_label(("rook_cluster", "rook-ceph"));
+    facts.workloads.as_mut().unwrap().push(fixtures::deployment(1));
+    assert!(analyze(&facts).offer(Remedy::Narrow).is_none());
+}

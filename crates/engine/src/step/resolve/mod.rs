@@ -22,7 +22,7 @@ mod temporary;
 mod wait;
 
 pub use ahead::diagnose_ahead;
-pub use read::fetch_budget_facts;
+pub use read::{fetch_budget_facts, list_blocks};
 pub(crate) use recovery::await_recovery;
 pub use skip_node::restrict_skips;
 pub(crate) use skip_node::skip_node;

@@ -7,13 +7,13 @@ use pitstop_backend::kube::BudgetDetail;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::PodRow;
 use pitstop_domain::cluster::node::unknown::unknown_node;
-use pitstop_domain::remedy::Targets;
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::pinning_volumes;
+use pitstop_domain::remedy::{Block, Targets, find_blocks};
 use pitstop_domain::{
-    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, Delta, FailureKind,
-    Observation, Shared, TableKind, UnhealthyPolicy,
+    Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, Delta, Failure, FailureKind,
+    NodeName, Observation, Shared, TableKind, UnhealthyPolicy,
 };
 
 /// Operation name for not-found errors whose message is complete without further context.
@@ -65,6 +65,20 @@ pub async fn fetch_budget_facts(
     facts.cluster = has_full_state.map(|()| state.into());
     fetch_resource_versions(cluster, &mut facts).await?;
     Ok(facts)
+}
+
+/// Lists the PDBs that block `node`, or else any cordoned or dead node.
+pub async fn list_blocks(cluster: &Cluster, node: Option<&NodeName>) -> Result<Vec<Block>, Failure> {
+    let (nodes, pods, budgets) =
+        futures::try_join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets())?;
+    let mut state = ClusterState::default();
+    state.nodes = nodes.into_iter().collect();
+    state.set_budgets(budgets);
+    state.set_pods(pods);
+    if let Some(node) = node.filter(|node| !state.nodes.contains_key(*node)) {
+        return Err(unknown_node(node, &state.nodes));
+    }
+    Ok(find_blocks(&state, node, now()))
 }
 
 /// Reads what the forecast of a remedy needs to know about the replacements of the PDB's pods.

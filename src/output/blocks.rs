@@ -1,0 +1,42 @@
+//! Prints the PDBs that block drains, for `pitstop resolve` without a PDB.
+
+use super::text::{width, wrap_command, wrap_labeled};
+use super::{Format, print_json, print_line};
+use crate::cmd;
+use crate::domain::remedy::Block;
+use crate::domain::{Failure, NodeName};
+use serde::Serialize;
+
+#[derive(Serialize)]
+struct BlocksJson<'a> {
+    context: &'a str,
+    blocks: &'a [Block],
+}
+
+/// Prints each block with the command that shows its remedies. `node` is the node that the user specified.
+pub(crate) fn print(
+    context: &str,
+    node: Option<&NodeName>,
+    blocks: &[Block],
+    format: Format,
+) -> Result<(), Failure> {
+    if format == Format::Json {
+        return print_json(&BlocksJson { context, blocks });
+    }
+    if blocks.is_empty() {
+        return print_line(&match node {
+            Some(node) => format!("No PDB blocks {node} in context {context} now"),
+            None => format!(
+                "No PDB blocks a cordoned node in context {context}; to check another, add --node NODE"
+            ),
+        });
+    }
+
+    let mut lines = Vec::new();
+    for Block { budget, node, summary } in blocks {
+        lines.push(format!("{budget} blocks {node}"));
+        lines.extend(wrap_labeled("  ", summary, width()));
+        lines.extend(wrap_command("  $ ", &cmd!("pitstop resolve {} --node {}", budget, node), width()));
+    }
+    lines.iter().try_for_each(|line| print_line(line))
+}
