@@ -133,7 +133,8 @@ pub fn blocked_node(model: &Model, budget: &BudgetKey) -> Option<NodeName> {
         current_run(model).into_iter().chain(model.live_runs()).filter(|run| run.kind.rules().drains);
     let own: Vec<&NodeName> = drains.flat_map(nodes_in_progress).collect();
 
-    // Unless the user has selected one, the latest drain of another tool is the least likely to be a forgotten cordon.
+    // Unless the user has selected one, the latest drain of another tool is the least likely to be a
+    // forgotten cordon.
     let selected =
         model.lists.rolling_update.selected.as_ref().filter(|_| model.focus == Pane::WatchedUpdate);
     let tracks = model.watch.update.active_nodes().into_iter().rev();

@@ -1,4 +1,5 @@
-//! What taking a pod past its PodDisruptionBudget (PDB) puts at risk, judged by the members that remain Ready.
+//! What taking a pod past its PodDisruptionBudget (PDB) puts at risk, judged by the members that remain
+//! Ready.
 
 use super::facts::Workload;
 use super::{BudgetFacts, Consent};
@@ -35,7 +36,8 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
         {
             needs.add(GateId::OperatorBypass, format!("it bypasses {} ({})", operator.name, operator.loss));
         }
-        // A member that is not Ready may still vote, or have the latest data. A mere copy has nothing to lose.
+        // A member that is not Ready may still vote, or have the latest data. A mere copy has nothing to
+        // lose.
         if (pod.ready || !is_interchangeable(pod))
             && let Some(evidence) = other_members_down(facts, pod)
         {

@@ -178,7 +178,8 @@ pub struct Resolution {
 }
 
 impl Resolution {
-    /// Returns whether the remedy takes a Ready pod past its PDB, so that the configured health checks must pass first.
+    /// Returns whether the remedy takes a Ready pod past its PDB, so that the configured health checks must
+    /// pass first.
     pub fn needs_health_checks(&self) -> bool {
         self.remedy.weakens_protection() && self.targets.iter().any(|target| target.is_ready)
     }

@@ -28,7 +28,8 @@ pub enum Harm {
 }
 
 impl Offer {
-    /// Rates a remedy that moves only the PDB's pods. Returns `None` for any other, or if a finding must be accepted.
+    /// Rates a remedy that moves only the PDB's pods. Returns `None` for any other, or if a finding must be
+    /// accepted.
     pub fn harm(&self) -> Option<Harm> {
         let is_narrow = self.remedy == Remedy::Restart
             || (self.remedy.moves_pods() && self.remedy != Remedy::DisableEviction);
@@ -51,8 +52,8 @@ impl Offer {
 }
 
 impl Analysis {
-    /// Returns what to do first. This is never a remedy that exposes other pods, leaves the pod to a reboot, or needs a
-    /// finding to be accepted.
+    /// Returns what to do first. This is never a remedy that exposes other pods, leaves the pod to a reboot,
+    /// or needs a finding to be accepted.
     pub fn recommendation(&self) -> Option<Recommendation> {
         let (offer, reason) = self.advised().or_else(|| self.least_harmful()).or_else(|| self.fallback())?;
         Some(Recommendation { remedy: offer.remedy, reason, commands: self.commands_for(offer) })

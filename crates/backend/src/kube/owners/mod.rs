@@ -98,7 +98,8 @@ impl Cluster {
         Err(Error::unexpected("read pod owner", &owner.name, "ownerReferences chain is too long"))
     }
 
-    /// Returns the custom resource `key` as the workload if it has a `scale` subresource, and otherwise `base`.
+    /// Returns the custom resource `key` as the workload if it has a `scale` subresource, and otherwise
+    /// `base`.
     async fn with_custom_scale(&self, key: ObjectKey, base: Workload) -> Result<Workload> {
         let Some(url) = ignore_permanent(self.scalable_path(&key).await)? else { return Ok(base) };
         let scale = ignore_permanent(self.fetch_scale(&key).await)?;
@@ -106,7 +107,8 @@ impl Cluster {
         // A role may grant the subresource alone. A revert by an unseen manager still ends the surge.
         let object: Option<Value> = ignore_permanent(self.get("read pod owner", &key, url).await)?;
 
-        // A custom status has no standard form, so without a ReplicaSet only the pods show whether it is healthy.
+        // A custom status has no standard form, so without a ReplicaSet only the pods show whether it is
+        // healthy.
         let mut rollout = base.rollout.clone();
         if base.replicas.is_none() {
             rollout.replicas = replicas;

@@ -31,7 +31,8 @@ impl ObjectKey {
         self.api_version.split_once('/').map_or("", |(group, _)| group)
     }
 
-    /// Returns the resource type for kubectl. That of a custom kind has its group, because several may share a name.
+    /// Returns the resource type for kubectl. That of a custom kind has its group, because several may share
+    /// a name.
     pub fn kubectl_type(&self) -> String {
         let kind = self.kind.to_lowercase();
         if self.as_owner().is_builtin() { kind } else { format!("{kind}.{}", self.group()) }

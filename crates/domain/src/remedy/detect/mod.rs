@@ -16,7 +16,8 @@ use std::time::Duration;
 /// The age after which an unready pod is considered unhealthy rather than starting.
 pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
 
-/// Returns whether a target cannot leave its node now or, if there is no node to consider, whether any pod could not.
+/// Returns whether a target cannot leave its node now or, if there is no node to consider, whether any pod
+/// could not.
 pub fn is_blocking(facts: &BudgetFacts) -> bool {
     if facts.node_choice.is_certain() || facts.targets().next().is_some() {
         return facts.targets().any(|pod| is_pod_blocked(facts, pod));

@@ -312,7 +312,8 @@ impl<'a> Diagnosis<'a> {
         self.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy, BlockClass::Stranded])
     }
 
-    /// Returns the operator whose own procedure comes first. None can proceed while the application is degraded.
+    /// Returns the operator whose own procedure comes first. None can proceed while the application is
+    /// degraded.
     fn operator_in_charge(&self) -> Option<&'static Operator> {
         let (operator, _) = known_operator(self.facts)?;
         (operator.has_procedure() && !self.is_degraded()).then_some(operator)

@@ -1,4 +1,5 @@
-//! The `capacity` remedy, which repairs the cause of a block. A command is advised only if there is evidence that it helps.
+//! The `capacity` remedy, which repairs the cause of a block. A command is advised only if there is evidence
+//! that it helps.
 
 use super::{Diagnosis, Offer, narrow_offers};
 use crate::cluster::node::NodeRow;

@@ -71,8 +71,8 @@ impl Request {
         Self { drain, resolve: Some(resolution), ..Self::new(Kind::Resolve, nodes) }
     }
 
-    /// Adopts the options of a running drain or the command line for a remedy. Only `disable-eviction` drains the whole
-    /// node, so the others take just the options that allow an eviction.
+    /// Adopts the options of a running drain or the command line for a remedy. Only `disable-eviction` drains
+    /// the whole node, so the others take just the options that allow an eviction.
     #[must_use]
     pub fn with_drain(mut self, drain: &DrainOptions) -> Self {
         if self.drain.disable_eviction {

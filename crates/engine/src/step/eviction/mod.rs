@@ -74,7 +74,8 @@ pub async fn run(ctx: &StepContext) -> StepResult {
     result
 }
 
-/// Removes one pod without waiting for it to terminate. The outcome is `Skipped`, with the reason, if it has to wait.
+/// Removes one pod without waiting for it to terminate. The outcome is `Skipped`, with the reason, if it has
+/// to wait.
 pub(crate) async fn remove(ctx: &StepContext, selection: Selection) -> StepResult {
     Box::pin(nodes::Drain::for_selection(ctx, selection).run()).await
 }

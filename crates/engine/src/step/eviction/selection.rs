@@ -42,7 +42,8 @@ impl Selection {
         Change::Delete { node, pod, why: why.to_owned() }
     }
 
-    /// Deletes the pod. The API server checks no PDB for a deletion, so each attempt checks its own condition.
+    /// Deletes the pod. The API server checks no PDB for a deletion, so each attempt checks its own
+    /// condition.
     pub(super) async fn delete(&self, cluster: &Cluster, permit: &Permit) -> Result<Eviction, Error> {
         let PodToMove { pod, node, .. } = &self.target;
         if let Removal::DeleteHealthy(resolution) = &self.removal {

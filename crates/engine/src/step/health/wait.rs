@@ -65,7 +65,8 @@ pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for the checks before a remedy removes a pod, unless they have just passed. A pass is valid for one pod.
+/// Waits for the checks before a remedy removes a pod, unless they have just passed. A pass is valid for one
+/// pod.
 pub(crate) async fn ensure_recent_pass(ctx: &StepContext) -> Result<(), Failure> {
     let options = &ctx.settings().service.health;
     let passed = ctx.shared.health_passed.lock().take();

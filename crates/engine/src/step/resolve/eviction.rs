@@ -14,8 +14,9 @@ const SKIP_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a refused request is retried.
 const REMOVAL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Removes `target`, after waiting for up to `timeout` until its PDB allows that. Returns a log message as soon as the
-/// pod is terminating, even if another client has evicted it, so that a temporary change is reverted early.
+/// Removes `target`, after waiting for up to `timeout` until its PDB allows that. Returns a log message as
+/// soon as the pod is terminating, even if another client has evicted it, so that a temporary change is
+/// reverted early.
 pub(super) async fn remove(
     ctx: &StepContext,
     target: &PodToMove,

@@ -32,7 +32,8 @@ pub(super) async fn ensure_consent(ctx: &StepContext, analysis: &Analysis) -> Re
         .ensure_none(offer.remedy)
 }
 
-/// Repeats the diagnosis just before `targets` are removed. The first one can be old, and a resumed run omits it.
+/// Repeats the diagnosis just before `targets` are removed. The first one can be old, and a resumed run omits
+/// it.
 pub(super) async fn before_change(ctx: &StepContext, targets: &[PodToMove]) -> Result<Analysis, Failure> {
     let resolution = planned_resolution(ctx)?;
     if resolution.needs_health_checks() {

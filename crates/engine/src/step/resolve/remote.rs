@@ -43,7 +43,8 @@ async fn blocked_run(ctx: &StepContext) -> Result<Option<RunView>, Failure> {
     }
 }
 
-/// Returns the node with pods under `budget` that a detached run is waiting to drain. It may not be cordoned yet.
+/// Returns the node with pods under `budget` that a detached run is waiting to drain. It may not be cordoned
+/// yet.
 pub async fn node_awaiting_drain(backends: &Backends, budget: &BudgetKey) -> Option<NodeName> {
     let find = async {
         let (view, cluster) = (live_view(backends).await.ok()??, &backends.cluster);

@@ -1,4 +1,5 @@
-//! The wait that all remedies share. It follows the pod, and fails if the remedy's temporary change is reverted.
+//! The wait that all remedies share. It follows the pod, and fails if the remedy's temporary change is
+//! reverted.
 
 use super::stall::Stall;
 use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution, temporary};

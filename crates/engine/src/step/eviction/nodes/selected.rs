@@ -13,13 +13,15 @@ impl<'a> Drain<'a> {
         let options = DrainOptions { disable_eviction: selection.deletes(), ..ctx.shared.plan.drain.clone() };
         let mut drain = Self::new(ctx, vec![selection.target.node.clone()], options);
         drain.drains[0].only = Some(selection.target.pod.clone());
-        // The remedy has reserved the PDB against the other drains of this process, and must not wait for itself.
+        // The remedy has reserved the PDB against the other drains of this process, and must not wait for
+        // itself.
         drain.ledger = Ledger::new(Reservations::default());
         drain.selection = Some(selection);
         drain
     }
 
-    /// Returns the result as soon as the pod is terminating or its PDB blocks it, because a remedy does its own waiting.
+    /// Returns the result as soon as the pod is terminating or its PDB blocks it, because a remedy does its
+    /// own waiting.
     pub(super) fn selection_outcome(&self) -> Option<Outcome> {
         let selection = self.selection.as_ref()?;
         let pod = &selection.target.pod;
