@@ -95,8 +95,10 @@ impl TryFrom<Action> for Kind {
 #[derive(Debug, Clone, Default, Args)]
 pub struct PodFlags {
     /// Node whose drain the PDB blocks [default: the cordoned or dead node, if there is only one]
-    #[arg(long, value_name = "NODE", conflicts_with_all = ["pods", "ahead"], help_heading = "Resolve options")]
-    #[arg(add = super::complete::nodes())]
+    #[arg(long = "node", value_name = "NODE", help_heading = "Resolve options")]
+    #[arg(conflicts_with_all = ["pods", "ahead"])]
+    // The default ID is that of `--node-interval`.
+    #[arg(id = "blocked_node", add = super::complete::nodes())]
     pub node: Option<String>,
     /// Pod to evict; can be repeated [default: the covered pods on the node]
     #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve options")]
