@@ -330,6 +330,11 @@ async fn resumes_interrupted_roll() {
         reboot_requests += usize::from(matches!(&event.change, RunChange::Child { child, .. }
             if matches!(child.change, RunChange::RequestSent { .. })));
     }
+    // That event precedes the request, which a stop can withdraw until its step has ended.
+    roll.wait_until(|change| {
+        matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::StepEnded { .. }))
+    })
+    .await;
     roll.run.cancel.cancel();
     let (view, _) = roll.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
