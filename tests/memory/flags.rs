@@ -1,7 +1,7 @@
 //! Every flag, with every kind of run, in every form: it changes the plan, or is refused or warned about.
 
 use clap::{CommandFactory, ValueEnum};
-use pitstop::cli::{Action, Cli, CliCommand, ExecutionFlags, GlobalFlags, RunArgs, RunTarget};
+use pitstop::cli::{Action, Cli, CliCommand, ExecutionFlags, GlobalFlags, PodFlags, RunArgs, RunTarget};
 use pitstop::commands::RunFlags;
 use pitstop::config::ClusterConfig;
 use pitstop::domain::{Kind, LockChoice, Request};
@@ -148,7 +148,11 @@ impl Bench {
         else {
             return Handling::Refused;
         };
-        let has_own_request = [Action::Restore, Action::Run(Kind::Resolve), Action::Run(Kind::Move)];
+        let has_own_request = [Action::Restore, Action::Run(Kind::Move)];
+        if flags.target.kind == Action::Run(Kind::Resolve) {
+            let args = flags.to_resolve_args(None, PodFlags::default());
+            return Handling::Applied(format!("{args:?} {own}"));
+        }
         if has_own_request.contains(&flags.target.kind) {
             return Handling::Applied(own.to_owned());
         }

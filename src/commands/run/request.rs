@@ -44,11 +44,7 @@ impl RunFlags {
         Ok((Self { target, accept, intervals, roll, drain }, environment))
     }
 
-    pub(in crate::commands) fn to_resolve_args(
-        &self,
-        remedy: Option<Remedy>,
-        pods: PodFlags,
-    ) -> Result<ResolveArgs, Failure> {
+    pub fn to_resolve_args(&self, remedy: Option<Remedy>, pods: PodFlags) -> Result<ResolveArgs, Failure> {
         let budgets = self.target.nodes.clone();
         Ok(ResolveArgs {
             budgets,
