@@ -306,9 +306,9 @@ fn format_analysis(
         ));
     }
     // Last, so that it is still on the screen after a long list.
-    if let Some(Recommendation { remedy, reason, commands }) = analysis.recommendation() {
+    if let Some(Recommendation { action, reason, commands, .. }) = analysis.recommendation() {
         lines.push(String::new());
-        lines.extend(wrap_labeled("recommended: ", &format!("{remedy} ({reason})"), width()));
+        lines.extend(wrap_labeled("recommended: ", &format!("{action} ({reason})"), width()));
         lines.extend(commands.iter().flat_map(|command| wrap_command("  ", command, width())));
     }
     lines

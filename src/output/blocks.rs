@@ -25,7 +25,10 @@ pub(crate) fn print(
     }
     if blocks.is_empty() {
         return print_line(&match node {
-            Some(node) => format!("No PDB blocks {node} in context {context} now"),
+            Some(node) => format!(
+                "No PDB blocks {node} in context {context} now; to forecast the whole drain, run {}",
+                cmd!("pitstop plan drain {}", node)
+            ),
             None => format!(
                 "No PDB blocks a cordoned node in context {context}; to check another, add --node NODE"
             ),

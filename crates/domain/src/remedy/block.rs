@@ -97,8 +97,23 @@ impl BudgetFacts {
                 Targets::Exact(keys) => keys.contains(&row.key),
             };
         }
-        if *targets == Targets::Inferred {
-            self.infer_node();
+
+        match targets {
+            Targets::Inferred => self.infer_node(),
+            Targets::OnNode(_) => self.release_terminating(),
+            Targets::Named(_) | Targets::Exact(_) => {}
+        }
+    }
+
+    /// A pod that the drain has already evicted is a cause of the next one's block, and not its subject.
+    fn release_terminating(&mut self) {
+        let is_waiting = |pod: &CoveredPod| {
+            pod.row.deleting.is_none() && self.dead_node_of(&pod.row).is_none() && is_pod_blocked(self, pod)
+        };
+        if self.targets().any(is_waiting) {
+            for pod in &mut self.pods {
+                pod.is_target &= pod.row.deleting.is_none();
+            }
         }
     }
 

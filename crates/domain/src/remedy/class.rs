@@ -14,7 +14,7 @@ enum_table! {
         /// The application's pods do not become Ready.
         AppUnhealthy => ("D3", "the application is unhealthy"),
         /// Replacement pods cannot be scheduled or created.
-        NoCapacity => ("D4", "the replacement pod is unschedulable"),
+        NoCapacity => ("D4", "a pod cannot be scheduled or created"),
         /// More than one PDB selects the pod.
         Overlap => ("D5", "multiple PDBs cover the pod"),
         /// The disruption controller cannot compute the PDB's status, or is not running.
@@ -22,7 +22,7 @@ enum_table! {
         /// An operator manages the PDB or its pods.
         OperatorOwned => ("D7", "managed by an operator"),
         /// Another eviction is using the allowed disruptions.
-        UsedElsewhere => ("D8", "another drain used the allowed disruption"),
+        UsedElsewhere => ("D8", "another pod is using the allowed disruption"),
         /// Something other than the PDB keeps the pod from terminating.
         NotTheBudget => ("D9", "the pod is not blocked by the PDB"),
         /// The PDB selects pods of several workloads.

@@ -3,6 +3,7 @@
 //! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for healthy.
 
 use super::block::NodeChoice;
+use super::impact::is_interchangeable;
 use super::managers::Ownership;
 use crate::base::ids::{PodKey, Text};
 use crate::base::shared::Shared;
@@ -19,7 +20,11 @@ use std::time::Duration;
 
 /// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews its lease
 /// every 2s and loses it after 15s.
-pub(super) const LEASE_STALE_AFTER: Duration = Duration::from_secs(30);
+const LEASE_STALE_AFTER: Duration = Duration::from_secs(30);
+/// The age after which an unready pod is considered unhealthy rather than starting.
+pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
+/// How long after its grace period a pod may take to disappear.
+const TERMINATION_SLACK: Duration = Duration::from_secs(30);
 
 /// A value read from the cluster, or the reason why it is unknown.
 pub type Fetched<T> = Result<T, String>;
@@ -225,8 +230,31 @@ impl BudgetFacts {
     /// Returns whether the PDB's status is unreliable because it is outdated, was not computed, or the controller is
     /// down.
     pub fn is_status_stale(&self) -> bool {
-        !self.budget.has_valid_status()
-            || self.controller_lease_age.as_ref().is_ok_and(|age| *age > LEASE_STALE_AFTER)
+        !self.budget.has_valid_status() || self.is_controller_down()
+    }
+
+    pub(super) fn is_controller_down(&self) -> bool {
+        self.controller_lease_age.as_ref().is_ok_and(|age| *age > LEASE_STALE_AFTER)
+    }
+
+    /// Returns whether the pod has been starting for too long, by our limit or by that of its rollout.
+    pub(super) fn is_overdue(&self, pod: &CoveredPod) -> bool {
+        let mut owners = self.workloads.iter().flatten().filter(|workload| workload.owns(&pod.row));
+        let is_past_deadline = owners.any(|owner| matches!(owner.rollout.progressing, Some((false, _))));
+        let is_old = pod.row.created.is_some_and(|at| self.now.since(at) >= STARTUP_GRACE);
+        pod.is_starting() && (is_old || is_past_deadline)
+    }
+
+    pub(super) fn is_past_termination(&self, pod: &PodRow) -> bool {
+        pod.deleting.is_some_and(|deadline| self.now.since(deadline) > TERMINATION_SLACK)
+    }
+
+    /// Returns the pods of live nodes that stay Terminating, and so hold up the drain or their replacement.
+    pub(super) fn stuck_terminating(&self) -> impl Iterator<Item = &PodRow> {
+        let others = self.pods.iter().filter(|pod| !pod.is_target).map(|pod| &pod.row);
+        let members = others.chain(&self.finished_pods).filter(|pod| !is_interchangeable(pod));
+        let awaited = self.targets().map(|pod| &pod.row).chain(members).map(|pod| &**pod);
+        awaited.filter(|pod| self.is_past_termination(pod) && self.dead_node_of(pod).is_none())
     }
 
     /// Returns the number of healthy pods from the PDB's status, or counts the pods if the status is stale.

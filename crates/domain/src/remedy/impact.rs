@@ -1,6 +1,7 @@
 //! What taking a pod past its PodDisruptionBudget (PDB) puts at risk, judged by the members that remain
 //! Ready.
 
+use super::detect::known_operator;
 use super::facts::Workload;
 use super::{BudgetFacts, Consent};
 use crate::base::text::{abbreviate, pluralize};
@@ -53,19 +54,31 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
     }
 }
 
+/// Returns the PDB's pods. It may cover only a primary, so the other pods of their owners and of their
+/// operator's cluster are included.
+pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
+    let mut members: Vec<&PodRow> = facts.pods.iter().map(|covered| &*covered.row).collect();
+    let operated = known_operator(facts);
+    let is_relative = |other: &PodRow| {
+        facts.workloads.iter().flatten().any(|workload| workload.owns(other))
+            || operated.is_some_and(|(operator, pod)| operator.are_peers(&pod.row, other))
+    };
+
+    let mut seen: BTreeSet<_> = members.iter().map(|pod| &pod.key).collect();
+    let namespace = &facts.budget.key.namespace;
+    let neighbors = facts.cluster.iter().flat_map(|cluster| cluster.pods().in_namespace(namespace));
+    for other in neighbors.chain(&facts.peers) {
+        if !other.is_finished() && is_relative(other) && seen.insert(&other.key) {
+            members.push(other);
+        }
+    }
+    members
+}
+
 /// Describes the members other than `pod` that are not Ready or do not exist.
 fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<String> {
-    // A PDB may cover only the primary, so the members include the other pods of its owner and its operator.
     let workloads = facts.workloads.as_deref().unwrap_or_default();
-    let operator = Operator::from_labels(&pod.labels);
-    let is_relative = |other: &&PodRow| {
-        workloads.iter().any(|workload| workload.owns(other))
-            || operator.is_some_and(|operator| operator.are_peers(pod, other))
-    };
-    let neighbors = facts.cluster.iter().flat_map(|cluster| cluster.pods().in_namespace(&pod.key.namespace));
-    let uncovered = neighbors.map(|row| &**row).filter(|row| !row.is_finished() && !facts.budget.covers(row));
-    let mut members: Vec<&PodRow> = facts.pods.iter().map(|covered| &*covered.row).collect();
-    members.extend(uncovered.filter(is_relative));
+    let members = members(facts);
 
     let is_up =
         |other: &PodRow| other.key == pod.key || (is_healthy(other) && facts.dead_node_of(other).is_none());

@@ -13,6 +13,8 @@ enum_table! {
         Flux => "Flux",
         /// Helm without Argo CD or Flux, which only rewrites objects at the next release.
         Helm => "Helm",
+        /// Any other program that keeps reconciling its objects.
+        Controller => "a controller",
     }
 
     /// Returns the tool's display name.
@@ -30,6 +32,9 @@ impl DeployTool {
             _ if manager.starts_with("argocd") || manager.starts_with("argo-cd") => Some(Self::ArgoCd),
             "kustomize-controller" | "helm-controller" | "flux" => Some(Self::Flux),
             "helm" | "Helm" => Some(Self::Helm),
+            // A controller built with Kubebuilder is called `manager` by default.
+            "manager" | "fleetagent" | "eks" | "configsync.gke.io" => Some(Self::Controller),
+            _ if manager.contains("operator") || manager.ends_with("controller") => Some(Self::Controller),
             _ => None,
         }
     }
@@ -44,12 +49,16 @@ pub struct Ownership {
     pub managers: BTreeMap<String, Vec<String>>,
     /// The tools that track the object, each with its name for the object's source.
     pub trackers: BTreeMap<DeployTool, String>,
+    /// The namespace of the Kustomization or HelmRelease that tracks the object.
+    pub flux_namespace: Option<String>,
 }
 
 /// A deployment tool that manages a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldManager {
     pub tool: DeployTool,
+    /// The name in `managedFields`.
+    pub manager: String,
     /// The tool's name for the object's source. May be empty.
     pub source: String,
     pub evidence: String,
@@ -72,6 +81,7 @@ impl Ownership {
             };
             Some(FieldManager {
                 tool,
+                manager: manager.clone(),
                 source: self.trackers.get(&tool).cloned().unwrap_or_default(),
                 evidence: format!("{field} is managed by {manager}"),
             })
@@ -91,13 +101,19 @@ impl Ownership {
 }
 
 impl FieldManager {
-    /// Returns the command that suspends reconciliation, or an empty string for Helm.
-    pub fn suspend_command(&self, namespace: &str) -> String {
+    pub fn name(&self) -> &str {
+        if self.tool == DeployTool::Controller { &self.manager } else { self.tool.name() }
+    }
+
+    /// Returns the command that suspends reconciliation, if one is known.
+    pub fn suspend_command(&self, namespace: &str) -> Option<String> {
         let name = if self.source.is_empty() { "NAME" } else { &self.source };
+        let kind =
+            if self.manager.to_lowercase().starts_with("helm") { "helmrelease" } else { "kustomization" };
         match self.tool {
-            DeployTool::ArgoCd => format!("argocd app set {name} --sync-policy none"),
-            DeployTool::Flux => format!("flux suspend kustomization {name} -n {namespace}  # or helmrelease"),
-            DeployTool::Helm => String::new(),
+            DeployTool::ArgoCd => Some(crate::cmd!("argocd app set {} --sync-policy none", name)),
+            DeployTool::Flux => Some(crate::cmd!("flux suspend {} {} -n {}", kind, name, namespace)),
+            DeployTool::Helm | DeployTool::Controller => None,
         }
     }
 }

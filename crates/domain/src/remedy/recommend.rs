@@ -2,12 +2,15 @@
 
 use super::{Analysis, Offer, Remedy};
 use crate::cmd;
+use crate::health::gate::GateId;
 use serde::Serialize;
 
 /// What to do about a block, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Recommendation {
     pub remedy: Remedy,
+    /// The remedy's name if pitstop applies it, and otherwise what the user should do.
+    pub action: String,
     pub reason: String,
     /// The commands that follow it, in order.
     pub commands: Vec<String>,
@@ -56,7 +59,8 @@ impl Analysis {
     /// or needs a finding to be accepted.
     pub fn recommendation(&self) -> Option<Recommendation> {
         let (offer, reason) = self.advised().or_else(|| self.least_harmful()).or_else(|| self.fallback())?;
-        Some(Recommendation { remedy: offer.remedy, reason, commands: self.commands_for(offer) })
+        let action = if offer.remedy.is_automated() { offer.remedy.to_string() } else { offer.title.clone() };
+        Some(Recommendation { remedy: offer.remedy, action, reason, commands: self.commands_for(offer) })
     }
 
     fn available(&self) -> impl Iterator<Item = &Offer> {
@@ -91,12 +95,16 @@ impl Analysis {
         ];
         let mut gentler = rated().filter(|(offer, _)| offer.remedy < best.remedy);
         if let Some(tool) = &best.reverted_by {
-            reason.push(format!("suspend {tool} first"));
+            reason.push(format!("suspend {tool} first, and resume it afterward"));
         } else {
             reason.extend(gentler.find_map(|(offer, _)| {
                 Some(format!("{} may revert {}", offer.reverted_by.as_ref()?, offer.remedy))
             }));
         }
+        if let Some((better, _)) = rated().find(|(_, other)| *other < harm) {
+            reason.push(format!("{} is safer, but your role does not allow it", better.remedy));
+        }
+        reason.extend(best.needs.delete_emptydir_data.then(|| "its emptyDir data is lost".to_owned()));
         reason.extend(best.first_unmet().map(|denial| format!("you have {}", denial.unmet_reason())));
         Some((best, reason.join("; ")))
     }
@@ -107,7 +115,8 @@ impl Analysis {
         let offer =
             harmless.iter().find_map(|remedy| self.available().find(|offer| offer.remedy == *remedy))?;
         let narrow = self.offers.iter().filter(|offer| offer.remedy != Remedy::DisableEviction);
-        let reason = match narrow.flat_map(|offer| &offer.needs.risks).next() {
+        let risks = narrow.flat_map(|offer| &offer.needs.risks);
+        let reason = match risks.min_by_key(|risk| risk.finding != GateId::MembersDown) {
             Some(risk) => format!("postpone the drain, because {}", risk.evidence),
             None => "no pod can be moved safely now".to_owned(),
         };
@@ -118,7 +127,7 @@ impl Analysis {
         if !offer.remedy.is_automated() {
             return offer.commands.clone();
         }
-        let mut commands = Vec::new();
+        let mut commands = Vec::from_iter(offer.suspend_command.clone());
         let apply = match self.choose(offer.remedy).targets.first().filter(|_| self.pending.is_empty()) {
             Some(target) => {
                 if self.is_node_schedulable && self.node() == Some(&target.node) {

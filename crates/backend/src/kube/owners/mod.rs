@@ -348,6 +348,10 @@ pub(super) fn parse_management(object: &Value) -> Ownership {
         }),
         managers,
         trackers: trackers.collect(),
+        flux_namespace: ["helm.toolkit.fluxcd.io/namespace", "kustomize.toolkit.fluxcd.io/namespace"]
+            .iter()
+            .find_map(|label| metadata["labels"].get(label))
+            .map(string_or_empty),
     }
 }
 

@@ -106,7 +106,11 @@ fn remedy_facts(model: &Model, request: &Request) -> Vec<Fact> {
 pub fn bulk_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
     let analysis = model.analysis(budget)?;
     let remedy = analysis.recommendation()?.remedy;
-    (analysis.offer(remedy)?.harm() == Some(Harm::Brief) && !remedy.bypasses_budget()).then_some(remedy)
+    let offer = analysis.offer(remedy)?;
+    // One member fewer is the normal price of a drain if the set has a node per member.
+    let preempts = offer.forecast.as_ref().is_some_and(|forecast| !forecast.preempts.is_empty());
+    let is_mild = offer.harm()? <= Harm::Shortfall && !preempts;
+    (is_mild && !remedy.bypasses_budget() && offer.reverted_by.is_none()).then_some(remedy)
 }
 
 /// Builds one dialog that applies the recommended remedy to every blocking PDB.

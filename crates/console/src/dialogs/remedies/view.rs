@@ -14,7 +14,7 @@ use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{truncate, width, wrap};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::remedy::{BlockClass, Offer};
-use pitstop_domain::{Analysis, Waiting};
+use pitstop_domain::{Analysis, Remedy, Waiting};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -37,7 +37,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         Some(Ok(analysis)) => {
             body.extend(diagnosis_lines(style, analysis, max_width));
             if let Some(recommended) = analysis.recommendation() {
-                let text = format!("Recommended: {} ({})", recommended.remedy, recommended.reason);
+                let text = format!("Recommended: {} ({})", recommended.action, recommended.reason);
                 body.extend(wrapped_lines(style, Tone::Accent, &text, max_width));
             }
             selected_line = body.len() + page.at;
@@ -204,7 +204,9 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             max_width,
         ));
     }
-    for command in offer.commands.iter().filter(|_| offer.advice.is_some() && !offer.remedy.is_automated()) {
+    // The commands of a destructive remedy are only on its page, beside its warnings.
+    let is_repair = matches!(offer.remedy, Remedy::Capacity | Remedy::HandOver | Remedy::Narrow);
+    for command in offer.commands.iter().filter(|_| is_repair).chain(&offer.suspend_command) {
         lines.extend(wrapped_lines(style, Tone::Text, &format!("$ {command}"), max_width));
     }
     for risk in &offer.needs.risks {

@@ -51,7 +51,7 @@ pub struct Operator {
     pub loss: &'static str,
     /// Whether its pods can run again only on the same node, or only once that node is schedulable.
     pub is_node_bound: bool,
-    /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}` and `{cluster}`.
+    /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}`, `{cluster}` and `{standby}`.
     commands: &'static [&'static str],
 }
 
@@ -65,12 +65,13 @@ impl Operator {
     }
 
     /// Returns the operator's commands for `pod`, omitting any with a placeholder that cannot be filled.
-    pub fn commands(&self, pod: &PodRow) -> Vec<String> {
+    pub fn commands(&self, pod: &PodRow, standby: Option<&PodRow>) -> Vec<String> {
         let values = [
             ("{namespace}", Some(pod.key.namespace.as_str())),
             ("{pod}", Some(pod.key.name.as_str())),
             ("{node}", pod.node.as_ref().map(|node| node.as_str())),
             ("{cluster}", pod.labels.get(self.cluster_label)),
+            ("{standby}", standby.map(|standby| standby.key.name.as_str())),
         ];
         let fill = |template: &&str| {
             let value_at = |at: usize| values.iter().find(|(name, _)| template[at..].starts_with(name));
@@ -170,7 +171,7 @@ pub fn find_budget_manager<'a>(
         };
         let description = match allows {
             AllowsEviction::Never => {
-                let command = operator.commands(pod).pop().unwrap_or_default();
+                let command = operator.commands(pod, None).pop().unwrap_or_default();
                 format!("{} never allows evicting its only instance: {command}", operator.name)
             }
             _ => operator.describe(),
@@ -208,16 +209,17 @@ mod tests {
     fn omits_commands_with_unfilled_placeholders() {
         for operator in table::OPERATORS {
             let mut pod = labelled(&[(operator.cluster_label, "orders db")]);
-            for command in operator.commands(&pod) {
+            for command in operator.commands(&pod, None) {
                 assert!(!command.contains(['{', '}']) || command.contains("jsonpath"), "{command}");
             }
             pod.labels = Labels::default().into();
             pod.node = None;
-            assert!(operator.commands(&pod).iter().all(|command| !command.contains("{cluster}")));
+            assert!(operator.commands(&pod, None).iter().all(|command| !command.contains("{cluster}")));
         }
         let pod = labelled(&[("cnpg.io/cluster", "orders")]);
-        let commands =
-            Operator::from_labels(&pod.labels).map(|operator| operator.commands(&pod)).unwrap_or_default();
+        let commands = Operator::from_labels(&pod.labels)
+            .map(|operator| operator.commands(&pod, None))
+            .unwrap_or_default();
         assert!(
             commands.iter().any(|command| command.contains("cnpg status -n data orders")),
             "{commands:?}"

@@ -45,6 +45,7 @@ pub(super) const OPERATORS: &[Operator] = &[
         is_node_bound: false,
         commands: &[
             "kubectl cnpg status -n {namespace} {cluster}",
+            "kubectl cnpg promote -n {namespace} {cluster} {standby}  # if it does not switch over by itself",
             "kubectl cnpg maintenance set -n {namespace} {cluster} --reusePVC  # for a single instance; causes \
              downtime",
         ],
@@ -57,7 +58,10 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "after the cordon, once the master runs on another node; it retries for 20 minutes",
         loss: "a failover instead of a switchover, so recent transactions may be lost",
         is_node_bound: false,
-        commands: &["kubectl get pods -n {namespace} -l cluster-name={cluster} -L spilo-role -o wide"],
+        commands: &[
+            "kubectl get pods -n {namespace} -l cluster-name={cluster} -L spilo-role -o wide",
+            "kubectl exec -it -n {namespace} {pod} -- patronictl switchover --candidate {standby}",
+        ],
     },
     Operator {
         name: "Percona's PostgreSQL operator",

@@ -63,13 +63,12 @@ pub fn is_stranded(pod: &PodRow, node: &NodeRow) -> bool {
     node.readiness == Readiness::Unknown && !pod.is_finished() && !is_replaced
 }
 
-/// Returns the Job of a healthy pod that will leave its node by finishing.
+/// Describes the work of a healthy pod that will leave its node by finishing, such as its Job.
 pub fn running_job(pod: &PodRow) -> Option<String> {
-    let is_working = pod.is_active() && pod.container_error().is_none();
-    pod.owner
-        .as_ref()
-        .filter(|owner| is_working && owner.kind == "Job")
-        .map(|owner| format!("Job {}", owner.name))
+    if !pod.runs_to_completion() || !pod.is_active() || pod.container_error().is_some() {
+        return None;
+    }
+    Some(pod.owner.as_ref().map_or("its work".to_owned(), |owner| format!("{} {}", owner.kind, owner.name)))
 }
 
 #[cfg(test)]

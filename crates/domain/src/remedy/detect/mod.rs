@@ -1,20 +1,17 @@
 //! Detects why a PDB blocks evictions. Performs no I/O.
 
 use super::class::{BlockClass, BlockFinding, Waiting};
-use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
+use super::facts::{BudgetFacts, CoveredPod};
 use super::managers::primary_role;
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::base::time::format_duration;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
+use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{Health, is_stranded, predict_health, running_job};
 use crate::forecast::eviction;
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// The age after which an unready pod is considered unhealthy rather than starting.
-pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
 
 /// Returns whether a target cannot leave its node now or, if there is no node to consider, whether any pod
 /// could not.
@@ -89,8 +86,8 @@ pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
 /// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
 fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
     // A pod that has finished is not subject to any PDB.
-    if findings.iter().any(|finding| finding.class == BlockClass::RunningJob) {
-        return Waiting::Helps;
+    if let Some(job) = findings.iter().find(|finding| finding.class == BlockClass::RunningJob) {
+        return job.waiting;
     }
     let release = release(facts);
     let causes = findings.iter().filter_map(|finding| match (finding.class, finding.waiting, release) {
@@ -121,7 +118,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
     for pod in facts.reachable_pods().filter(|pod| pod.is_starting()) {
         let age = pod.row.created.map(|created| facts.now.since(created));
-        if let Some(age) = age.filter(|age| *age < STARTUP_GRACE).map(format_duration) {
+        if let Some(age) = age.filter(|_| !facts.is_overdue(pod)).map(format_duration) {
             evidence.push(format!("{} is {age} old and not Ready yet", pod.row.key.name));
         }
     }
@@ -152,10 +149,13 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
 fn detect_running_job(facts: &BudgetFacts) -> Option<BlockFinding> {
     let describe = |pod: &CoveredPod| {
         let job = running_job(&pod.row).filter(|_| facts.dead_node_of(&pod.row).is_none())?;
-        Some(format!("{} belongs to {job}", pod.row.key.name))
+        Some(format!("{} leaves when {job} finishes", pod.row.key.name))
     };
     let evidence = relevant_pods(facts).map(describe).collect::<Option<_>>()?;
-    finding(BlockClass::RunningJob, Waiting::Helps, "a Job is running", evidence)
+    // A pod that was started by hand may be meant to run forever.
+    let has_owners = relevant_pods(facts).all(|pod| pod.row.owner.is_some());
+    let waiting = if has_owners { Waiting::Helps } else { Waiting::MayHelp };
+    finding(BlockClass::RunningJob, waiting, "its work is not done", evidence)
 }
 
 fn detect_stranded(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -204,11 +204,17 @@ fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
             let reason = pod.container_error().unwrap_or("not Ready");
             evidence.push(format!("{name}: {reason}, {}", pluralize(pod.row.restarts as usize, "restart")));
         }
-        let is_overdue = pod.row.created.is_some_and(|at| facts.now.since(at) >= STARTUP_GRACE);
-        if pod.is_starting() && pod.row.node.is_some() && is_overdue {
-            hanging.push(format!("{name} is running but not Ready"));
+        if pod.row.node.is_some() && facts.is_overdue(pod) {
+            hanging.push(match &pod.row.waiting {
+                Some(reason) => format!("{name} is stuck in {reason}"),
+                None => format!("{name} is running but not Ready"),
+            });
         }
     }
+    let is_other = |pod: &&PodRow| !facts.pod(&pod.key).is_some_and(|pod| pod.is_target);
+    let held = facts.stuck_terminating().filter(is_other);
+    hanging.extend(held.map(|pod| format!("{} is stuck in Terminating", pod.key.name)));
+
     // A crash explains more than a slow start, so it comes first.
     evidence.extend(hanging);
     let brief =
@@ -277,14 +283,15 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
         evidence.push(format!("{} of {} matching pods are healthy", facts.healthy(), facts.pods.len()));
     }
     if let Ok(age) = facts.controller_lease_age
-        && age > LEASE_STALE_AFTER
+        && facts.is_controller_down()
     {
         let age = format_duration(age);
         evidence.insert(0, format!("kube-controller-manager has not renewed its lease for {age}"));
-        waiting = Waiting::Helps;
+        waiting = Waiting::MayHelp;
     }
     let brief = match (&row.sync_failed, row.is_current()) {
         (Some(_), _) => "not computed: SyncFailed",
+        _ if facts.is_controller_down() => "its controller is down",
         (None, false) => "its status is out of date",
         (None, true) => "its pods have no controller",
     };
@@ -330,7 +337,8 @@ fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence: Vec<String> =
         facts.budget.disrupted.iter().map(|pod| format!("{pod} is already being evicted")).collect();
     for pod in facts.reachable_pods().filter(|pod| pod.row.deleting.is_some() && !pod.is_target) {
-        if !facts.budget.disrupted.iter().any(|name| pod.row.key.name == *name) {
+        let is_listed = facts.budget.disrupted.iter().any(|name| pod.row.key.name == *name);
+        if !is_listed && !facts.is_past_termination(&pod.row) {
             evidence.push(format!("{} is terminating", pod.row.key.name));
         }
     }

@@ -6,6 +6,7 @@ use crate::cluster::pod::Owner;
 use crate::remedy::fixtures::{NOW, crash_pod, facts, make_unschedulable, node, recompute_allowed};
 use Amount::{Percent, Pods};
 use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
+use std::time::Duration;
 
 fn classes(facts: &BudgetFacts) -> Vec<BlockClass> {
     detect(facts).into_iter().map(|finding| finding.class).collect()
@@ -118,7 +119,7 @@ fn detects_uncomputed_status() {
     facts.budget.generation = 2;
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::MayHelp);
     facts.controller_lease_age = Ok(Duration::from_mins(3));
-    assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::Helps);
+    assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::MayHelp);
     assert!(evidence(&facts, BlockClass::Uncomputed).starts_with("kube-controller-manager has not renewed"));
     let mut bare = super::super::fixtures::facts(MaxUnavailable(Pods(1)), 1);
     bare.pods[0].row.owner = None;

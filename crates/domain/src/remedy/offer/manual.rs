@@ -1,15 +1,19 @@
 //! Remedies that pitstop explains but does not apply, because they need a human decision or credentials that it lacks.
 
 use super::{Condition, Diagnosis, Offer};
-use crate::cluster::operators::{AllowsEviction, Release};
+use crate::base::selector::{Requirement, SelectorOperator};
+use crate::base::text::abbreviate;
+use crate::cluster::operators::{AllowsEviction, Operator, Release};
 use crate::cluster::pod::{Owner, PodRow};
 use crate::cmd;
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{known_operator, release};
 use crate::remedy::facts::BudgetFacts;
+use crate::remedy::impact::{is_interchangeable, members};
+use crate::remedy::managers::primary_role;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// Labels that controllers add to their pods and that change with every rollout.
 const CONTROLLER_LABELS: [&str; 5] = [
@@ -31,17 +35,8 @@ pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
 
 /// Offers the operator's own procedure, with its release condition and commands.
 fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
-    let namespace = &diagnosis.facts.budget.key.namespace;
     let Some((operator, pod)) = known_operator(diagnosis.facts) else {
-        let owners = diagnosis.facts.pods.iter().filter_map(|pod| pod.row.owner.as_deref());
-        let owner = owners.chain(diagnosis.facts.ownership.operator()).find(|owner| !owner.is_builtin());
-        let command = match owner {
-            Some(owner) => cmd!("kubectl -n {} describe {} {}", namespace, resource_args(owner), owner.name),
-            None => cmd!("kubectl -n {} get pods -o wide", namespace),
-        };
-        return Offer::new(Remedy::HandOver, "Depends on the operator")
-            .with_warning("check the operator's documentation for a maintenance mode")
-            .with_command(command);
+        return ask_unknown_operator(diagnosis);
     };
     let effect = match operator.release {
         Release::AfterCordon | Release::ToReplica => "Brief interruption; another pod takes over",
@@ -49,14 +44,44 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         _ => "One member is down until it restarts",
     };
     let is_alone = release(diagnosis.facts) == Some(AllowsEviction::Never);
-    let advice = diagnosis
-        .operator_in_charge()
-        .map(|operator| format!("{} has its own procedure to move the pod", operator.name));
+    let advice = diagnosis.operator_in_charge().map(|Operator { name, .. }| {
+        if is_alone {
+            format!("{name} cannot move its only instance without DOWNTIME; to avoid that, add a second one")
+        } else {
+            format!("{name} has its own procedure to move the pod")
+        }
+    });
+
+    let is_schedulable = |other: &PodRow| diagnosis.facts.node_of(other).is_some_and(|node| !node.cordoned);
+    let can_take_over = |other: &&PodRow| other.ready && other.node != pod.row.node && is_schedulable(other);
+    let standby = diagnosis.standbys().into_iter().find(can_take_over);
+    let standby = standby.filter(|_| primary_role(&pod.row.labels).is_some());
     Offer { advice, ..Offer::new(Remedy::HandOver, effect) }
         .downtime_if(is_alone, "until the only instance is back")
-        .with_commands(operator.commands(&pod.row))
+        .with_commands(operator.commands(&pod.row, standby))
         .with_warning(operator.describe())
         .with_warning("if several nodes are cordoned first, there may be no node to move to")
+}
+
+/// Leads to the custom resource. That comes first if the operator itself guards the members of a set, because
+/// it can know of a reason, such as a rebalancing, that their Ready conditions do not show.
+fn ask_unknown_operator(diagnosis: &Diagnosis<'_>) -> Offer {
+    let facts = diagnosis.facts;
+    let of_workloads = facts.workloads.iter().flatten().filter_map(|workload| workload.ownership.operator());
+    let of_pods = facts.pods.iter().filter_map(|pod| pod.row.owner.as_deref());
+    let mut owners = facts.ownership.operator().into_iter().chain(of_workloads).chain(of_pods);
+    let command = owners.find(|owner| !owner.is_builtin()).map(|owner| {
+        cmd!("kubectl -n {} describe {} {}", facts.budget.key.namespace, resource_args(owner), owner.name)
+    });
+
+    let is_member = diagnosis.targets().any(|pod| pod.row.ready && !is_interchangeable(&pod.row));
+    let comes_first = is_member && members(facts).len() > 1 && !diagnosis.is_degraded();
+    let advice = facts.ownership.operator().filter(|_| comes_first).map(|Owner { kind, name, .. }| {
+        format!("{kind} {name} sets this PDB, so change it there; if its status is healthy, delete-healthy works too")
+    });
+    Offer { advice, ..Offer::new(Remedy::HandOver, "Depends on the operator") }
+        .with_warning("check the operator's documentation for a maintenance mode")
+        .with_commands(command)
 }
 
 /// Formats the owner's resource type for kubectl, such as `cluster.postgresql.cnpg.io`.
@@ -72,35 +97,46 @@ fn has_unscalable_pods(diagnosis: &Diagnosis<'_>) -> bool {
         && diagnosis.facts.unscalable_pods().next().is_some()
 }
 
-/// Offers to remove unscalable pods from the PDB by deleting finished Jobs and excluding the rest by label.
+/// Offers to take the unscalable pods out of the PDB.
 fn offer_exclusion(diagnosis: &Diagnosis<'_>) -> Offer {
     let facts = diagnosis.facts;
     let key = &facts.budget.key;
-    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the PDB works again");
-    let mut owners: BTreeMap<(&str, &str), bool> = BTreeMap::new();
-    for (pod, owner) in facts.unscalable_pods().filter_map(|pod| Some((pod, pod.owner.as_ref()?))) {
-        *owners.entry((&owner.kind, &owner.name)).or_insert(true) &= pod.is_finished();
-    }
-    for ((kind, name), is_finished) in owners {
-        offer = offer.require("the PDB covers pods with no replica count", true, format!("{kind} {name}"));
-        if kind == "Job" && is_finished {
-            offer.commands.push(cmd!(
-                "kubectl -n {} delete {}  # it has finished",
-                key.namespace,
-                format!("job/{name}")
-            ));
-        }
-    }
-    let command = match distinguishing_label(facts) {
-        Some((label, value)) => {
-            let patch = json!({"spec": {"selector": {"matchLabels": {label: value}}}});
-            cmd!("kubectl -n {} patch pdb {} --type merge -p {}", key.namespace, key.name, patch)
-        }
-        None => cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name),
+    let owners = facts.unscalable_pods().filter_map(|pod| pod.owner.as_ref());
+    let owners: BTreeSet<String> = owners.map(|owner| format!("{} {}", owner.kind, owner.name)).collect();
+    let owners = abbreviate(owners, 2);
+    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the PDB works again")
+        .require("the PDB covers pods with no replica count", true, &owners)
+        .with_warning("also update the source manifests, or the next such pod will break the PDB again");
+
+    let Some(selector) = narrower_selector(facts) else {
+        return offer.with_command(cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
     };
-    offer
-        .with_command(command)
-        .with_warning("also update the source manifests, or the next such pod will break the PDB again")
+    if facts.ownership.operator().is_none() {
+        offer.advice = Some(format!("it also selects the pods of {owners}, which it cannot count"));
+    }
+    let patch = json!({"spec": {"selector": selector}});
+    offer.with_command(cmd!("kubectl -n {} patch pdb {} --type merge -p {}", key.namespace, key.name, patch))
+}
+
+/// Returns the addition to the selector that keeps every scalable pod, and no other.
+fn narrower_selector(facts: &BudgetFacts) -> Option<serde_json::Value> {
+    const JOB_LABEL: &str = "job-name";
+    if let Some((label, value)) = distinguishing_label(facts) {
+        return Some(json!({"matchLabels": {label: value}}));
+    }
+    let has_label = |pod: &PodRow| pod.labels.contains_key(JOB_LABEL);
+    if !facts.unscalable_pods().all(has_label) || facts.pods.iter().all(|pod| has_label(&pod.row)) {
+        return None;
+    }
+
+    // A merge patch replaces the whole list.
+    let mut expressions = facts.budget.selector.expressions.clone();
+    expressions.push(Requirement {
+        key: JOB_LABEL.to_owned(),
+        operator: SelectorOperator::DoesNotExist,
+        values: Vec::new(),
+    });
+    Some(json!({"matchExpressions": expressions}))
 }
 
 /// Finds a label that every scalable pod has and no unscalable pod has.

@@ -16,11 +16,11 @@ use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::causes_downtime;
 use super::managers::{DeployTool, Ownership};
 use super::{Consent, Remedy, size};
-use crate::base::text::{abbreviate, join};
+use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::budget::BudgetConstraint;
-use crate::cluster::operators::Operator;
+use crate::cluster::operators::{Operator, Release};
 use crate::cluster::pod::PodRow;
-use crate::forecast::drain::Replacement;
+use crate::forecast::drain::{Health, Replacement, predict_health};
 use serde::{Deserialize, Serialize};
 
 /// The stored value of `Offer::restores` for a remedy that reverts nothing.
@@ -96,6 +96,9 @@ pub struct Offer {
     /// The tool or operator that may revert the remedy's change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reverted_by: Option<String>,
+    /// The command that keeps it from doing so, if one is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspend_command: Option<String>,
     /// The expected impact on the application.
     pub effect: String,
     /// Whether it leaves a workload without a healthy pod. `effect` then starts with `DOWNTIME`.
@@ -165,12 +168,14 @@ impl Offer {
             };
             return self.with_condition(condition(Met::Yes, reason));
         };
-        let (tool, evidence) = (manager.tool.name(), &manager.evidence);
+        let (tool, evidence) = (manager.name(), &manager.evidence);
         if manager.tool.reverts_changes() {
             self.reverted_by = Some(tool.to_owned());
-            let reason = format!("{evidence}; {tool} reverts it within minutes unless suspended");
-            self.with_condition(condition(Met::Unknown, reason))
-                .with_warning(format!("suspend {tool} first: {}", manager.suspend_command(namespace)))
+            self.suspend_command =
+                manager.suspend_command(ownership.flux_namespace.as_deref().unwrap_or(namespace));
+            let warning = format!("suspend {tool} first{}", prefixed(": ", self.suspend_command.as_ref()));
+            let reason = format!("{evidence}; {tool} may revert it unless suspended");
+            self.with_condition(condition(Met::Unknown, reason)).with_warning(warning)
         } else {
             self.with_condition(condition(Met::Yes, format!("{evidence}; only a release overwrites it")))
                 .with_warning(format!("{tool} overwrites it on the next release"))
@@ -310,6 +315,26 @@ impl<'a> Diagnosis<'a> {
     /// Returns whether a pod is down and will not recover by itself.
     fn is_degraded(&self) -> bool {
         self.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy, BlockClass::Stranded])
+            || self.has_only_broken_standbys()
+    }
+
+    /// Returns the other members of a database whose operator switches over. The primary's PDB omits them.
+    fn standbys(&self) -> Vec<&'a PodRow> {
+        let Some((operator, pod)) = known_operator(self.facts) else { return Vec::new() };
+        if !matches!(operator.release, Release::AfterCordon | Release::ToReplica) {
+            return Vec::new();
+        }
+        // The cluster's label is also on its connection poolers and its Jobs.
+        let is_instance =
+            |other: &&PodRow| other.owner == pod.row.owner && operator.are_peers(&pod.row, other);
+        self.facts.peers.iter().map(|other| &**other).filter(is_instance).collect()
+    }
+
+    fn has_only_broken_standbys(&self) -> bool {
+        let standbys = self.standbys();
+        let is_broken =
+            |pod: &&PodRow| predict_health(pod, self.facts.node_of(pod), self.facts.now) != Health::Ready;
+        !standbys.is_empty() && standbys.iter().all(is_broken)
     }
 
     /// Returns the operator whose own procedure comes first. None can proceed while the application is

@@ -8,7 +8,8 @@ use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play};
 use crate::health::gate::GateId;
 use crate::remedy::facts::Fetched;
-use crate::remedy::impact::{add_risks, is_interchangeable};
+use crate::remedy::impact::{add_risks, is_interchangeable, members};
+use crate::remedy::managers::primary_role;
 use std::collections::BTreeSet;
 
 const COMPLETES: &str = "the new pods can start";
@@ -89,8 +90,11 @@ impl Offer {
         if let Some(member) = covered.iter().find(|pod| !is_interchangeable(pod)) {
             let operator = Operator::from_labels(&member.labels).filter(|operator| !operator.has_procedure());
             self.traps.extend(operator.map(|operator| operator.loss.to_owned()));
-            if diagnosis.facts.pods.len() > 1 {
+            if members(diagnosis.facts).len() > 1 {
                 self.traps.insert(0, REPLICATION_WARNING.to_owned());
+                if let Some(role) = primary_role(&member.labels) {
+                    self.effect += &format!("; it is the {role}, so switch over first if you can");
+                }
             }
         }
 

@@ -7,8 +7,7 @@ use crate::cluster::node::OUT_OF_SERVICE;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::remedy::class::BlockClass;
-use crate::remedy::detect::STARTUP_GRACE;
-use crate::remedy::facts::{BudgetFacts, CoveredPod};
+use crate::remedy::facts::{BudgetFacts, CoveredPod, STARTUP_GRACE};
 use crate::remedy::impact::{add_risks, causes_downtime};
 use crate::remedy::{Remedy, kubectl};
 

@@ -19,7 +19,9 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
     let operator = diagnosis.operator_in_charge().filter(|operator| {
         operator.release.is_automatic() && !matches!(operator.release, Release::OnRequestTo(_))
     });
-    let is_passing = met == Met::Yes || (diagnosis.has(BlockClass::Recovering) && !diagnosis.is_degraded());
+    let is_passing = met == Met::Yes
+        || diagnosis.has(BlockClass::RunningJob)
+        || (diagnosis.has(BlockClass::Recovering) && !diagnosis.is_degraded());
     let advice = match operator {
         Some(operator) => Some(operator.describe()),
         None => first_summary.filter(|_| is_passing).map(|finding| finding.class.description().to_owned()),

@@ -1,5 +1,6 @@
 //! Tests for the remedies offered in each situation.
 
+mod advice;
 mod safety;
 
 use super::facts::Strategy;
@@ -229,7 +230,7 @@ fn summarizes_block_in_one_line() {
     recompute_allowed(&mut used);
     assert_eq!(
         line(&used),
-        "another drain used the allowed disruption: web-2 is already being evicted; waiting will help"
+        "another pod is using the allowed disruption: web-2 is already being evicted; waiting will help"
     );
 }
 
@@ -364,9 +365,8 @@ fn uncomputed_pdb_counts_pods_and_reports_cause() {
     assert!(evidence.ends_with("3 of 3 matching pods are healthy"), "{evidence}");
     let narrow = offer(&ended, Remedy::Narrow);
     assert_eq!(narrow.first_unmet(), None);
-    assert_eq!(narrow.commands[0], "kubectl -n shop delete job/nightly  # it has finished");
     let label = r#"kubectl -n shop patch pdb web --type merge -p '{"spec":{"selector":{"matchLabels":{"tier":"front"}}}}'"#;
-    assert_eq!(narrow.commands[1], label);
+    assert_eq!(narrow.commands, [label]);
     assert_eq!(
         offer(&facts_with_job_pod(false), Remedy::Narrow).commands,
         [label],

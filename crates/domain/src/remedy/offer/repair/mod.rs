@@ -1,220 +1,152 @@
-//! The `capacity` remedy, which repairs the cause of a block. A command is advised only if there is evidence
-//! that it helps.
+//! The `capacity` remedy, which repairs the cause of a block.
 
-use super::{Diagnosis, Offer, narrow_offers};
-use crate::cluster::node::NodeRow;
+mod search;
+
+use super::{Diagnosis, Offer};
 use crate::cluster::pod::PodRow;
-use crate::cluster::state::ClusterState;
 use crate::cmd;
-use crate::forecast::drain::quota_shortage;
-use crate::forecast::placement::SchedulingModel;
-use crate::remedy::facts::{BudgetFacts, CoveredPod, Workload};
-use crate::remedy::{Harm, Remedy};
-use serde_json::json;
-use std::collections::BTreeMap;
-use std::time::Duration;
+use crate::forecast::drain::{Replacement, is_stranded};
+use crate::remedy::facts::BudgetFacts;
+use crate::remedy::impact::{is_interchangeable, members};
+use crate::remedy::{BlockClass, Harm, Remedy};
 
-const MAX_DESCRIBED_PODS: usize = 3;
-/// Each cordoned node that is tried repeats the forecasts of all remedies.
-const MAX_TRIED_NODES: usize = 3;
-/// A run that has cordoned a node more recently is probably still working on it.
-const MAINTENANCE_TIME: Duration = Duration::from_hours(2);
+const MAX_DESCRIBED_PODS: usize = 2;
 
 struct Repair {
+    title: &'static str,
     advice: String,
     commands: Vec<String>,
+}
+
+impl From<Repair> for Offer {
+    fn from(Repair { title, advice, commands }: Repair) -> Self {
+        let offer = Self::new(Remedy::Capacity, "Repairs the cause; the PDB stays in force");
+        Self { title: title.to_owned(), advice: Some(advice), commands, ..offer }
+    }
 }
 
 /// Offers a repair if the application is degraded, or if one would make the `narrow` remedies less harmful.
 pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Offer> {
     let facts = diagnosis.facts;
+    if let Some(offer) = restore_controllers(facts).map(Offer::from).or_else(|| end_termination(facts)) {
+        return Some(offer);
+    }
+
     let harm = least_harm(narrow);
-    let offer = Offer::new(Remedy::Capacity, "Add capacity or fix the application");
-    if harm != Some(Harm::Brief)
-        && let Ok(cluster) = &facts.cluster
-    {
-        let search = Search { diagnosis, cluster, harm };
-        let surge = narrow.iter().find_map(|offer| offer.surge).unwrap_or(1);
-        let undo = facts.workloads.iter().flatten().find_map(|workload| search.undo_rollout(workload));
-        if let Some(Repair { advice, commands }) =
-            undo.or_else(|| search.raise_quota(surge)).or_else(|| search.uncordon())
-        {
-            return Some(Offer { advice: Some(advice), commands, ..offer });
+    let has_other_way = diagnosis.operator_in_charge().is_some() || diagnosis.has(BlockClass::RunningJob);
+    if harm != Some(Harm::Brief) && !has_other_way {
+        let repair = search::find(diagnosis, narrow).or_else(|| replace_stranded(facts));
+        if let Some(repair) = repair.or_else(|| make_room(diagnosis, narrow)) {
+            return Some(repair.into());
         }
     }
 
     let is_unsafe = harm.is_none() && narrow.iter().any(|offer| !offer.needs.risks.is_empty());
-    let has_other_way =
-        diagnosis.operator_in_charge().is_some() || diagnosis.has(super::BlockClass::RunningJob);
-    if !diagnosis.is_degraded() && (!is_unsafe || has_other_way) {
-        return None;
-    }
-    let mut pods: Vec<&CoveredPod> = facts.pods.iter().filter(|pod| !pod.row.ready).collect();
-    if pods.is_empty() {
-        pods.extend(facts.targets());
-    }
-    let describe =
-        |pod: &&CoveredPod| cmd!("kubectl -n {} describe pod {}", pod.row.key.namespace, pod.row.key.name);
-    let mut offer = offer.with_commands(pods.iter().take(MAX_DESCRIBED_PODS).map(describe));
-    if let Some(pod) = pods.iter().find(|pod| pod.row.unschedulable_reason().is_some()) {
-        offer.effect = format!("Add a node, or free capacity, for {}", pod.row.key.name);
-    }
-    Some(offer)
+    (diagnosis.is_degraded() || is_unsafe && !has_other_way).then(|| investigate(diagnosis))
 }
 
 fn least_harm(offers: &[Offer]) -> Option<Harm> {
     offers.iter().filter_map(Offer::harm).min()
 }
 
-struct Search<'a> {
-    diagnosis: &'a Diagnosis<'a>,
-    cluster: &'a ClusterState,
-    /// The harm of the best remedy without a repair, or `None` if none is safe.
-    harm: Option<Harm>,
+fn describe(pod: &PodRow) -> String {
+    cmd!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name)
 }
 
-impl Search<'_> {
-    /// Returns whether the best remedy would do less harm in the `repaired` cluster.
-    fn is_better(&self, repaired: ClusterState) -> bool {
-        let facts = BudgetFacts { cluster: Ok(repaired.into()), ..self.diagnosis.facts.clone() };
-        let offers =
-            narrow_offers(&Diagnosis { facts: &facts, findings: self.diagnosis.findings }, &mut Vec::new());
-        least_harm(&offers).is_some_and(|after| self.harm.is_none_or(|before| after < before))
-    }
-
-    /// Advises an undo if the pods of the newest revision fail, while those of an older one are Ready.
-    fn undo_rollout(&self, workload: &Workload) -> Option<Repair> {
-        let pods = || {
-            self.diagnosis.facts.reachable_pods().filter(|pod| workload.owns(&pod.row) && pod.row.is_active())
-        };
-        let ready = || pods().filter(|pod| pod.row.ready).map(|pod| &*pod.row);
-        let is_set = workload.key.kind == "StatefulSet";
-        let revision = if is_set {
-            // Its broken pod outlasts an undo, so only the template shows whether one is still due.
-            let new =
-                ready().find_map(|pod| self.cluster.inspection.new_pods.get(&pod.key)?.revision.as_ref())?;
-            new.name.as_str()
-        } else if workload.key.kind == "Deployment" && workload.rollout.updated < workload.rollout.replicas {
-            pods().max_by_key(|pod| (pod.row.created, !pod.row.ready))?.row.template_hash()?
-        } else {
-            return None;
-        };
-        let updated: Vec<&CoveredPod> =
-            pods().filter(|pod| pod.row.template_hash() == Some(revision)).collect();
-        let is_broken = |pod: &&CoveredPod| {
-            pod.is_failing()
-                || (pod.row.unschedulable_reason().is_some() && !self.fits_without_cordons(&pod.row))
-        };
-        if updated.is_empty()
-            || !updated.iter().all(is_broken)
-            || ready().next().is_none()
-            || workload.ownership.operator().is_some()
-        {
-            return None;
-        }
-
-        let namespace = &workload.key.namespace;
-        let mut commands = vec![cmd!("kubectl -n {} rollout undo {}", namespace, workload.kubectl_name())];
-        if is_set {
-            commands.extend(updated.iter().map(|pod| {
-                cmd!("kubectl -n {} delete pod {} --ignore-not-found", namespace, pod.row.key.name)
-            }));
-        }
-        Some(Repair {
-            advice: format!("undo the rollout of {}, whose new pods do not start", workload.key),
-            commands,
-        })
-    }
-
-    /// A pod that only the maintenance keeps from being scheduled is no sign of a bad revision.
-    fn fits_without_cordons(&self, pod: &PodRow) -> bool {
-        let cordoned = self.cluster.nodes.values().filter(|node| node.cordoned);
-        fits(&self.uncordoned(cordoned), pod)
-    }
-
-    fn uncordoned<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeRow>) -> ClusterState {
-        let mut cluster = self.cluster.clone();
-        for node in nodes {
-            cluster.nodes.insert(NodeRow { cordoned: false, ..node.clone() });
-        }
-        cluster
-    }
-
-    /// Advises the limits that admit the missing pods and `surge` more.
-    fn raise_quota(&self, surge: i32) -> Option<Repair> {
-        let facts = self.diagnosis.facts;
-        let pod = &self.diagnosis.targets().next()?.row;
-        let workload = self.diagnosis.workload().ok()??;
-        let existing = facts.pods.iter().filter(|pod| workload.owns(&pod.row)).count();
-        let missing = (workload.replicas? - i32::try_from(existing).ok()?).max(0);
-
-        let inspection = &self.cluster.inspection;
-        let mut repaired = self.cluster.clone();
-        let mut commands = Vec::new();
-        let mut withholds_a_pod = false;
-        for quota in repaired.inspection.quotas.iter_mut().flatten() {
-            withholds_a_pod |= missing > 0 && !quota_shortage(inspection, quota, pod, 1).is_empty();
-            let mut hard = BTreeMap::new();
-            for (resource, amount) in quota_shortage(inspection, quota, pod, missing + surge) {
-                *quota.free.get_mut(&resource)? += amount;
-                hard.insert(resource.clone(), format_quantity(quota.hard.get(&resource)? + amount));
-            }
-            if !hard.is_empty() {
-                let patch = json!({"spec": {"hard": hard}});
-                commands.push(cmd!(
-                    "kubectl -n {} patch resourcequota {} --type merge -p {}",
-                    quota.namespace,
-                    quota.name,
-                    patch
-                ));
-            }
-        }
-
-        let helps = !commands.is_empty() && (withholds_a_pod || self.is_better(repaired));
-        helps.then(|| Repair {
-            advice: "raise the ResourceQuota, which admits no new pod".to_owned(),
-            commands,
-        })
-    }
-
-    /// Advises to uncordon another node if a pending pod or a replacement would run there.
-    fn uncordon(&self) -> Option<Repair> {
-        let facts = self.diagnosis.facts;
-        let is_in_use = |node: &NodeRow| {
-            let since = node.cordon.as_ref().filter(|note| note.run.is_some()).and_then(|note| note.since);
-            since.is_some_and(|since| facts.now.since(since) < MAINTENANCE_TIME)
-                || node.foreign_locks.iter().any(|mark| mark.meaning.is_in_use())
-                || facts.targets().any(|pod| pod.row.node.as_ref() == Some(&node.name))
-        };
-        let helps = |node: &&NodeRow| {
-            let repaired = self.uncordoned([*node]);
-            let mut pending = facts.pods.iter().filter(|pod| pod.row.unschedulable_reason().is_some());
-            pending.any(|pod| fits(&repaired, &pod.row) && !fits(self.cluster, &pod.row))
-                || self.is_better(repaired)
-        };
-
-        let idle =
-            self.cluster.nodes.values().filter(|node| node.cordoned && node.is_ready() && !is_in_use(node));
-        let node = &idle.take(MAX_TRIED_NODES).find(helps)?.name;
-        Some(Repair {
-            advice: format!("a new pod fits on {node}; uncordon it unless it is under maintenance"),
-            commands: vec![cmd!("kubectl uncordon {}", node)],
-        })
-    }
+fn restore_controllers(facts: &BudgetFacts) -> Option<Repair> {
+    facts.is_controller_down().then(|| Repair {
+        title: "repair kube-controller-manager",
+        advice: "until it runs, no PDB is updated and no pod is replaced".to_owned(),
+        commands: vec![cmd!("pitstop check")],
+    })
 }
 
-fn fits(cluster: &ClusterState, pod: &PodRow) -> bool {
-    !SchedulingModel::for_pods(cluster, [pod]).feasible_nodes(pod).0.is_empty()
+/// Leads to what holds a pod in Terminating. A dead node has a remedy of its own.
+fn end_termination(facts: &BudgetFacts) -> Option<Offer> {
+    let pod = facts.stuck_terminating().next()?;
+    let name = &pod.key.name;
+    if pod.finalizers.is_empty() {
+        let advice = format!("{} has not stopped {name}", pod.node.as_ref()?);
+        return Some(Repair { title: "check the kubelet", advice, commands: vec![describe(pod)] }.into());
+    }
+
+    let repair = Repair {
+        title: "repair the finalizer's controller",
+        advice: format!("{} holds {name}", pod.finalizers.join(", ")),
+        commands: vec![describe(pod)],
+    };
+    let patch = serde_json::json!({"metadata": {"finalizers": null}});
+    let removal = cmd!("kubectl -n {} patch pod {} --type merge -p {}", pod.key.namespace, name, patch);
+    Some(
+        Offer::from(repair)
+            .with_warning(format!("if its controller is gone for good, skip the cleanup: {removal}")),
+    )
 }
 
-/// Formats an amount in thousandths as a Kubernetes quantity.
-fn format_quantity(milli: i128) -> String {
-    const MEBI: i128 = 1000 << 20;
-    if milli % MEBI == 0 {
-        format!("{}Mi", milli / MEBI)
-    } else if milli % 1000 == 0 {
-        (milli / 1000).to_string()
-    } else {
-        format!("{milli}m")
+/// A mere copy without a volume may run twice, so its node need not be powered off first.
+fn replace_stranded(facts: &BudgetFacts) -> Option<Repair> {
+    let mut commands = Vec::new();
+    for covered in facts.pods.iter().filter(|pod| !pod.is_target) {
+        let pod = &covered.row;
+        let is_copy = is_interchangeable(pod) && pod.claims.is_empty() && !pod.runs_to_completion();
+        if is_copy && facts.node_of(pod).is_some_and(|node| is_stranded(pod, node)) {
+            commands.push(cmd!("kubectl -n {} delete pod {} --wait=false", pod.key.namespace, pod.key.name));
+        }
     }
+
+    let advice = "once it is deleted, its owner starts another on a live node".to_owned();
+    (!commands.is_empty()).then_some(Repair { title: "replace the pod of the dead node", advice, commands })
+}
+
+/// Advises more capacity if, without it, the application would be down or the node's next pod blocked.
+fn make_room(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
+    let best = narrow.iter().filter(|offer| offer.harm().is_some()).min_by_key(|offer| offer.harm())?;
+    let Replacement::Nowhere { why, tied_to: None, .. } = &best.forecast.as_ref()?.replacement else {
+        return None;
+    };
+    let has_more = diagnosis.targets().filter(|pod| pod.row.ready).count() > 1;
+    if !best.leaves_shortfall() || !(best.downtime || has_more) || diagnosis.has(BlockClass::PinnedPod) {
+        return None;
+    }
+
+    let otherwise =
+        if best.downtime { "causes DOWNTIME until the node is back" } else { "moves only one pod" };
+    Some(Repair {
+        title: "add a node or make room first",
+        advice: format!("{why}; otherwise {} {otherwise}", best.remedy),
+        commands: vec![cmd!("kubectl describe nodes")],
+    })
+}
+
+/// Leads to the evidence if no repair is known.
+fn investigate(diagnosis: &Diagnosis<'_>) -> Offer {
+    let facts = diagnosis.facts;
+    let namespace = &facts.budget.key.namespace;
+    let mut down = members(facts);
+    down.retain(|pod| !pod.ready && (pod.deleting.is_none() || !is_interchangeable(pod)));
+
+    let mut offer =
+        Offer::new(Remedy::Capacity, "The PDB stays in force; review the remedies again afterward");
+    for pod in down.iter().take(MAX_DESCRIBED_PODS) {
+        offer.commands.push(describe(pod));
+        if pod.restarts > 0 {
+            offer.commands.push(cmd!("kubectl -n {} logs {} --previous", namespace, pod.key.name));
+        }
+    }
+    if down.is_empty() {
+        let workloads = facts.workloads.iter().flatten().take(MAX_DESCRIBED_PODS);
+        offer
+            .commands
+            .extend(workloads.map(|it| cmd!("kubectl -n {} describe {}", namespace, it.kubectl_name())));
+    }
+
+    offer.title = match down.first() {
+        Some(pod) if pod.unschedulable_reason().is_some() => {
+            format!("provide a node that fits {}", pod.key.name)
+        }
+        Some(pod) if diagnosis.is_degraded() => format!("repair {}", pod.key.name),
+        Some(pod) => format!("let {} become Ready", pod.key.name),
+        None => "fix what keeps a new pod from starting".to_owned(),
+    };
+    offer
 }

@@ -1,0 +1,189 @@
+//! Finds one change to the cluster after which a pod can move with less harm. A command is advised only if
+//! there is evidence that it helps.
+
+use super::{Repair, least_harm};
+use crate::cluster::node::NodeRow;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::cmd;
+use crate::forecast::drain::quota_shortage;
+use crate::forecast::placement::SchedulingModel;
+use crate::remedy::Harm;
+use crate::remedy::facts::{BudgetFacts, CoveredPod, Workload};
+use crate::remedy::offer::{Diagnosis, Offer, narrow_offers};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Each cordoned node that is tried repeats the forecasts of all remedies.
+const MAX_TRIED_NODES: usize = 3;
+/// A run that has cordoned a node more recently is probably still working on it.
+const MAINTENANCE_TIME: Duration = Duration::from_hours(2);
+
+/// Returns a repair that would make the `narrow` remedies less harmful, or unnecessary.
+pub(super) fn find(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
+    let facts = diagnosis.facts;
+    let search = Search { diagnosis, cluster: facts.cluster.as_ref().ok()?, harm: least_harm(narrow) };
+    let surge = narrow.iter().find_map(|offer| offer.surge).unwrap_or(1);
+
+    let undo = facts.workloads.iter().flatten().find_map(|workload| search.undo_rollout(workload));
+    undo.or_else(|| search.raise_quota(surge)).or_else(|| search.uncordon())
+}
+
+struct Search<'a> {
+    diagnosis: &'a Diagnosis<'a>,
+    cluster: &'a ClusterState,
+    /// The harm of the best remedy without a repair, or `None` if none is safe.
+    harm: Option<Harm>,
+}
+
+impl Search<'_> {
+    /// Returns whether the best remedy would do less harm in the `repaired` cluster.
+    fn is_better(&self, repaired: ClusterState) -> bool {
+        let facts = BudgetFacts { cluster: Ok(repaired.into()), ..self.diagnosis.facts.clone() };
+        let offers =
+            narrow_offers(&Diagnosis { facts: &facts, findings: self.diagnosis.findings }, &mut Vec::new());
+        least_harm(&offers).is_some_and(|after| self.harm.is_none_or(|before| after < before))
+    }
+
+    /// Advises an undo if the pods of the newest revision fail, while those of an older one are Ready.
+    fn undo_rollout(&self, workload: &Workload) -> Option<Repair> {
+        let pods = || {
+            self.diagnosis.facts.reachable_pods().filter(|pod| workload.owns(&pod.row) && pod.row.is_active())
+        };
+        let ready = || pods().filter(|pod| pod.row.ready).map(|pod| &*pod.row);
+        let is_set = workload.key.kind == "StatefulSet";
+        let revision = if is_set {
+            // Its broken pod outlasts an undo, so only the template shows whether one is still due.
+            let new =
+                ready().find_map(|pod| self.cluster.inspection.new_pods.get(&pod.key)?.revision.as_ref())?;
+            new.name.as_str()
+        } else if workload.key.kind == "Deployment" && workload.rollout.updated < workload.rollout.replicas {
+            pods().max_by_key(|pod| (pod.row.created, !pod.row.ready))?.row.template_hash()?
+        } else {
+            return None;
+        };
+        let updated: Vec<&CoveredPod> =
+            pods().filter(|pod| pod.row.template_hash() == Some(revision)).collect();
+        let is_broken = |pod: &&CoveredPod| {
+            if pod.row.unschedulable_reason().is_some() {
+                return !self.fits_without_cordons(&pod.row);
+            }
+            pod.is_failing() || self.diagnosis.facts.is_overdue(pod)
+        };
+        if updated.is_empty()
+            || !updated.iter().all(is_broken)
+            || ready().next().is_none()
+            || workload.ownership.operator().is_some()
+        {
+            return None;
+        }
+
+        let namespace = &workload.key.namespace;
+        let mut commands = vec![cmd!("kubectl -n {} rollout undo {}", namespace, workload.kubectl_name())];
+        if is_set {
+            commands.extend(updated.iter().map(|pod| {
+                cmd!("kubectl -n {} delete pod {} --ignore-not-found", namespace, pod.row.key.name)
+            }));
+        }
+        let mut advice = format!("the new pods of {} do not become Ready", workload.key);
+        if let Some(tool) = workload.ownership.trackers.keys().find(|tool| tool.reverts_changes()) {
+            advice += &format!("; revert it in Git too, or {} applies it again", tool.name());
+        }
+        Some(Repair { title: "undo the rollout", advice, commands })
+    }
+
+    /// A pod that only the maintenance keeps from being scheduled is no sign of a bad revision.
+    fn fits_without_cordons(&self, pod: &PodRow) -> bool {
+        let cordoned = self.cluster.nodes.values().filter(|node| node.cordoned);
+        fits(&self.uncordoned(cordoned), pod)
+    }
+
+    fn uncordoned<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeRow>) -> ClusterState {
+        let mut cluster = self.cluster.clone();
+        for node in nodes {
+            cluster.nodes.insert(NodeRow { cordoned: false, ..node.clone() });
+        }
+        cluster
+    }
+
+    /// Advises the limits that admit the missing pods and `surge` more.
+    fn raise_quota(&self, surge: i32) -> Option<Repair> {
+        let facts = self.diagnosis.facts;
+        let pod = &self.diagnosis.targets().next()?.row;
+        let workload = self.diagnosis.workload().ok()??;
+        let existing = facts.pods.iter().filter(|pod| workload.owns(&pod.row)).count();
+        let missing = (workload.replicas? - i32::try_from(existing).ok()?).max(0);
+
+        let inspection = &self.cluster.inspection;
+        let mut repaired = self.cluster.clone();
+        let mut commands = Vec::new();
+        let mut withholds_a_pod = false;
+        for quota in repaired.inspection.quotas.iter_mut().flatten() {
+            withholds_a_pod |= missing > 0 && !quota_shortage(inspection, quota, pod, 1).is_empty();
+            let mut hard = BTreeMap::new();
+            for (resource, amount) in quota_shortage(inspection, quota, pod, missing + surge) {
+                *quota.free.get_mut(&resource)? += amount;
+                hard.insert(resource.clone(), format_quantity(quota.hard.get(&resource)? + amount));
+            }
+            if !hard.is_empty() {
+                let patch = json!({"spec": {"hard": hard}});
+                commands.push(cmd!(
+                    "kubectl -n {} patch resourcequota {} --type merge -p {}",
+                    quota.namespace,
+                    quota.name,
+                    patch
+                ));
+            }
+        }
+
+        let helps = !commands.is_empty() && (withholds_a_pod || self.is_better(repaired));
+        helps.then(|| Repair {
+            title: "raise the ResourceQuota",
+            advice: "it admits no new pod".to_owned(),
+            commands,
+        })
+    }
+
+    /// Advises to uncordon another node if a pending pod or a replacement would run there.
+    fn uncordon(&self) -> Option<Repair> {
+        let facts = self.diagnosis.facts;
+        let is_in_use = |node: &NodeRow| {
+            let since = node.cordon.as_ref().filter(|note| note.run.is_some()).and_then(|note| note.since);
+            since.is_some_and(|since| facts.now.since(since) < MAINTENANCE_TIME)
+                || node.foreign_locks.iter().any(|mark| mark.meaning.is_in_use())
+                || facts.targets().any(|pod| pod.row.node.as_ref() == Some(&node.name))
+        };
+        let helps = |node: &&NodeRow| {
+            let repaired = self.uncordoned([*node]);
+            let mut pending = facts.pods.iter().filter(|pod| pod.row.unschedulable_reason().is_some());
+            pending.any(|pod| fits(&repaired, &pod.row) && !fits(self.cluster, &pod.row))
+                || self.is_better(repaired)
+        };
+
+        let idle =
+            self.cluster.nodes.values().filter(|node| node.cordoned && node.is_ready() && !is_in_use(node));
+        let node = &idle.take(MAX_TRIED_NODES).find(helps)?.name;
+        Some(Repair {
+            title: "uncordon another node",
+            advice: format!("a new pod fits on {node}; check that its maintenance is over"),
+            commands: vec![cmd!("kubectl uncordon {}", node)],
+        })
+    }
+}
+
+fn fits(cluster: &ClusterState, pod: &PodRow) -> bool {
+    !SchedulingModel::for_pods(cluster, [pod]).feasible_nodes(pod).0.is_empty()
+}
+
+/// Formats an amount in thousandths as a Kubernetes quantity.
+fn format_quantity(milli: i128) -> String {
+    const MEBI: i128 = 1000 << 20;
+    if milli % MEBI == 0 {
+        format!("{}Mi", milli / MEBI)
+    } else if milli % 1000 == 0 {
+        (milli / 1000).to_string()
+    } else {
+        format!("{milli}m")
+    }
+}

@@ -1,0 +1,159 @@
+//! The recommendation for blocks whose cause lies outside the PDB's numbers.
+
+use crate::base::time::Stamp;
+use crate::cluster::budget::Amount::Pods;
+use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
+use crate::cluster::node::{NodeRow, Readiness};
+use crate::cluster::pod::{PodPhase, PodRow, sample_of};
+use crate::remedy::facts::{BudgetFacts, Strategy};
+use crate::remedy::fixtures::{NOW, analyze, crash_pod, facts, key, node};
+use crate::remedy::managers::DeployTool;
+use crate::remedy::{BlockClass, Remedy, Targets, Waiting};
+use std::time::Duration;
+
+#[track_caller]
+fn assert_recommends(facts: &BudgetFacts, remedy: Remedy, command: &str) {
+    let recommended = analyze(facts).recommendation().unwrap();
+    assert_eq!(recommended.remedy, remedy, "{recommended:?}");
+    assert!(recommended.commands.iter().any(|it| it.contains(command)), "{recommended:?}");
+}
+
+fn without_other_nodes(mut facts: BudgetFacts) -> BudgetFacts {
+    facts.nodes = Ok([node("worker-1", true)].into_iter().collect());
+    for pod in &mut facts.pods {
+        pod.row.node = Some("worker-1".into());
+        pod.is_target = true;
+    }
+    facts
+}
+
+#[test]
+fn room_comes_before_an_outage_or_an_eviction_that_cannot_finish_the_drain() {
+    for replicas in [1, 2] {
+        let full = without_other_nodes(facts(MinAvailable(Pods(replicas)), replicas));
+        assert_recommends(&full, Remedy::Capacity, "describe nodes");
+    }
+}
+
+#[test]
+fn finalizer_is_the_cause_whichever_member_it_holds() {
+    for index in [0, 1] {
+        let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+        facts.pods[index].row.deleting = Some(Stamp(NOW.0 - 600_000));
+        facts.pods[index].row.finalizers = vec!["example.net/backup".into()];
+        facts.pods[index].row.owner.as_mut().unwrap().kind = "StatefulSet".into();
+        facts.budget.healthy = 2;
+        facts.budget.allowed = 0;
+        assert_eq!(analyze(&facts).findings[0].waiting, Waiting::MayHelp);
+        assert_recommends(&facts, Remedy::Capacity, &format!("describe pod web-{}", index + 1));
+    }
+}
+
+#[test]
+fn terminating_neighbor_does_not_hide_the_blocked_pod() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    facts.pods[1].row.node = Some("worker-1".into());
+    facts.pods[0].row.deleting = Some(Stamp(NOW.0 + 20_000));
+    facts.budget.allowed = 0;
+    facts.select(&Targets::OnNode("worker-1".into()));
+    assert_eq!(analyze(&facts).findings[0].class, BlockClass::UsedElsewhere);
+    assert_recommends(&facts, Remedy::Wait, "--remedy wait");
+}
+
+#[test]
+fn stopped_controller_manager_must_be_repaired() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    facts.controller_lease_age = Ok(Duration::from_mins(5));
+    assert_recommends(&facts, Remedy::Capacity, "pitstop check");
+}
+
+#[test]
+fn job_pods_are_excluded_from_a_pdb_that_they_break() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    let mut pod = PodRow { phase: PodPhase::Succeeded, ..sample_of("shop", "web", "migrate-1") };
+    pod.owner.as_mut().unwrap().kind = "Job".into();
+    pod.labels.insert("job-name".into(), "migrate".into());
+    facts.finished_pods.push(pod.into());
+    facts.budget.sync_failed = Some("jobs.batch does not implement the scale subresource".into());
+    facts.budget.allowed = 0;
+    assert_recommends(&facts, Remedy::Narrow, "DoesNotExist");
+}
+
+#[test]
+fn switchover_names_the_standby_or_has_it_repaired() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    facts.pods[0].row.labels.extend([("cnpg.io/cluster", "orders"), ("cnpg.io/instanceRole", "primary")]);
+    facts.workloads = Ok(Vec::new());
+    let mut standby = facts.pods[0].row.clone();
+    standby.key.name = "web-2".into();
+    standby.node = Some("worker-2".into());
+    facts.peers.push(standby);
+    let commands = analyze(&facts).offer(Remedy::HandOver).unwrap().commands.clone();
+    assert!(commands.iter().any(|it| it.contains("promote -n shop orders web-2")), "{commands:?}");
+
+    facts.peers[0].ready = false;
+    facts.peers[0].restarts = 4;
+    facts.peers[0].waiting = Some("CrashLoopBackOff".into());
+    assert_recommends(&facts, Remedy::Capacity, "logs web-2");
+}
+
+#[test]
+fn unknown_operator_comes_before_a_bypass_of_its_pdb() {
+    let mut facts = facts(MaxUnavailable(Pods(0)), 3);
+    facts.workloads.as_mut().unwrap()[0].key.kind = "StatefulSet".into();
+    for pod in &mut facts.pods {
+        pod.row.owner.as_mut().unwrap().kind = "StatefulSet".into();
+    }
+    facts.ownership.controller = Some(key("example.net/v1", "Database", "orders").as_owner());
+    assert!(analyze(&facts).offer(Remedy::DeleteHealthy).unwrap().harm().is_some());
+    assert_recommends(&facts, Remedy::HandOver, "describe database.example.net orders");
+}
+
+#[test]
+fn any_controller_that_manages_the_replicas_may_revert_a_surge() {
+    for (manager, remedy) in [
+        ("fleetagent", Remedy::Restart),
+        ("shop-operator", Remedy::Restart),
+        ("kubectl-scale", Remedy::Surge),
+        ("kube-controller-manager", Remedy::Surge),
+    ] {
+        let mut facts = facts(MinAvailable(Pods(1)), 1);
+        let ownership = &mut facts.workloads.as_mut().unwrap()[0].ownership;
+        ownership.managers.insert("spec.replicas".into(), vec![manager.into()]);
+        assert_recommends(&facts, remedy, "pitstop resolve");
+    }
+}
+
+#[test]
+fn gitops_is_suspended_if_nothing_else_avoids_downtime() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    let workload = &mut facts.workloads.as_mut().unwrap()[0];
+    workload.strategy = Strategy::Rolling { surge: Pods(0), unavailable: Pods(1) };
+    workload.ownership.managers.insert("spec.replicas".into(), vec!["argocd-controller".into()]);
+    workload.ownership.trackers.insert(DeployTool::ArgoCd, "a; b".into());
+    assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b'");
+}
+
+#[test]
+fn stateless_pod_of_a_dead_node_is_replaced_without_fencing() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    crash_pod(&mut facts, 1);
+    facts
+        .nodes
+        .as_mut()
+        .unwrap()
+        .insert(NodeRow { readiness: Readiness::Unknown, ..node("worker-2", false) });
+    assert_recommends(&facts, Remedy::Capacity, "delete pod web-2 --wait=false");
+
+    facts.pods[1].row.claims.push("data".into());
+    assert_recommends(&facts, Remedy::OutOfService, "--node worker-2");
+}
+
+#[test]
+fn pod_that_runs_to_completion_is_awaited_whatever_its_owner() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    facts.pods[0].row.owner = Some(key("argoproj.io/v1alpha1", "Workflow", "etl").as_owner().into());
+    facts.pods[0].row.may_exit = true;
+    facts.workloads = Ok(Vec::new());
+    assert_recommends(&facts, Remedy::Wait, "--remedy wait");
+}
