@@ -5,7 +5,7 @@ use super::Cluster;
 use super::request::{ApiRequest, core_path, path};
 use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
 use crate::error::{ignore_not_found, ignore_permanent};
-use crate::{Error, Result, clock};
+use crate::{Error, Result};
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, Rollout, Strategy, Workload};
@@ -136,8 +136,10 @@ impl Cluster {
     /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader Lease.
     pub async fn controller_lease_age(&self) -> Result<Duration> {
         let url = format!("{}/kube-controller-manager", super::lease::leases_path("kube-system"));
+        let now = self.server_time().await?;
         let lease: HeartbeatWire = self.get("read Lease", "kube-system/kube-controller-manager", url).await?;
-        let age = lease.into_row().map(|lease| clock::now().since(lease.at));
+        // By this machine's clock, a working controller could appear to be down.
+        let age = lease.into_row().map(|lease| now.since(lease.at));
         age.ok_or_else(|| Error::unexpected("read Lease", "kube-controller-manager", "never renewed"))
     }
 
