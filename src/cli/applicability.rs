@@ -203,7 +203,7 @@ impl<'a> RunLine<'a> {
             return Some("is only valid for an upgrade with --reboot");
         }
         let applies = self.value("remedy") == Some(Remedy::DisableEviction)
-            || matches!(flag, "force" | "delete-emptydir-data");
+            || matches!(flag, "force" | "delete-emptydir-data" | "grace-period");
         if EVICTION.contains(&flag) && self.action == Action::Run(Kind::Resolve) && !applies {
             return Some("is only valid with --remedy disable-eviction");
         }

@@ -1,10 +1,11 @@
 //! A remedy has the protections of a drain, and follows the pod instead of its own mechanism.
 
 use super::fixture::{APP, Fixture, assert_done, run_to_end};
-use pitstop::domain::{Remedy, RunState};
+use pitstop::domain::{DrainOptions, Remedy, Request, RunState};
 use pitstop::sim::scenario::Action;
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{DEPLOYMENTS, POD_DISRUPTION_BUDGETS, PODS};
+use pitstop_testkit::User;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -47,6 +48,20 @@ async fn failing_a_job_needs_acceptance() {
 #[tokio::test(start_paused = true)]
 async fn emptydir_data_needs_its_flag() {
     assert_needs_consent(SCRATCH_DATA).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn grace_period_of_the_drain_applies() {
+    for remedy in [Remedy::Relax, Remedy::DeleteHealthy] {
+        let fixture = blocked("kind = 'Deployment'");
+        let drain = DrainOptions { grace_period: 600, ..DrainOptions::default() };
+        let request = Request::from_resolution(fixture.choose(APP, remedy).await).with_drain(&drain);
+        assert_done(&run_to_end(User::new(&fixture.env.backends).begin(&request).await.run, |_| {}).await);
+
+        let log = fixture.env.sim.store().audit_log();
+        let body = &log.iter().find(|line| line.path.contains("/pods/")).expect("a removal").body;
+        assert_eq!(body.get("deleteOptions").unwrap_or(body)["gracePeriodSeconds"], 600, "{remedy}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

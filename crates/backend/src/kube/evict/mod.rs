@@ -60,9 +60,10 @@ impl Cluster {
         pod: &PodKey,
         version: &str,
         node: &NodeName,
+        grace: Option<i64>,
         permit: &Permit,
     ) -> Result<Eviction> {
-        let mut options = delete_options(pod, None);
+        let mut options = delete_options(pod, grace);
         options["preconditions"]["resourceVersion"] = version.into();
         self.delete(pod, node, &options, permit).await
     }

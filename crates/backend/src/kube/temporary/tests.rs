@@ -111,7 +111,7 @@ async fn pod_deletion_sends_resource_version_precondition() {
     });
     let permit = permit(Kind::Drain, "w1");
     let pod = pod_key("web-1", "p1");
-    let error = cluster.delete_pod_if_unchanged(&pod, "41", &"w1".into(), &permit).await.unwrap_err();
+    let error = cluster.delete_pod_if_unchanged(&pod, "41", &"w1".into(), None, &permit).await.unwrap_err();
     assert_eq!(error.kind, FailureKind::Conflict);
     assert_eq!(log.all()[0].body["preconditions"], json!({"uid": "p1", "resourceVersion": "41"}));
 }

@@ -79,6 +79,7 @@ impl Request {
             self.drain = DrainOptions { disable_eviction: true, parallel: 1, wait: None, ..drain.clone() };
         } else {
             self.drain.force = drain.force;
+            self.drain.grace_period = drain.grace_period;
             self.drain.delete_emptydir_data = drain.delete_emptydir_data;
         }
         self

@@ -44,7 +44,12 @@ impl Selection {
 
     /// Deletes the pod. The API server checks no PDB for a deletion, so each attempt checks its own
     /// condition.
-    pub(super) async fn delete(&self, cluster: &Cluster, permit: &Permit) -> Result<Eviction, Error> {
+    pub(super) async fn delete(
+        &self,
+        cluster: &Cluster,
+        grace: Option<i64>,
+        permit: &Permit,
+    ) -> Result<Eviction, Error> {
         let PodToMove { pod, node, .. } = &self.target;
         if let Removal::DeleteHealthy(resolution) = &self.removal {
             let budget = cluster.fetch_budget(&resolution.budget).await?.row;
@@ -55,7 +60,7 @@ impl Selection {
             }
             let healthy = pods.iter().filter(|row| budget.counts_as_healthy(row)).count();
             resolution.ensure_health_unchanged(i32::try_from(healthy).unwrap_or(i32::MAX))?;
-            return cluster.delete_pod(pod, node, None, permit).await;
+            return cluster.delete_pod(pod, node, grace, permit).await;
         }
 
         let Some((row, version)) = cluster.fetch_pod_by_uid(pod).await? else { return Ok(Eviction::Gone) };
@@ -64,7 +69,7 @@ impl Selection {
                 .with_hint("diagnose its PDB again")
                 .into());
         }
-        cluster.delete_pod_if_unchanged(pod, &version, node, permit).await
+        cluster.delete_pod_if_unchanged(pod, &version, node, grace, permit).await
     }
 }
 

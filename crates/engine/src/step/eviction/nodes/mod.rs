@@ -369,7 +369,7 @@ impl<'a> Drain<'a> {
         let deletion = self.selection.clone().filter(Selection::deletes);
         async move {
             let response = if let Some(selection) = deletion {
-                selection.delete(&cluster, &permit).await
+                selection.delete(&cluster, grace, &permit).await
             } else if disable_eviction {
                 cluster.delete_pod(&key, &node, grace, &permit).await
             } else {
