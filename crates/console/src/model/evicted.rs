@@ -29,6 +29,9 @@ pub struct OwnerPods {
     pub pods: Vec<PodKey>,
     /// The number of the owner's other pods that were serving before the drain.
     pub elsewhere: usize,
+    /// Its other pods that were not serving then. If one of them recovers, that replaces no evicted pod.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub already_down: Vec<PodKey>,
     /// The owner's workload, whose new pods have another owner after a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app: Option<Application>,
@@ -85,6 +88,9 @@ impl EvictedPods {
         let elsewhere = evicted.count_other_serving(&model.known.cluster);
         for (uid, owned) in &mut evicted.owners {
             owned.elsewhere = elsewhere.get(uid).copied().unwrap_or_default();
+            let down = owned.siblings(uid, &model.known.cluster).filter(|pod| pod.is_active() && !pod.ready);
+            owned.already_down =
+                down.map(|pod| pod.key.clone()).filter(|key| !owned.pods.contains(key)).collect();
         }
         evicted
     }
@@ -109,7 +115,11 @@ impl EvictedPods {
             // A pod that stayed, or came back with its node, needs no replacement.
             let gone = owned.pods.iter().filter(|key| !cluster.pods().rows().contains_key(*key)).count();
             let replaced = others.get(uid).copied().unwrap_or_default().saturating_sub(owned.elsewhere);
-            gone.saturating_sub(replaced)
+            let is_newly_down =
+                |pod: &&PodRow| pod.is_active() && !pod.ready && !owned.already_down.contains(&pod.key);
+            let masked =
+                owned.siblings(uid, cluster).filter(is_newly_down).take(owned.already_down.len()).count();
+            gone.saturating_sub(replaced).max(masked.min(gone))
         };
         let (mut lacking, mut pending) = (0, Vec::new());
         let order = |pod: &&PodRow| (pod.node.is_some(), pod.key.clone());

@@ -64,7 +64,7 @@ fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String>
 fn missing_replacements(model: &Model, run: &RunView) -> Option<String> {
     let missing = model.evicted_pods.get(&run.op)?.lacking;
     let has = if missing == 1 { "has" } else { "have" };
-    (missing > 0).then(|| format!("{} {has} no Ready replacement", pluralize(missing, "pod")))
+    (missing > 0).then(|| format!("{} {has} no Ready replacement yet", pluralize(missing, "pod")))
 }
 
 fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
