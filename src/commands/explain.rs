@@ -106,7 +106,7 @@ fn describe_use(remedy: Remedy) -> String {
         text += " The change is journaled and reverted afterward.";
     }
     if remedy.weakens_protection() {
-        text += " You must type a name to confirm it, and it is refused if the PDB is known to protect data.";
+        text += " You must type a name to confirm it. If another member is down, it also needs --accept.";
     }
     text
 }

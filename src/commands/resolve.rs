@@ -347,7 +347,7 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
         lines.extend(wrap_command("      $ ", command, width));
     }
     lines.extend(offer.traps.iter().flat_map(|warning| row("warning", warning)));
-    lines.extend(row("after", &offer.restores));
+    lines.extend(offer.undo().into_iter().flat_map(|undo| row("after", undo)));
     lines
 }
 
@@ -362,6 +362,10 @@ pub async fn run(
         return plan(&backends, policy, args, options.preview()).await;
     };
     let mut analysis = args.diagnose(&backends).await?;
+    // What the user wanted to wait for has already happened.
+    if remedy == Remedy::Wait && !analysis.is_blocked && !options.is_dry_run {
+        return plan(&backends, policy, args, options.preview()).await;
+    }
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }

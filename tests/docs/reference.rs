@@ -372,7 +372,7 @@ fn remedies() {
         ("Manual, so pitstop only shows the commands", links(|remedy| !remedy.is_automated())),
         ("Journaled and reverted afterward", links(|remedy| remedy.makes_temporary_change())),
         (
-            "Confirmed by typing a name and, like `delete-unready`, refused if the PDB is known to protect data",
+            "Confirmed by typing a name, and with `--accept` if another member is down",
             links(|remedy| remedy.weakens_protection() && remedy.is_automated()),
         ),
     ];

@@ -93,7 +93,8 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
 /// Describes a remedy's preconditions, impact and undo action, and whether it must be applied manually.
 fn remedy_facts(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fact>> {
     let offer = model.analysis(key)?.offer(remedy)?;
-    let mut facts = vec![Fact::plain("remedy", remedy.title())];
+    let mut facts = vec![Fact::plain("remedy", &*offer.title)];
+    facts.extend(offer.advice.as_deref().map(|advice| Fact::plain("why", advice)));
     if !remedy.is_automated() {
         let text = "Apply this remedy manually";
         facts.push(Fact::with_tone(FactTone::Attention, "manual", text));

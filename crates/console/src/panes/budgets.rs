@@ -4,8 +4,9 @@ use super::{Column, ColumnWidth, PaneSummary};
 use crate::model::Model;
 use crate::widgets::cell::{Cell, StatusBadge, Tone, text_cell, text_or_placeholder};
 use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::operators::Operator;
 use pitstop_domain::remedy::{BudgetFacts, detect, short_summary};
-use pitstop_domain::{BudgetRow, NodeName, Source, TableKind, Waiting};
+use pitstop_domain::{BudgetRow, NodeName, PodRow, Source, TableKind, Waiting};
 use std::collections::BTreeMap;
 
 type PdbColumn = Column<BudgetRow>;
@@ -50,10 +51,8 @@ pub const COLUMNS: &[PdbColumn] = &[
 /// Counts the PDBs that block a drain or, if there are none, those that never allow a disruption.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let pdbs = model.known.cluster.budgets();
-    let (blocking, never) = (
-        model.blocking_pdbs.len(),
-        pdbs.values().filter(|row| row.permanent_block_reason().is_some()).count(),
-    );
+    let (blocking, never) =
+        (model.blocking_pdbs.len(), pdbs.values().filter(|row| always_blocks(model, row)).count());
     let verb = |number: usize| if number == 1 { "blocks" } else { "block" };
     let has_run = model.open_run().is_some_and(|run| !run.state.is_terminal());
     // The run counts blocked pods, and a different number next to it would only confuse.
@@ -72,6 +71,16 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     }
 }
 
+/// A PDB that never allows a disruption is normal if its pods finish, or if their operator moves them.
+fn always_blocks(model: &Model, row: &BudgetRow) -> bool {
+    let leaves_by_itself = |pod: &PodRow| {
+        pod.runs_to_completion()
+            || Operator::from_labels(&pod.labels).is_some_and(|it| it.release.is_automatic())
+    };
+    row.permanent_block_reason().is_some()
+        && !model.known.cluster.pods_covered_by(row).next().is_some_and(leaves_by_itself)
+}
+
 /// Ranks a PDB: 0 if it never allows a disruption, 1 if it allows none now, and 2 otherwise.
 fn urgency(row: &BudgetRow) -> i64 {
     match row.allowed {
@@ -88,7 +97,7 @@ fn status_tone(row: &BudgetRow) -> Tone {
 
 fn allowed_badge(model: &Model, row: &BudgetRow) -> StatusBadge {
     let glyphs = model.glyphs();
-    if row.permanent_block_reason().is_some() {
+    if always_blocks(model, row) {
         return StatusBadge::new(glyphs.bad, "0 allowed", Tone::Warn);
     }
     match row.allowed {

@@ -174,6 +174,15 @@ impl PodRow {
         self.owner_kind() == "Job" || self.may_exit && !is_service()
     }
 
+    /// Returns when the pod's current start began, which excludes the time that it waited for a node.
+    pub fn starting_since(&self) -> Option<Stamp> {
+        // The kubelet sets the Ready condition when it first sees the pod.
+        let admitted = self.ready_changed.filter(|_| self.phase == PodPhase::Pending);
+        let waited = i64::from(self.unscheduled_secs.unwrap_or(0)) * 1000;
+        let scheduled = self.created.map(|created| Stamp(created.0.saturating_add(waited)));
+        scheduled.max(admitted).max(self.started)
+    }
+
     /// Returns the known operator that creates the pod directly.
     pub fn operator(&self) -> Option<&'static crate::cluster::operators::Operator> {
         self.owner.as_ref().filter(|owner| !owner.is_builtin())?;

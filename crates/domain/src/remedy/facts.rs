@@ -241,8 +241,8 @@ impl BudgetFacts {
     pub(super) fn is_overdue(&self, pod: &CoveredPod) -> bool {
         let mut owners = self.workloads.iter().flatten().filter(|workload| workload.owns(&pod.row));
         let is_past_deadline = owners.any(|owner| matches!(owner.rollout.progressing, Some((false, _))));
-        let is_old = pod.row.created.is_some_and(|at| self.now.since(at) >= STARTUP_GRACE);
-        pod.is_starting() && (is_old || is_past_deadline)
+        let grace = if is_past_deadline { Duration::from_mins(1) } else { STARTUP_GRACE };
+        pod.is_starting() && pod.row.starting_since().is_some_and(|at| self.now.since(at) >= grace)
     }
 
     pub(super) fn is_past_termination(&self, pod: &PodRow) -> bool {

@@ -64,6 +64,12 @@ pub(super) fn equivalent_command(model: &Model, request: &Request) -> String {
                 resolution.remedy
             )
         }
+        Some(target) if resolution.targets.len() > 1 => pitstop_domain::cmd!(
+            "pitstop resolve {} --remedy {} --node {}",
+            resolution.budget,
+            resolution.remedy,
+            target.node
+        ),
         Some(target) => pitstop_domain::cmd!(
             "pitstop resolve {} --remedy {} --pod {}",
             resolution.budget,

@@ -14,7 +14,7 @@ use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{truncate, width, wrap};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::remedy::{BlockClass, Offer};
-use pitstop_domain::{Analysis, Remedy, Waiting};
+use pitstop_domain::{Analysis, FailureKind, Remedy, Waiting};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -33,12 +33,24 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
             body.extend(wrapped_lines(style, Tone::Text, &note, max_width));
             body.push(style.line(Tone::Busy, "checking pods, owners and nodes"));
         }
+        // An operator can release a pod by deleting its PDB.
+        Some(Err(report))
+            if report.kind == FailureKind::NotFound
+                && !model.known.cluster.budgets().contains_key(&page.budget) =>
+        {
+            body.push(style.line(Tone::Good, "This PDB no longer exists, so it blocks nothing"));
+        }
         Some(Err(report)) => body.extend(wrapped_lines(style, Tone::Bad, &report.to_line(), max_width)),
         Some(Ok(analysis)) => {
             body.extend(diagnosis_lines(style, analysis, max_width));
             if let Some(recommended) = analysis.recommendation() {
                 let text = format!("Recommended: {} ({})", recommended.action, recommended.reason);
                 body.extend(wrapped_lines(style, Tone::Accent, &text, max_width));
+                let offer = analysis.offer(recommended.remedy);
+                let manual = recommended.commands.iter().filter(|_| !recommended.remedy.is_automated());
+                for command in manual.chain(offer.and_then(|offer| offer.suspend_command.as_ref())) {
+                    body.extend(wrapped_lines(style, Tone::Text, &format!("$ {command}"), max_width));
+                }
             }
             selected_line = body.len() + page.at;
             let lines = remedy_lines(style, &analysis.offers, page.at, max_width);
@@ -110,11 +122,14 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         };
         let head = if index == 0 { format!("{cause}. {waiting}") } else { cause };
         lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
-        for text in finding.evidence.iter().take(evidence_left.min(2)) {
-            let text = format!("   {text}");
-            lines
-                .push(style.line(Tone::Text, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
-            evidence_left = evidence_left.saturating_sub(1);
+        for text in finding.evidence.iter().take(2) {
+            // The cause is often at the end of a long message, such as the scheduler's.
+            let parts = wrap(text, max_width.saturating_sub(3).max(1));
+            if evidence_left == 0 {
+                break;
+            }
+            evidence_left = evidence_left.saturating_sub(parts.len());
+            lines.extend(parts.iter().map(|part| style.line(Tone::Text, format!("   {part}"))));
         }
     }
     if let Some(first) = analysis.targets.first() {
@@ -158,7 +173,9 @@ fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_wid
         (false, None) => (None, format!("manual: {}", offer.title)),
         (true, None) => (Some(risk(offer)), offer.effect.clone()),
     };
-    menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
+    // The released name of this remedy fits only one of its repairs.
+    let name = if offer.remedy == Remedy::Capacity { "repair" } else { offer.remedy.name() };
+    menu_line(style, (key, &format!("{name}{size}")), risk, &text, is_selected, max_width)
 }
 
 /// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is dimmed.
@@ -203,11 +220,6 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             &format!("Unavailable: {}", missing.unmet_reason()),
             max_width,
         ));
-    }
-    // The commands of a destructive remedy are only on its page, beside its warnings.
-    let is_repair = matches!(offer.remedy, Remedy::Capacity | Remedy::HandOver | Remedy::Narrow);
-    for command in offer.commands.iter().filter(|_| is_repair).chain(&offer.suspend_command) {
-        lines.extend(wrapped_lines(style, Tone::Text, &format!("$ {command}"), max_width));
     }
     for risk in &offer.needs.risks {
         lines.extend(wrapped_lines(

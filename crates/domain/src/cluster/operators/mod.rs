@@ -13,8 +13,8 @@ use crate::base::labels::Labels;
 pub enum Release {
     /// The operator allows the eviction after the node is cordoned.
     AfterCordon,
-    /// Like `AfterCordon`, but never for a single instance.
-    ToReplica,
+    /// Like `AfterCordon`, but for a single instance only after the command `allow_downtime`.
+    ToReplica { allow_downtime: &'static str, undo: &'static str },
     /// The operator adjusts the PDB when the data is safe without the pod.
     WhenDataIsSafe,
     /// The operator refuses every eviction regardless of the PDB, and moves the pod itself when it can.
@@ -66,6 +66,16 @@ impl Operator {
 
     /// Returns the operator's commands for `pod`, omitting any with a placeholder that cannot be filled.
     pub fn commands(&self, pod: &PodRow, standby: Option<&PodRow>) -> Vec<String> {
+        self.fill(self.commands, pod, standby)
+    }
+
+    /// Returns the command that lets the only instance go, and then the one that protects it again.
+    pub fn downtime_commands(&self, pod: &PodRow) -> Vec<String> {
+        let Release::ToReplica { allow_downtime, undo } = self.release else { return Vec::new() };
+        self.fill(&[allow_downtime, undo], pod, None)
+    }
+
+    fn fill(&self, templates: &[&str], pod: &PodRow, standby: Option<&PodRow>) -> Vec<String> {
         let values = [
             ("{namespace}", Some(pod.key.namespace.as_str())),
             ("{pod}", Some(pod.key.name.as_str())),
@@ -82,7 +92,7 @@ impl Operator {
                 values.iter().fold((*template).to_owned(), |text, (name, _)| text.replace(name, "{}"));
             Some(command::render(&positional, &arguments))
         };
-        self.commands.iter().filter_map(fill).collect()
+        templates.iter().filter_map(fill).collect()
     }
 
     /// Returns `true` if the operator decides on evictions in addition to PDBs, based on state that is not observed.
@@ -164,14 +174,16 @@ pub fn find_budget_manager<'a>(
         // A switchover requires all other instances to be Ready and on other nodes.
         let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
         let allows = match operator.release {
-            Release::ToReplica if others.is_empty() => AllowsEviction::Never,
-            Release::AfterCordon | Release::ToReplica if can_switch_over => AllowsEviction::Automatically,
+            Release::ToReplica { .. } if others.is_empty() => AllowsEviction::Never,
+            Release::AfterCordon | Release::ToReplica { .. } if can_switch_over => {
+                AllowsEviction::Automatically
+            }
             release if release.is_automatic() => AllowsEviction::Conditionally,
             _ => AllowsEviction::PerBudget,
         };
         let description = match allows {
             AllowsEviction::Never => {
-                let command = operator.commands(pod, None).pop().unwrap_or_default();
+                let command = operator.downtime_commands(pod).into_iter().next().unwrap_or_default();
                 format!("{} never allows evicting its only instance: {command}", operator.name)
             }
             _ => operator.describe(),

@@ -38,16 +38,17 @@ pub(super) const OPERATORS: &[Operator] = &[
         name: "CloudNativePG",
         labels: &[("cnpg.io/cluster", "")],
         cluster_label: "cnpg.io/cluster",
-        release: Release::ToReplica,
-        when: "after the cordon, once a replica on a schedulable node is promoted to primary; a single instance \
-             cannot switch over",
-        loss: "a failover instead of a switchover, so recent transactions may be lost",
+        release: Release::ToReplica {
+            allow_downtime: "kubectl cnpg maintenance set -n {namespace} {cluster} --reusePVC  # for a single instance; \
+                     causes downtime",
+            undo: "kubectl cnpg maintenance unset -n {namespace} {cluster}  # afterward, to restore the PDB",
+        },
+        when: "after the cordon, once a replica on a schedulable node is promoted to primary",
+        loss: "the instance stops without a switchover, and a failover can lose recent transactions",
         is_node_bound: false,
         commands: &[
             "kubectl cnpg status -n {namespace} {cluster}",
             "kubectl cnpg promote -n {namespace} {cluster} {standby}  # if it does not switch over by itself",
-            "kubectl cnpg maintenance set -n {namespace} {cluster} --reusePVC  # for a single instance; causes \
-             downtime",
         ],
     },
     Operator {

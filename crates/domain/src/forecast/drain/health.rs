@@ -45,10 +45,10 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
     if pod.restarts >= STUCK_RESTARTS {
         return Health::Stuck(format!("not Ready after {} restarts", pod.restarts));
     }
-    let age = pod.created.map_or(Duration::ZERO, |created| now.since(created));
+    let age = pod.starting_since().map_or(Duration::ZERO, |start| now.since(start));
     match (pod.restarts, age > STARTUP_LIMIT) {
         (0, false) => Health::Ready,
-        (0, true) => Health::Uncertain(format!("not Ready, created {} ago", format_duration(age))),
+        (0, true) => Health::Uncertain(format!("not Ready, started {} ago", format_duration(age))),
         (restarts, _) => {
             Health::Uncertain(format!("not Ready after {}", pluralize(restarts as usize, "restart")))
         }

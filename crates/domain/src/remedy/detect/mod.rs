@@ -117,16 +117,27 @@ fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
 fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
     for pod in facts.reachable_pods().filter(|pod| pod.is_starting()) {
-        let age = pod.row.created.map(|created| facts.now.since(created));
+        let age = pod.row.starting_since().map(|start| facts.now.since(start));
         if let Some(age) = age.filter(|_| !facts.is_overdue(pod)).map(format_duration) {
-            evidence.push(format!("{} is {age} old and not Ready yet", pod.row.key.name));
+            evidence.push(format!("{} started {age} ago and is not Ready yet", pod.row.key.name));
         }
     }
     for workload in facts.workloads.iter().flatten() {
         let rollout = &workload.rollout;
         let desired = workload.replicas.unwrap_or(0);
         let is_progressing = rollout.progressing.as_ref().is_some_and(|(is_moving, _)| *is_moving);
-        if is_progressing && rollout.updated < desired && !rollout.is_paused {
+        // Every new pod renews that condition, even one that fails.
+        let is_stuck = |pod: &CoveredPod| {
+            workload.owns(&pod.row)
+                && pod.row.is_active()
+                && !pod.row.ready
+                && (!pod.is_starting() || facts.is_overdue(pod))
+        };
+        if is_progressing
+            && !facts.pods.iter().any(is_stuck)
+            && rollout.updated < desired
+            && !rollout.is_paused
+        {
             evidence.push(format!("{} is rolling out ({}/{desired} updated)", workload.key, rollout.updated));
         }
     }
@@ -229,6 +240,8 @@ fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
     let pods = facts.pods.iter().filter_map(|pod| {
         let reason = pod.row.unschedulable_reason()?;
         let reason = reason.strip_prefix("Unschedulable: ").unwrap_or(reason);
+        // The scheduler's later sentences only say what else it has tried.
+        let reason = reason.split(". ").next().unwrap_or(reason);
         Some(format!("{} is unschedulable: {reason}", pod.row.key.name))
     });
     let failures = facts.workloads.iter().flatten().filter_map(|workload| {
@@ -306,6 +319,9 @@ pub(super) fn known_operator(facts: &BudgetFacts) -> Option<(&'static Operator, 
 fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     let known = known_operator(facts).map(|(operator, _)| operator);
     let mut evidence: Vec<String> = known.map(Operator::describe).into_iter().collect();
+    if release(facts) == Some(AllowsEviction::Never) {
+        evidence.insert(0, "a single instance cannot switch over".to_owned());
+    }
     if let Some(owner) = facts.ownership.operator() {
         evidence.push(format!("the PDB is owned by {} {}", owner.kind, owner.name));
     }

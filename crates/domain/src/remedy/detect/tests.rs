@@ -54,7 +54,7 @@ fn detects_starting_pods_and_rollouts() {
     facts.budget.healthy = 2;
     recompute_allowed(&mut facts);
     assert_eq!(classes(&facts), [BlockClass::Recovering]);
-    assert_eq!(evidence(&facts, BlockClass::Recovering), "web-3 is 12s old and not Ready yet");
+    assert_eq!(evidence(&facts, BlockClass::Recovering), "web-3 started 12s ago and is not Ready yet");
     assert_eq!(waiting(&facts, BlockClass::Recovering), Waiting::Helps);
     let workload = &mut facts.workloads.as_mut().unwrap()[0];
     workload.rollout.progressing = Some((true, "ReplicaSetUpdated".into()));
@@ -142,7 +142,8 @@ fn detects_operator_by_owner_or_label() {
     assert!(classes(&facts).contains(&BlockClass::OperatorOwned));
     assert_eq!(
         evidence(&facts, BlockClass::OperatorOwned),
-        "CloudNativePG allows the eviction after the cordon, once a replica on a schedulable node is promoted to primary; a single instance cannot switch over; the PDB is owned by Cluster orders; the PDB covers only the primary"
+        "a single instance cannot switch over; CloudNativePG allows the eviction after the cordon, once a replica on a \
+         schedulable node is promoted to primary; the PDB is owned by Cluster orders; the PDB covers only the primary"
     );
 }
 

@@ -39,7 +39,7 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         return ask_unknown_operator(diagnosis);
     };
     let effect = match operator.release {
-        Release::AfterCordon | Release::ToReplica => "Brief interruption; another pod takes over",
+        Release::AfterCordon | Release::ToReplica { .. } => "Brief interruption; another pod takes over",
         other if other.is_automatic() => "No downtime; the operator waits until it is safe",
         _ => "One member is down until it restarts",
     };
@@ -56,9 +56,14 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     let can_take_over = |other: &&PodRow| other.ready && other.node != pod.row.node && is_schedulable(other);
     let standby = diagnosis.standbys().into_iter().find(can_take_over);
     let standby = standby.filter(|_| primary_role(&pod.row.labels).is_some());
-    Offer { advice, ..Offer::new(Remedy::HandOver, effect) }
+    let title = if is_alone { "use the operator's maintenance mode" } else { Remedy::HandOver.title() };
+    Offer { advice, title: title.to_owned(), ..Offer::new(Remedy::HandOver, effect) }
         .downtime_if(is_alone, "until the only instance is back")
-        .with_commands(operator.commands(&pod.row, standby))
+        .with_commands(if is_alone {
+            operator.downtime_commands(&pod.row)
+        } else {
+            operator.commands(&pod.row, standby)
+        })
         .with_warning(operator.describe())
         .with_warning("if several nodes are cordoned first, there may be no node to move to")
 }

@@ -321,7 +321,7 @@ impl<'a> Diagnosis<'a> {
     /// Returns the other members of a database whose operator switches over. The primary's PDB omits them.
     fn standbys(&self) -> Vec<&'a PodRow> {
         let Some((operator, pod)) = known_operator(self.facts) else { return Vec::new() };
-        if !matches!(operator.release, Release::AfterCordon | Release::ToReplica) {
+        if !matches!(operator.release, Release::AfterCordon | Release::ToReplica { .. }) {
             return Vec::new();
         }
         // The cluster's label is also on its connection poolers and its Jobs.
@@ -348,6 +348,12 @@ impl<'a> Diagnosis<'a> {
     fn is_down_without(&self, removed: impl Fn(&PodRow) -> bool) -> bool {
         let pods: Vec<&PodRow> = self.facts.pods.iter().map(|pod| &*pod.row).collect();
         causes_downtime(&pods, removed)
+    }
+
+    /// Returns how many pods the PDB has when all are healthy.
+    fn full_size(&self) -> i32 {
+        let replicas = self.facts.single_workload().and_then(|workload| workload.replicas);
+        expected_pods(self.facts).min(replicas.unwrap_or(i32::MAX)).max(self.facts.healthy())
     }
 
     /// Returns the target pods that are not terminating yet.

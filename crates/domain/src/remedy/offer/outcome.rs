@@ -66,7 +66,8 @@ impl Offer {
         };
         if let Some(until) = &until {
             let healthy = diagnosis.facts.healthy();
-            self.effect = format!("One fewer pod {until}: {} of {healthy} healthy", healthy - 1);
+            self.effect =
+                format!("One fewer pod {until}: {} of {} healthy", healthy - 1, diagnosis.full_size());
         }
         let is_down = diagnosis.is_down_without(|other| other.key == pod.key);
         self.downtime_if(is_down, until.as_deref().unwrap_or("until the replacement is Ready"))

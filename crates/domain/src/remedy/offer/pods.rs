@@ -3,19 +3,20 @@
 use super::{Condition, Diagnosis, Met, Offer};
 use crate::base::text::pluralize;
 use crate::base::time::format_duration;
+use crate::cluster::budget::BudgetRow;
 use crate::cluster::node::OUT_OF_SERVICE;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{BudgetFacts, CoveredPod, STARTUP_GRACE};
 use crate::remedy::impact::{add_risks, causes_downtime};
-use crate::remedy::{Remedy, kubectl};
+use crate::remedy::{Harm, Remedy, kubectl};
 
 /// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it discards its
 /// progress.
 fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition {
     let description = "the pod will not become Ready";
-    let age = pod.row.created.map(|created| diagnosis.facts.now.since(created));
+    let age = pod.row.starting_since().map(|start| diagnosis.facts.now.since(start));
     match (pod.container_error(), age) {
         (Some(reason), _) => Condition::check(description, true, reason),
         (None, _) if pod.is_failing() => {
@@ -49,11 +50,19 @@ pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
 pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let pod = diagnosis.first_target(true).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
 
-    let offer = diagnosis
+    let mut offer = diagnosis
         .eviction_offer(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")
         .removing_one(diagnosis, &pod.row)
         .with_command(kubectl::delete(&pod.row.key, None))
         .with_warning("bypasses the PDB, so a concurrent drain could remove another pod");
+
+    let facts = diagnosis.facts;
+    let all_allow = facts.overlapping(&pod.row).chain([&facts.budget]).all(BudgetRow::allows_disruption);
+    if diagnosis.has(BlockClass::Overlap) && all_allow && offer.harm() == Some(Harm::Brief) {
+        let advice =
+            "each PDB allows this disruption; to unblock later drains too, narrow or remove one of them";
+        offer.advice = Some(advice.to_owned());
+    }
     Some(offer)
 }
 

@@ -73,7 +73,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let mut offer = diagnosis
         .eviction_offer(
             Remedy::Relax,
-            &format!("Briefly one fewer pod: {left} of {} healthy", facts.healthy()),
+            &format!("Briefly one fewer pod: {left} of {} healthy", diagnosis.full_size()),
         )
         .with_condition(controller)
         .with_condition(check_no_concurrent_eviction(diagnosis))

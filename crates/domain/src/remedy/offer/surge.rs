@@ -89,7 +89,8 @@ fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autosc
         .with_commands([min_replicas_command(autoscaler, Some(desired)), kubectl::rollout_status(workload)])
         .warn_if(operator.is_some(), "with KEDA, raise minReplicaCount on the ScaledObject instead")
         .with_warning(
-            "the autoscaler would undo manual scaling, so minReplicas is raised temporarily instead",
+            "the autoscaler would undo manual scaling, so minReplicas is raised temporarily instead; it removes the \
+             extra pod in its own time",
         )
 }
 

@@ -1,6 +1,7 @@
 //! The remedy of waiting, for a limited time, until the PDB allows a disruption.
 
 use super::{Condition, Diagnosis, Met, Offer};
+use crate::base::text::prefixed;
 use crate::cluster::operators::Release;
 use crate::remedy::class::{BlockClass, Waiting};
 use crate::remedy::{Remedy, kubectl};
@@ -23,6 +24,11 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         || diagnosis.has(BlockClass::RunningJob)
         || (diagnosis.has(BlockClass::Recovering) && !diagnosis.is_degraded());
     let advice = match operator {
+        // Only its own resources show whether the data is safe.
+        Some(operator) if operator.release == Release::WhenDataIsSafe => {
+            let command = diagnosis.targets().flat_map(|pod| operator.commands(&pod.row, None)).next();
+            Some(operator.describe() + &prefixed("; to see what it waits for, run ", command))
+        }
         Some(operator) => Some(operator.describe()),
         None => first_summary.filter(|_| is_passing).map(|finding| finding.class.description().to_owned()),
     };

@@ -157,3 +157,43 @@ fn pod_that_runs_to_completion_is_awaited_whatever_its_owner() {
     facts.workloads = Ok(Vec::new());
     assert_recommends(&facts, Remedy::Wait, "--remedy wait");
 }
+
+#[test]
+fn overlap_costs_one_pod_if_each_pdb_allows_that() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    facts.other_budgets.push(facts.budget.clone());
+    facts.other_budgets[0].key.name = "old".into();
+    assert_recommends(&facts, Remedy::DeleteHealthy, "pitstop resolve");
+
+    facts.other_budgets[0].allowed = 0;
+    assert_recommends(&facts, Remedy::Restart, "pitstop resolve");
+}
+
+#[test]
+fn procedure_for_an_only_instance_restores_its_protection() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    facts.pods[0].row.labels.insert("cnpg.io/cluster".into(), "orders".into());
+    assert_recommends(&facts, Remedy::HandOver, "maintenance unset");
+}
+
+#[test]
+fn pod_that_has_just_got_a_node_is_starting_however_old_it_is() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    facts.pods[1].row.ready = false;
+    facts.budget.allowed = 0;
+    assert_recommends(&facts, Remedy::Capacity, "describe pod web-2");
+
+    facts.pods[1].row.started = Some(Stamp(NOW.0 - 7000));
+    assert_recommends(&facts, Remedy::Wait, "--remedy wait");
+}
+
+#[test]
+fn rollout_whose_pods_fail_is_not_recovering() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    crash_pod(&mut facts, 1);
+    let rollout = &mut facts.workloads.as_mut().unwrap()[0].rollout;
+    rollout.updated = 1;
+    rollout.progressing = Some((true, "ReplicaSetUpdated".into()));
+    let classes: Vec<_> = analyze(&facts).findings.iter().map(|finding| finding.class).collect();
+    assert_eq!(classes, [BlockClass::AppUnhealthy]);
+}

@@ -6,11 +6,13 @@ use super::{Diagnosis, Offer};
 use crate::cluster::pod::PodRow;
 use crate::cmd;
 use crate::forecast::drain::{Replacement, is_stranded};
+use crate::health::gate::GateId;
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::impact::{is_interchangeable, members};
 use crate::remedy::{BlockClass, Harm, Remedy};
 
 const MAX_DESCRIBED_PODS: usize = 2;
+const MAKE_ROOM: &str = "add a node or make room first";
 
 struct Repair {
     title: &'static str,
@@ -42,7 +44,7 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     }
 
     let is_unsafe = harm.is_none() && narrow.iter().any(|offer| !offer.needs.risks.is_empty());
-    (diagnosis.is_degraded() || is_unsafe && !has_other_way).then(|| investigate(diagnosis))
+    (diagnosis.is_degraded() || is_unsafe && !has_other_way).then(|| investigate(diagnosis, narrow))
 }
 
 fn least_harm(offers: &[Offer]) -> Option<Harm> {
@@ -112,14 +114,14 @@ fn make_room(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
     let otherwise =
         if best.downtime { "causes DOWNTIME until the node is back" } else { "moves only one pod" };
     Some(Repair {
-        title: "add a node or make room first",
+        title: MAKE_ROOM,
         advice: format!("{why}; otherwise {} {otherwise}", best.remedy),
         commands: vec![cmd!("kubectl describe nodes")],
     })
 }
 
 /// Leads to the evidence if no repair is known.
-fn investigate(diagnosis: &Diagnosis<'_>) -> Offer {
+fn investigate(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let facts = diagnosis.facts;
     let namespace = &facts.budget.key.namespace;
     let mut down = members(facts);
@@ -140,12 +142,18 @@ fn investigate(diagnosis: &Diagnosis<'_>) -> Offer {
             .extend(workloads.map(|it| cmd!("kubectl -n {} describe {}", namespace, it.kubectl_name())));
     }
 
+    if let Some(node) = down.iter().find_map(|pod| search::node_awaited_by(facts, pod)) {
+        offer.effect = format!("To postpone, stop the drain and uncordon {node}; a pending pod fits there");
+    }
+    let has_risk = |finding| narrow.iter().any(|offer| offer.needs.risk(finding).is_some());
+    let lacks_room = has_risk(&GateId::Preemption) || has_risk(&GateId::NoNode);
     offer.title = match down.first() {
         Some(pod) if pod.unschedulable_reason().is_some() => {
             format!("provide a node that fits {}", pod.key.name)
         }
         Some(pod) if diagnosis.is_degraded() => format!("repair {}", pod.key.name),
         Some(pod) => format!("let {} become Ready", pod.key.name),
+        None if lacks_room => MAKE_ROOM.to_owned(),
         None => "fix what keeps a new pod from starting".to_owned(),
     };
     offer

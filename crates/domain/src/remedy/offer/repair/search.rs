@@ -2,6 +2,7 @@
 //! there is evidence that it helps.
 
 use super::{Repair, least_harm};
+use crate::base::ids::NodeName;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -96,15 +97,7 @@ impl Search<'_> {
     /// A pod that only the maintenance keeps from being scheduled is no sign of a bad revision.
     fn fits_without_cordons(&self, pod: &PodRow) -> bool {
         let cordoned = self.cluster.nodes.values().filter(|node| node.cordoned);
-        fits(&self.uncordoned(cordoned), pod)
-    }
-
-    fn uncordoned<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeRow>) -> ClusterState {
-        let mut cluster = self.cluster.clone();
-        for node in nodes {
-            cluster.nodes.insert(NodeRow { cordoned: false, ..node.clone() });
-        }
-        cluster
+        fits(&uncordoned(self.cluster, cordoned), pod)
     }
 
     /// Advises the limits that admit the missing pods and `surge` more.
@@ -155,7 +148,7 @@ impl Search<'_> {
                 || facts.targets().any(|pod| pod.row.node.as_ref() == Some(&node.name))
         };
         let helps = |node: &&NodeRow| {
-            let repaired = self.uncordoned([*node]);
+            let repaired = uncordoned(self.cluster, [*node]);
             let mut pending = facts.pods.iter().filter(|pod| pod.row.unschedulable_reason().is_some());
             pending.any(|pod| fits(&repaired, &pod.row) && !fits(self.cluster, &pod.row))
                 || self.is_better(repaired)
@@ -170,6 +163,21 @@ impl Search<'_> {
             commands: vec![cmd!("kubectl uncordon {}", node)],
         })
     }
+}
+
+/// Returns the node that is being drained, if the unschedulable `pod` would run there.
+pub(super) fn node_awaited_by<'a>(facts: &'a BudgetFacts, pod: &PodRow) -> Option<&'a NodeName> {
+    pod.unschedulable_reason()?;
+    let node = facts.node_of(&facts.targets().next()?.row).filter(|node| node.cordoned)?;
+    fits(&uncordoned(facts.cluster.as_ref().ok()?, [node]), pod).then_some(&node.name)
+}
+
+fn uncordoned<'n>(cluster: &ClusterState, nodes: impl IntoIterator<Item = &'n NodeRow>) -> ClusterState {
+    let mut cluster = cluster.clone();
+    for node in nodes {
+        cluster.nodes.insert(NodeRow { cordoned: false, ..node.clone() });
+    }
+    cluster
 }
 
 fn fits(cluster: &ClusterState, pod: &PodRow) -> bool {
