@@ -2,7 +2,9 @@
 //!
 //! A short interval, such as that in which a PDB is relaxed, is then hit as often as a long one.
 
-use crate::case::{Case, Cluster, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, Written};
+use crate::case::{
+    Case, Cluster, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Target, Trigger, Written,
+};
 use crate::dice::Dice;
 use crate::play::play;
 use std::collections::BTreeSet;
@@ -31,7 +33,8 @@ pub fn aim(mut case: Case) -> Case {
 /// Every front end makes the same steps and changes, and `--yes` is the cheapest to play.
 fn without_faults(case: &Case) -> Case {
     let first = &case.processes[0];
-    let front_end = if first.command.starts_with("move") { first.front_end } else { FrontEnd::Yes };
+    let needs_user = first.command.starts_with("move") || case.cluster.mess == Some(Mess::TightBudget);
+    let front_end = if needs_user { first.front_end } else { FrontEnd::Yes };
     let process = Invocation { front_end, faults: Vec::new(), ..first.clone() };
     Case {
         cluster: Cluster { has_twin: false, ..case.cluster.clone() },

@@ -83,6 +83,8 @@ pub enum Mess {
     SingleReplicas,
     /// The users have configured a safeguard that cannot take effect.
     BrokenSafeguard,
+    /// A PDB allows no disruption, so a drain waits until the console's user applies a remedy.
+    TightBudget,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

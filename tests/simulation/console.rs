@@ -1,5 +1,6 @@
 //! The real console as a front end. Its user reads the model, presses keys, and takes anything from a second to minutes.
 
+use crate::case::Mess;
 use crate::dice::Dice;
 use crate::process::Process;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
@@ -13,7 +14,7 @@ use pitstop::console::status::phase::{NodePhase, node_phase, planned_outage, sou
 use pitstop::console::update::update;
 use pitstop::console::{Key, Model, Msg, panes, view};
 use pitstop::domain::cluster::feed::SourceState;
-use pitstop::domain::{ConfirmLevel, RunState, Source, TableKind};
+use pitstop::domain::{ConfirmLevel, Kind, RunState, RunView, Source, TableKind};
 use pitstop::engine::Backends;
 use pitstop::engine::journal::History;
 use pitstop::output::embedding::Embedder as _;
@@ -87,6 +88,11 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
     Box::pin(run_event_loop(&mut terminal, model, input, options, user)).await.expect("a console");
 }
 
+/// Returns the run of the process's command, as opposed to its remedies.
+fn own_run(model: &Model) -> Option<&RunView> {
+    model.runs.iter().find(|run| run.kind != Kind::Resolve)
+}
+
 struct Operator {
     process: Arc<Process>,
     keys: mpsc::Sender<io::Result<Event>>,
@@ -98,7 +104,7 @@ struct Operator {
 
 impl Operator {
     fn act(&mut self, model: &Model) {
-        let run = model.runs.first();
+        let run = own_run(model);
         let patience = if run.is_some() { TIME_TO_END } else { TIME_TO_START };
         if run.is_some_and(|run| run.ended.is_some()) || self.opened.elapsed() > patience {
             return self.process.terminate.cancel();
@@ -117,7 +123,11 @@ impl Operator {
         }
         self.next_key = Instant::now() + Duration::from_secs(2);
         self.record_screen(model);
-        let text = if run.is_some() { self.keys_for_run(model) } else { self.keys_to_start(model) };
+        let text = match (self.keys_for_remedy(model), run) {
+            (Some(text), _) => text,
+            (None, Some(run)) => self.keys_for_run(model, run),
+            (None, None) => self.keys_to_start(model),
+        };
         if !text.is_empty() {
             self.process.print(&format!("types {text:?}"));
         }
@@ -145,6 +155,9 @@ impl Operator {
                     .map_or(ESCAPE.to_owned(), |rest| format!("{rest}\n")),
             },
             (Some(_), _) => ESCAPE.to_owned(),
+            // A drain and a remedy take no lock, so they are only on the page of unfinished runs.
+            (None, "resume") if model.known.cluster.lock.is_none() => "5N".to_owned(),
+            (None, "abort") if model.known.cluster.lock.is_none() => "5X".to_owned(),
             (None, "resume") => "lN".to_owned(),
             (None, "abort") => "lX".to_owned(),
             (None, "roll") => {
@@ -160,8 +173,26 @@ impl Operator {
         }
     }
 
-    fn keys_for_run(&mut self, model: &Model) -> String {
-        let state = model.runs[0].decision_target().0.state;
+    /// Unblocks a drain that waits for a PDB, mostly as the console recommends.
+    fn keys_for_remedy(&mut self, model: &Model) -> Option<String> {
+        if self.process.world.spec.mess != Some(Mess::TightBudget) {
+            return None;
+        }
+        let is_running = model.live_runs().any(|run| run.kind == Kind::Resolve) || !model.starting.is_empty();
+        let is_blocked = model.stalled_drains.values().any(|stall| !stall.budgets.is_empty());
+        let keys = match model.dialog() {
+            Some(Dialog::Confirm(_)) => return Some(self.keys_to_start(model)),
+            Some(Dialog::Remedies(_)) if is_running || !is_blocked => ESCAPE,
+            Some(Dialog::Remedies(_)) => self.dice.pick(&["\n", "\n", "a", "3", "6", "6", "6"]),
+            None if is_blocked && !is_running => "B",
+            _ => return None,
+        };
+        Some(keys.to_owned())
+    }
+
+    fn keys_for_run(&mut self, model: &Model, run: &RunView) -> String {
+        let remedy = model.open_run().filter(|open| open.kind == Kind::Resolve && open.ended.is_none());
+        let state = remedy.unwrap_or(run).decision_target().0.state;
         let key = match (model.dialog(), state) {
             (Some(Dialog::Step(_)), _) if self.dice.chance(10) => {
                 self.dice.pick(&["A", "A", "y", "K", "P", "X", ESCAPE])
@@ -204,7 +235,7 @@ impl Operator {
         let mut frame = Buffer::empty(SCREEN);
         view::draw(model, &mut frame, SCREEN);
         let text: String = frame.content().iter().map(Cell::symbol).collect();
-        let (run, step) = model.runs[0].decision_target();
+        let Some((run, step)) = own_run(model).map(RunView::decision_target) else { return };
         let is_first_request = step.is_some_and(|step| !run.steps[step].request_sent);
         let sees_etcd = matches!(source_state(model, Source::Etcd), SourceState::Live(_));
         if text.contains("R reboot") && is_first_request && sees_etcd {

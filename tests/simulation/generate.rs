@@ -38,6 +38,8 @@ enum Work {
     RollBoth,
     RollCommand,
     Resolve,
+    /// A drain, a reboot or a roll in the console, which needs a remedy.
+    BlockedDrain,
     Upgrade,
     Defrag,
     Replace,
@@ -56,7 +58,8 @@ impl Work {
             (Self::RollControlPlanes, 2),
             (Self::RollBoth, 1),
             (Self::RollCommand, 1),
-            (Self::Resolve, 3),
+            (Self::Resolve, 2),
+            (Self::BlockedDrain, 3),
             (Self::Upgrade, 1),
             (Self::Defrag, 1),
             (Self::Replace, 1),
@@ -73,7 +76,12 @@ impl Work {
     }
 
     fn is_on_workers(self) -> bool {
-        matches!(self, Self::Drain | Self::RebootWorker | Self::RollWorkers | Self::Resolve | Self::Migrate)
+        matches!(self, Self::Drain | Self::RebootWorker | Self::RollWorkers | Self::Migrate)
+            || self.has_remedy()
+    }
+
+    fn has_remedy(self) -> bool {
+        matches!(self, Self::Resolve | Self::BlockedDrain)
     }
 
     fn is_roll(self) -> bool {
@@ -112,7 +120,7 @@ pub fn generate(seed: u64) -> Case {
         }
     }
 
-    let resumes = generator.dice.chance(40);
+    let resumes = generator.dice.chance(40) && work != Work::BlockedDrain;
     Case { seed, violates: None, resumes, cluster: generator.cluster, processes }
 }
 
@@ -258,6 +266,9 @@ impl Generator {
             Work::Resolve => {
                 format!("resolve shop/ledger --remedy {}", dice.pick(&["relax", "relax", "surge"]))
             }
+            Work::BlockedDrain => dice
+                .pick(&["drain worker-1", "drain worker-2", "reboot worker-1", "roll worker-1 worker-2"])
+                .to_owned(),
             Work::Upgrade => format!("upgrade cp-1 --to v1.35.1 {PACE}{outage}"),
             Work::Defrag => format!("defrag {}", dice.some(&control_planes, 2)),
             Work::Replace => format!("replace {node}"),
@@ -272,6 +283,7 @@ impl Generator {
             // Each step of a migration needs a user.
             Work::Migrate => vec![FrontEnd::Keys],
             Work::Resolve => vec![FrontEnd::Yes],
+            Work::BlockedDrain => vec![FrontEnd::Console],
             _ => vec![FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Keys],
         };
         // The successor of a pod is a Job's retry, which the other themes play.
@@ -290,6 +302,15 @@ impl Generator {
             SlowApplication,
         };
         let cluster = &mut self.cluster;
+        if self.work == Work::BlockedDrain {
+            cluster.mess = Some(Mess::TightBudget);
+            cluster.has_twin = false;
+            // Without a user to apply a remedy, these would only wait for their timeout.
+            for process in processes.iter_mut().filter(|process| process.command == "resume") {
+                process.front_end = FrontEnd::Console;
+            }
+            return;
+        }
         if cluster.workers == 0 || self.dice.chance(50) {
             return;
         }
@@ -357,7 +378,9 @@ impl Generator {
         let dice = &mut self.dice;
         match dice.pick(families) {
             "edit" | "node" if self.work == Work::Replace && dice.chance(60) => Fault::LostNodeReturns,
-            "edit" if self.work == Work::Resolve => Fault::EditSettings,
+            "edit" if self.work == Work::Resolve || self.work.has_remedy() && dice.chance(50) => {
+                Fault::EditSettings
+            }
             "edit" if self.work.is_roll() && dice.chance(50) => {
                 dice.pick(&[Fault::Pause { seconds: 400 }, Fault::Exclude])
             }
@@ -391,13 +414,16 @@ impl Generator {
         if self.cluster.hooks && self.dice.chance(50) {
             faults.push(at_step(self.dice.pick(&[Preflight, Cordon, Recheck]), 0, Fault::ProgramFails));
         }
-        if self.work == Work::Resolve && self.dice.chance(50) {
-            // A remedy writes its PDB twice: to change it, and to restore it.
-            let at = Trigger::WriteTo(Written::Budget, self.dice.pick(&[1, 2]));
-            let effect = self.dice.pick(&[Effect::LostResponse, Effect::Error, Effect::Late]);
+        if self.work.has_remedy() && self.dice.chance(70) {
+            // A remedy writes its object twice: to change it, and to restore it.
+            let write = self.dice.pick(&[1, 2]);
+            let effect =
+                self.dice.pick(&[Effect::LostResponse, Effect::Error, Effect::Late, Effect::Forbidden]);
             let failure = Fault::Requests { target: Target::Writes, effect, times: 1 };
-            let fault = self.dice.pick(&[failure, Fault::EditSettings]);
-            faults.push(ScheduledFault { at, after_ms: 0, fault });
+            let fault = self.dice.pick(&[failure, failure, failure, Fault::EditSettings, Fault::Kill]);
+            for object in [Written::Budget, Written::Workload] {
+                faults.push(ScheduledFault { at: Trigger::WriteTo(object, write), after_ms: 0, fault });
+            }
         }
         faults
     }

@@ -20,6 +20,7 @@ mod nights;
 mod play;
 mod process;
 mod programs;
+mod remedies;
 mod shrink;
 mod twin;
 mod world;

@@ -1,12 +1,13 @@
 //! Plays a case in virtual time: runs its processes, heals the faults, recovers every run, and checks the history.
 
 use crate::aim::Trace;
-use crate::case::{Case, FrontEnd, Invocation, Trigger, User};
+use crate::case::{Case, FrontEnd, Invocation, Mess, Trigger, User};
 use crate::front_end::{self, job_run_id};
 use crate::process::Process;
 use crate::twin;
 use crate::world::World;
-use pitstop::domain::{RunId, RunState, RunView, Stamp};
+use pitstop::domain::{Kind, RunId, RunState, RunView, Stamp};
+use pitstop::engine::journal::History;
 use pitstop::{backend, sim};
 use pitstop_testkit::history::{Entry, Fact, Goal, RunNumber, Write};
 use pitstop_testkit::invariants::{self, Violation};
@@ -221,8 +222,11 @@ impl Stage<'_> {
     }
 
     fn spawn(&mut self, run: RunNumber, invocation: Invocation) -> Arc<Process> {
-        let (world, command, id, seed) =
-            (self.world.clone(), self.commands[run].clone(), self.run_id(run), self.case.seed);
+        self.spawn_for(run, self.run_id(run), invocation)
+    }
+
+    fn spawn_for(&mut self, run: RunNumber, id: Option<RunId>, invocation: Invocation) -> Arc<Process> {
+        let (world, command, seed) = (self.world.clone(), self.commands[run].clone(), self.case.seed);
         let Invocation { front_end, user, .. } = invocation;
         world.note(format!(
             "process {} of {user:?}, {front_end:?}: {}",
@@ -293,6 +297,21 @@ impl Stage<'_> {
         self.last_driver(run).and_then(|process| process.report()).is_some_and(|report| report.is_final)
     }
 
+    /// Aborts the remedies that pitstop lists as unfinished on each machine.
+    async fn abort_remedies(&mut self) {
+        for user in [User::First, User::Second] {
+            for record in History::open(&self.world.state_dir(user)).unsettled() {
+                if record.header.kind == Kind::Resolve {
+                    // Another unfinished remedy may hold a change too, so only the final state is judged.
+                    let run = self.confirm("unlock");
+                    let process =
+                        self.spawn_for(run, Some(record.header.run), Invocation::new("abort", user));
+                    self.wait_for(&process).await;
+                }
+            }
+        }
+    }
+
     /// Does what the manual advises: resume or abort, first on the machine that drove the run last.
     async fn recover(&mut self) {
         for run in (0..self.commands.len()).rev() {
@@ -315,6 +334,9 @@ impl Stage<'_> {
                 let process = self.spawn(number, Invocation::new(command, user));
                 self.wait_for(&process).await;
             }
+        }
+        if self.case.cluster.mess == Some(Mess::TightBudget) {
+            self.abort_remedies().await;
         }
         // Let late requests arrive.
         sleep(Duration::from_secs(21)).await;

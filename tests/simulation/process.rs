@@ -3,6 +3,7 @@
 use crate::aim::Trace;
 use crate::case::{Distribution, Fault, FrontEnd, Invocation, ScheduledFault, Trigger, Written};
 use crate::network::{Link, Network};
+use crate::remedies::Remedies;
 use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
@@ -38,6 +39,7 @@ pub struct Process {
     /// The processes that were started earlier.
     earlier: Vec<Arc<Process>>,
     progress: Mutex<Progress>,
+    remedies: Remedies,
     this: Weak<Self>,
 }
 
@@ -78,6 +80,7 @@ impl Process {
             stalled: CancellationToken::new(),
             earlier: earlier.to_vec(),
             progress: Mutex::default(),
+            remedies: Remedies::default(),
             this: this.clone(),
         })
     }
@@ -249,6 +252,9 @@ impl Embedder for Process {
 
     fn observe(&self, event: &RunEvent) {
         if self.killed.is_cancelled() {
+            return;
+        }
+        if self.invocation.front_end == FrontEnd::Console && self.remedies.observe(self, event) {
             return;
         }
         if matches!(self.invocation.front_end, FrontEnd::Keys | FrontEnd::Console)

@@ -65,7 +65,7 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
             );
         }
     }
-    if has_blocker {
+    if has_blocker || spec.mess == Some(Mess::TightBudget) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
                  budget = { min_available = 2 }\n";
     }
@@ -310,7 +310,11 @@ impl World {
             }
             Mess::DeadWorker => last.power_off(),
             Mess::OldCordon => self.set_cordon(last.name(), true).await,
-            Mess::EmptyDir | Mess::SlowApplication | Mess::SingleReplicas | Mess::BrokenSafeguard => {}
+            Mess::EmptyDir
+            | Mess::SlowApplication
+            | Mess::SingleReplicas
+            | Mess::BrokenSafeguard
+            | Mess::TightBudget => {}
         }
         self.reached.lock().insert(format!("mess {mess:?}"));
         tokio::time::sleep(Duration::from_mins(if mess == Mess::DeadWorker { 7 } else { 1 })).await;

@@ -220,6 +220,15 @@ pub enum Fact {
     Repeated {
         run: RunNumber,
     },
+    /// A console has started a remedy beside the run of its process.
+    RemedyStarted {
+        id: String,
+    },
+    RemedyEnded {
+        id: String,
+        /// Whether it listed a changed PDB or a changed number of replicas.
+        has_setting: bool,
+    },
     /// What pitstop has offered or changed for this cluster although it belongs to another.
     UsedOfTwin(Vec<String>),
     /// The Node object or the etcd member of a machine has been removed.

@@ -2,6 +2,7 @@
 
 mod evidence;
 mod programs;
+mod remedies;
 mod reports;
 mod retries;
 mod screen;
@@ -82,6 +83,7 @@ struct Checker {
     last_writes: BTreeMap<ProcessNumber, Duration>,
     completed: BTreeSet<ProcessNumber>,
     programs: programs::Programs,
+    remedies: remedies::Remedies,
     evidence: evidence::Evidence,
     violations: Vec<Violation>,
     compared: BTreeSet<&'static str>,
@@ -198,6 +200,8 @@ impl Checker {
             Fact::Hung { process } => {
                 self.violate("recovery/hang", format!("process {process} does not end"));
             }
+            Fact::RemedyStarted { id } => self.start_remedy(id),
+            Fact::RemedyEnded { id, has_setting } => self.end_remedy(&id, has_setting),
             Fact::Recovered => self.check_recovery(),
             Fact::Screen(screen) => self.check_screen(&screen),
             Fact::Summarized { .. } | Fact::Exited { .. } | Fact::Note(_) => {}

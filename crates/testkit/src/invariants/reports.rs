@@ -120,6 +120,8 @@ impl Checker {
     }
 
     pub(super) fn check_recovery(&mut self) {
+        self.check_remedies_undone();
+
         let mut found = Vec::new();
         for (number, run) in &self.runs {
             let report = run.final_report.clone().map(|(_, report)| report);
