@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from .cluster import Cluster
-from .compare import Score
+from .compare import Ending, Score
 from .control_plane import control_plane
 from .product import Pitstop
 from .replay import replay
@@ -38,7 +38,8 @@ LIMITS = [
     ("simulator", ["optimistic", "pessimistic"], 0.05),
 ]
 # With fewer seeds, a share may exceed its limit by three standard deviations, because the scheduler breaks ties at random.
-FULL_SAMPLE = 300
+FULL_SAMPLE = 200
+MAX_BAD_ENDINGS = 0.05
 
 
 def work(seeds: deque[int], options: argparse.Namespace) -> Score:
@@ -57,6 +58,23 @@ def work(seeds: deque[int], options: argparse.Namespace) -> Score:
     return total
 
 
+def allowance(expected: float, seeds: int) -> float:
+    return expected if seeds >= FULL_SAMPLE else math.ceil(expected + 3 * math.sqrt(expected))
+
+
+def report_blocks(score: Score, seeds: int) -> bool:
+    """Prints how the blocks ended, and returns whether enough of them ended well."""
+    print("\n| End of the block | Blocks |\n| --- | --- |")
+    for ending in Ending:
+        print(f"| {ending.value} | {score.endings[ending]} |")
+
+    bad = sum(count for ending, count in score.endings.items() if not ending.is_good)
+    if bad > allowance(MAX_BAD_ENDINGS * score.endings.total(), seeds):
+        print(f"FAILED: more than {MAX_BAD_ENDINGS:.0%} of the blocks were neither drained nor rightly postponed")
+        return False
+    return True
+
+
 def report(score: Score, seeds: int) -> bool:
     """Prints the table, and returns whether it is within the limits."""
     print("\n| Prediction | Tried | Right | Too optimistic | Too pessimistic | Unclear |\n" + "| --- " * 6 + "|")
@@ -66,9 +84,7 @@ def report(score: Score, seeds: int) -> bool:
     print("\n" + ", ".join(f"{count} {what}" for (what, result), count in sorted(score.counts.items()) if not result))
     has_passed = not score.counts["cases that did not run", ""]
     for prediction, results, share in LIMITS:
-        limit = share * sum(score.counts[prediction, result] for result in RESULTS)
-        if seeds < FULL_SAMPLE:
-            limit = math.ceil(limit + 3 * math.sqrt(limit))
+        limit = allowance(share * sum(score.counts[prediction, result] for result in RESULTS), seeds)
         if sum(score.counts[prediction, result] for result in results) > limit:
             print(f"FAILED: more than {share:.0%} of {prediction} predictions are {' or '.join(results)}")
             has_passed = False
@@ -87,7 +103,7 @@ def run_seeds(options: argparse.Namespace) -> bool:
             seeds.clear()
     if total.disagreements:
         print(f"\nThe clusters are in {options.keep}. To make one a test, move its file to tests/forecasts/saved.")
-    return report(total, options.seeds)
+    return report(total, options.seeds) & report_blocks(total, options.seeds)
 
 
 def run_saved(options: argparse.Namespace) -> bool:

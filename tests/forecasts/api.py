@@ -16,6 +16,7 @@ KINDS = {
     "Deployment": ("apps/v1", "deployments"),
     "StatefulSet": ("apps/v1", "statefulsets"),
     "ReplicaSet": ("apps/v1", "replicasets"),
+    "Job": ("batch/v1", "jobs"),
     "ControllerRevision": ("apps/v1", "controllerrevisions"),
     "ResourceQuota": ("v1", "resourcequotas"),
     "Pod": ("v1", "pods"),
@@ -74,6 +75,10 @@ def node_of(pod: Json) -> str:
 
 def app_of(pod: Json) -> str:
     return pod["metadata"]["labels"]["app"]
+
+
+def count_ready(pods: list[Json], app: str) -> int:
+    return sum(is_ready(pod) and app_of(pod) == app for pod in pods)
 
 
 class Api:

@@ -3,15 +3,17 @@
 import time
 
 from . import kubelet
-from .api import KINDS, Api, ApiError, Json, is_deleting, is_ready, key, new, node_of, url, url_of
+from .api import KINDS, Api, ApiError, Json, count_ready, is_deleting, is_ready, key, new, node_of, url, url_of
 from .generate import NAMESPACES, Case, shared_objects
 from .mirror import WATCHED, Mirror
 
 SETTLE_TIMEOUT = 120
+NOT_READY = {"conditions": [{"type": "Ready", "status": "False"}]}
+AS_GITOPS = "?fieldManager=argocd-controller"
 # Owners come first, so that they do not recreate their pods.
 NAMESPACED = [
     *["HorizontalPodAutoscaler", "PodDisruptionBudget", "ResourceQuota", "Deployment", "StatefulSet", "ReplicaSet"],
-    *["ControllerRevision", "Pod", "PersistentVolumeClaim", "Event"],
+    *["Job", "ControllerRevision", "Pod", "PersistentVolumeClaim", "Event"],
 ]
 
 
@@ -20,6 +22,7 @@ class Cluster:
         self.api = api
         self.mirror = Mirror(api)
         self.synced_at = 0.0
+        self.reconciled: list[Json] = []
         for item in shared_objects():
             api.create(item)
         deadline = time.monotonic() + SETTLE_TIMEOUT
@@ -34,6 +37,18 @@ class Cluster:
         if self.synced_at != self.mirror.changed_at:
             self.synced_at = self.mirror.changed_at
             kubelet.sync(self.api, self.mirror)
+            self.reconcile()
+
+    def reconcile(self) -> None:
+        """Reverts changes to replica counts and PDBs, as Argo CD does with self-heal."""
+        for item in self.reconciled:
+            wanted = {name: value for name, value in item["spec"].items() if name in ("replicas", "minAvailable", "maxUnavailable")}
+            current = self.mirror.get(item["kind"], key(item))
+            if current and any(current["spec"].get(name) != value for name, value in wanted.items()):
+                self.api.call("PATCH", url_of(item) + AS_GITOPS, {"spec": wanted})
+
+    def suspend_gitops(self, app: str) -> None:
+        self.reconciled = [item for item in self.reconciled if key(item) != app]
 
     def settle(self, at_least: float = 0) -> None:
         started = self.mirror.changed_at = time.monotonic()
@@ -44,6 +59,9 @@ class Cluster:
 
     def pods(self) -> list[Json]:
         return sorted(self.mirror.items("Pod"), key=key)
+
+    def lowest_ready(self, app: str) -> int:
+        return min(count_ready(pods, app) for pods in [*self.mirror.history, self.pods()])
 
     def clear(self) -> None:
         now = {"gracePeriodSeconds": 0, "propagationPolicy": "Background"}
@@ -58,8 +76,14 @@ class Cluster:
 
     def load(self, case: Case) -> None:
         self.clear()
+        # Git leaves the replica count to an autoscaler.
+        autoscaled = {key(item) for item in case.others if item["kind"] == "HorizontalPodAutoscaler"}
+        self.reconciled = [item for item in case.reconciled if key(item) not in autoscaled]
         for item in case.nodes + case.others + case.workloads:
-            self.api.create(item)
+            if item in self.reconciled:
+                self.api.call("POST", url(item["kind"], item["metadata"]["namespace"]) + AS_GITOPS, item)
+            else:
+                self.api.create(item)
         self.settle()
         if case.quota:
             self.add_quota(*case.quota)
@@ -70,6 +94,23 @@ class Cluster:
             self.api.call("PATCH", url_of(case.random.choice(ready)) + "/status", {"status": kubelet.running_status(False)})
         if case.quota or case.patches or case.crashes_a_pod:
             self.settle()
+        if case.dead_node:
+            self.kill(case.dead_node)
+
+    def kill(self, node: str) -> None:
+        """Leaves `node` as Kubernetes does five minutes after its last heartbeat."""
+        self.api.call("PATCH", url("Node", name=node) + "/status", {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
+        self.settle()
+        for pod in self.pods_on(node):
+            self.api.call("PATCH", url_of(pod) + "/status", {"status": NOT_READY})
+            self.api.call("DELETE", url_of(pod))
+        self.settle()
+
+    def finish_jobs(self, pods: list[Json]) -> None:
+        for pod in pods:
+            if "job-name" in pod["metadata"]["labels"]:
+                self.api.call("PATCH", url_of(pod) + "/status", {"status": {"phase": "Succeeded", **NOT_READY}})
+        self.settle()
 
     def add_quota(self, namespace: str, resource: str, spare: int) -> None:
         def millicores(container: Json) -> int:

@@ -1,15 +1,35 @@
 """Compares predictions with what was observed."""
 
+import json
 from collections import Counter
 from dataclasses import dataclass, field
+from enum import Enum
+from pathlib import Path
 
 from .api import Json
+
+
+class Ending(Enum):
+    """How a block ends for a user who follows the recommendations."""
+
+    DRAINED = "The pods left the node"
+    MEMBER_DOWN = "Postponed, and a member is down"
+    NO_CAPACITY = "Postponed, and no node fits a pod"
+    CANNOT_RESTART = "Postponed, and a new pod would not start"
+    UNFOUNDED = "Postponed, although the pods could move"
+    FAILED = "A recommended command failed"
+    CIRCLES = "The advice did not end the block"
+
+    @property
+    def is_good(self) -> bool:
+        return self in (Ending.DRAINED, Ending.MEMBER_DOWN, Ending.NO_CAPACITY)
 
 
 @dataclass
 class Score:
     # The number of each (prediction, result) pair.
     counts: Counter[tuple[str, str]] = field(default_factory=Counter)
+    endings: Counter[Ending] = field(default_factory=Counter)
     disagreements: list[str] = field(default_factory=list)
 
     def add(self, prediction: str, result: str, detail: str = "", count: int = 1) -> None:
@@ -24,6 +44,12 @@ class Score:
     def merge(self, other: "Score") -> None:
         self.counts += other.counts
         self.disagreements += other.disagreements
+        self.endings += other.endings
+
+    def keep(self, file: Path, observed: Json, objects: list[Json]) -> None:
+        """Saves the cluster of a disagreement, because the scheduler breaks ties at random."""
+        if self.disagreements:
+            file.write_text("".join(json.dumps(item, separators=(",", ":")) + "\n" for item in [observed, *objects]))
 
 
 def compare_drain(plan: Json, observed: Json) -> Score:

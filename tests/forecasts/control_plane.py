@@ -14,7 +14,7 @@ from .api import Api, ApiError, Json
 
 CONTROLLERS = (
     "deployment,replicaset,statefulset,disruption,resourcequota,serviceaccount,root-ca-cert-publisher,attachdetach,"
-    "persistentvolume-binder,nodelifecycle,horizontalpodautoscaling"
+    "persistentvolume-binder,nodelifecycle,horizontalpodautoscaling,job"
 )
 START_TIMEOUT = 180
 

@@ -23,6 +23,9 @@ class Case:
     # A namespace, a resource, and how many more pods or CPUs than are in use its quota allows.
     quota: tuple[str, str, int] | None = None
     crashes_a_pod: bool = False
+    dead_node: str | None = None
+    # The Deployments and PDBs whose counts a GitOps tool restores.
+    reconciled: list[Json] = field(default_factory=list)
 
     def chance(self, percent: int) -> bool:
         return self.random.randrange(100) < percent
@@ -53,7 +56,34 @@ def generate(seed: int) -> Case:
     add_changes(case)
     if is_crowded and case.chance(40):
         fill(case, f"fill-{seed}")
+    add_circumstances(case, seed)
     return case
+
+
+def add_circumstances(case: Case, seed: int) -> None:
+    if case.chance(25):
+        case.reconciled = [item for item in case.workloads + case.others if item["kind"] in ("Deployment", "PodDisruptionBudget")]
+    for kind in ["Job", "Pod"]:
+        if case.chance(20):
+            add_single_pod(case, kind, f"{kind.lower()}-{seed}")
+    dead, cordoned = case.random.sample(case.nodes, 2)
+    if case.chance(15):
+        case.dead_node = dead["metadata"]["name"]
+    if case.chance(20):
+        case.patches.append((url_of(cordoned), {"spec": {"unschedulable": True}}))
+
+
+def add_single_pod(case: Case, kind: str, name: str) -> None:
+    """Adds a Job or a bare pod, with a PDB that requires it."""
+    labels = {"app": name}
+    spec: Json = {"containers": [{"name": "main", "image": "app:1", "resources": {"requests": {"cpu": "100m"}}}]}
+    if kind == "Job":
+        template = {"metadata": {"labels": labels}, "spec": {**spec, "restartPolicy": "Never"}}
+        spec = {"backoffLimit": case.random.choice([0, 6]), "template": template}
+    item = new(kind, name, "data", spec=spec)
+    item["metadata"]["labels"] = labels
+    case.workloads.append(item)
+    case.others.append(new("PodDisruptionBudget", name, "data", spec={"selector": {"matchLabels": labels}, "minAvailable": 1}))
 
 
 def fill(case: Case, name: str) -> None:

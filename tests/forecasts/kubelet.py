@@ -43,6 +43,8 @@ def attach(api: Api, _mirror: Mirror, attachment: Json) -> None:
 def run_pod(api: Api, mirror: Mirror, pod: Json) -> None:
     """Starts a pod once its volumes are attached. The image tag `crash` keeps it from becoming Ready."""
     uid = pod["metadata"]["uid"]
+    if mirror.is_stranded(pod):
+        return
     if is_deleting(pod):
         api.call("DELETE", url_of(pod), {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
         return

@@ -48,6 +48,11 @@ class Mirror:
         claims = [self.get("PersistentVolumeClaim", f"{pod['metadata']['namespace']}/{name}") for name in names]
         return {claim.get("spec", {}).get("volumeName", "") for claim in claims}
 
+    def is_stranded(self, pod: Json) -> bool:
+        """Returns whether the pod's node is dead, and has not been marked out of service."""
+        node = self.get("Node", f"/{node_of(pod)}")
+        return bool(node) and condition(node, "Ready").get("status") == "Unknown" and "out-of-service" not in str(node["spec"])
+
     def has_volumes_attached(self, pod: Json) -> bool:
         attached = [item["spec"] for item in self.items("VolumeAttachment") if item["status"]["attached"]]
         return self.volumes_of(pod) <= {spec["source"]["persistentVolumeName"] for spec in attached if spec["nodeName"] == node_of(pod)}
@@ -55,7 +60,7 @@ class Mirror:
     def required_quiet(self) -> float:
         """Returns for how many seconds nothing must change before the current state counts as final."""
         owners = [item for kind in OWNERS for item in self.items(kind)]
-        pods = self.items("Pod")
+        pods = [pod for pod in self.items("Pod") if not self.is_stranded(pod)]
         if any(item["status"].get("observedGeneration", 0) < item["metadata"]["generation"] for item in owners):
             # The disruption controller does not record a generation that it fails to compute.
             return 5

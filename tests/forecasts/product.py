@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 import time
 from dataclasses import dataclass
@@ -20,10 +21,18 @@ class Pitstop:
     state: str = "state"
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
+        return self.spawn([str(self.program), *arguments])
+
+    def paste(self, command: str) -> subprocess.Popen[bytes]:
+        """Starts a command that pitstop has printed, and confirms it."""
+        program, *arguments = shlex.split(command, comments=True)
+        return self.start(*arguments, "--yes") if program == "pitstop" else self.spawn([program, *arguments])
+
+    def spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
         home = self.directory / self.state
         environment = {"PATH": os.environ["PATH"], "HOME": str(home), "USER": "test", "KUBECONFIG": str(self.directory / "kubeconfig")}
         with open(self.directory / "stdout", "w") as out, open(self.directory / "stderr", "w") as errors:
-            return subprocess.Popen([self.program, *arguments], env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=errors)
+            return subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=errors)
 
     def output(self, stream: str = "stdout") -> str:
         return (self.directory / stream).read_text()

@@ -82,10 +82,11 @@ def serve(file: Path, directory: Path) -> Iterator[Json]:
 def replay(file: Path, pitstop: Pitstop) -> Score:
     with serve(file, pitstop.directory) as observed:
         if "budget" in observed:
-            offer = recommended(pitstop.query("plan", "resolve", observed["budget"]))
+            node = ["--node", observed["node"]] if "node" in observed else []
+            offer = recommended(pitstop.query("plan", "resolve", observed["budget"], *node))
             is_still_recommended = offer is not None and offer["remedy"] == observed["remedy"]
             return compare_remedy(offer, observed) if is_still_recommended else Score()
-        plan = pitstop.query("plan", "drain", observed["node"])
+        plan = pitstop.query("plan", "drain", observed["node"], "--force")
         score = compare_drain(plan, observed)
         for budget in pitstop.unannounced_blocks(observed["node"], plan):
             score.add("watch", "optimistic", f"{budget} was not announced")
