@@ -1,6 +1,7 @@
 //! Tests for the remedies of a dead node and for the defragmentation dialog.
 
 use crossterm::event::{KeyCode, KeyModifiers};
+use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{NODES, PODS};
 
 use pitstop_testkit::console::with_console_sized;
@@ -96,6 +97,28 @@ fn remedy_chosen_before_the_cordon_waits_for_it() {
         driver.type_text("y").await;
         tokio::time::sleep(std::time::Duration::from_mins(2)).await;
         assert!(pods().iter().all(|pod| pod["spec"]["nodeName"] != node));
+        driver.hang_up();
+    });
+}
+
+#[test]
+fn open_remedies_stay_with_their_node() {
+    let scenario = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'app'\nreplicas = 2\n\
+                    spread = true\nbudget = { min_available = 2 }\n";
+    with_console_sized((80, 24), scenario, async |driver, env| {
+        let store = env.sim.store();
+        let pod = store.list(&PODS, Some("shop")).remove(0);
+        let node = pod["spec"]["nodeName"].as_str().expect("a node");
+        driver.wait_for(node).await;
+        store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = true.into()).expect("the node");
+        driver.wait_for("blocks a drain").await;
+        driver.type_text("B").await;
+        driver.wait_for("Recommended").await;
+
+        let name = pod["metadata"]["name"].as_str().expect("a name");
+        store.delete(&PODS, "shop", name, &DeleteOptions::default()).expect("the pod");
+        let screen = driver.wait_for(&format!("no longer blocks {node}")).await;
+        assert!(!screen.contains("relax"), "{screen}");
         driver.hang_up();
     });
 }

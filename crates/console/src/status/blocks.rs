@@ -129,6 +129,15 @@ pub fn blocked_node(model: &Model, budget: &BudgetKey) -> Option<NodeName> {
     if let Some(Dialog::DeadNode(menu)) = model.dialog() {
         return Some(menu.node.clone());
     }
+    for dialog in &model.dialogs {
+        if let Dialog::Remedies(menu) = dialog
+            && menu.budget == *budget
+            && menu.node.is_some()
+        {
+            return menu.node.clone();
+        }
+    }
+
     let drains =
         current_run(model).into_iter().chain(model.live_runs()).filter(|run| run.kind.rules().drains);
     let own: Vec<&NodeName> = drains.flat_map(nodes_in_progress).collect();

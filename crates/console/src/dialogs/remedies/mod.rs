@@ -44,7 +44,7 @@ pub(crate) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
         .filter(|other| *other != budget && !is_recently_diagnosed(model, other))
         .collect();
     let index = default_selection(model, &budget);
-    model.dialogs.push(Dialog::Remedies(RemedyMenu { budget, at: index, scroll: 0 }));
+    model.dialogs.push(Dialog::Remedies(RemedyMenu { budget, node: None, at: index, scroll: 0 }));
     let mut effects = refresh(model);
     for other in others {
         model.diagnosing.insert(other.clone(), model.now);
@@ -117,10 +117,14 @@ pub(crate) fn handle_diagnosis(
     model.analyses.insert(budget.clone(), result);
     let after = remedies(model);
     let default_index = default_selection(model, &budget);
+    let present =
+        model.analysis(&budget).filter(|it| it.node_choice != NodeChoice::Preview && !it.is_node_schedulable);
+    let node = present.and_then(Analysis::node).cloned();
     for dialog in &mut model.dialogs {
         if let Dialog::Remedies(page) = dialog
             && page.budget == budget
         {
+            page.node = page.node.take().or(node.clone());
             // The selection follows the recommendation, unless the user has moved it to another remedy.
             let chosen = before.get(page.at).filter(|_| page.at != previous_default);
             page.at = after.iter().position(|remedy| chosen == Some(remedy)).unwrap_or(default_index);
@@ -216,6 +220,9 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
 pub struct RemedyMenu {
     /// The blocking PDB. Its diagnosis is in `Model::analyses`.
     pub budget: BudgetKey,
+    /// The node whose drain it has been seen to block. Later diagnoses are for the same one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
     /// The index of the selected remedy.
     pub at: usize,
     /// The index of the first visible line.

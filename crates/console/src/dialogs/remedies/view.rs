@@ -13,8 +13,8 @@ use crate::widgets::sheet::{Sheet, content_width};
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{truncate, width, wrap};
 use pitstop_domain::base::time::format_age;
-use pitstop_domain::remedy::{BlockClass, Offer};
-use pitstop_domain::{Analysis, FailureKind, Remedy, Waiting};
+use pitstop_domain::remedy::{BlockClass, NodeChoice, Offer};
+use pitstop_domain::{Analysis, FailureKind, Waiting};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -65,7 +65,9 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
             );
         }
     }
-    let keys = if max_width >= 70 {
+    let keys = if count == 0 && model.analyses.contains_key(&page.budget) {
+        "Tab next PDB   Esc close"
+    } else if max_width >= 70 {
         "0-9 or Enter select   Tab next PDB   a resolve all   Esc close"
     } else {
         "0-9 select   a resolve all   Esc close"
@@ -91,6 +93,19 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
 
 /// Returns the title, with the PDB's position if there are several to resolve.
 fn title(model: &Model, page: &RemedyMenu) -> String {
+    if let Some(analysis) = model.analysis(&page.budget) {
+        match (&page.node, analysis.node()) {
+            (Some(node), _) if !analysis.is_blocked => {
+                return format!("PDB {} no longer blocks {node}", page.budget);
+            }
+            _ if !analysis.is_blocked => return format!("PDB {} blocks no drain", page.budget),
+            (_, Some(node)) if analysis.node_choice == NodeChoice::Preview => {
+                return format!("PDB {} would block a drain of {node}", page.budget);
+            }
+            _ => {}
+        }
+    }
+
     let all = blocks::pdbs_to_resolve(model);
     let index = all.iter().position(|budget| *budget == page.budget);
     let position = index.filter(|_| all.len() > 1).map(|index| format!(" ({} of {})", index + 1, all.len()));
@@ -173,9 +188,7 @@ fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_wid
         (false, None) => (None, format!("manual: {}", offer.title)),
         (true, None) => (Some(risk(offer)), offer.effect.clone()),
     };
-    // The released name of this remedy fits only one of its repairs.
-    let name = if offer.remedy == Remedy::Capacity { "repair" } else { offer.remedy.name() };
-    menu_line(style, (key, &format!("{name}{size}")), risk, &text, is_selected, max_width)
+    menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
 }
 
 /// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is dimmed.
