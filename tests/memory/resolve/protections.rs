@@ -96,3 +96,18 @@ async fn reverted_change_fails_promptly() {
         assert_eq!(fixture.pods("shop", "app"), pods);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn wait_outlasts_a_pdb_that_opens_only_for_a_moment() {
+    let fixture = blocked(JOB);
+    fixture.env.excuse("report/setting");
+    let run = tokio::spawn(run_to_end(fixture.start_remedy(APP, Remedy::Wait).await, |_| {}));
+    for (required, seconds) in [(1, 3), (0, 4), (1, 20)] {
+        fixture.modify_budget(APP, |budget| budget["spec"]["minAvailable"] = json!(required));
+        sleep(Duration::from_secs(seconds)).await;
+    }
+    assert!(!run.is_finished());
+
+    fixture.modify_budget(APP, |budget| budget["spec"]["minAvailable"] = json!(0));
+    assert_done(&run.await.expect("the run"));
+}

@@ -124,9 +124,17 @@ pub(super) async fn until_unblocked(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     // Time out before the driver does, whose failure message would lack the details.
     let mut wait = Wait::new(ctx, WAIT_TIMEOUT.saturating_sub(DIAGNOSIS_INTERVAL * 2));
+    let mut was_evictable = false;
     loop {
+        wait.interval = DIAGNOSIS_INTERVAL;
         let facts = match fetch_facts(ctx).await {
             Ok(facts) if is_blocking(&facts) => facts,
+            // Between two waves of a rollout, a PDB can open too briefly for a drain's next attempt.
+            Ok(facts) if !was_evictable && facts.targets().next().is_some() => {
+                was_evictable = true;
+                wait.pause(format!("{} allows the eviction now", resolution.budget)).await?;
+                continue;
+            }
             Err(failure) if failure.kind != FailureKind::NotFound => return Err(failure),
             _ => return Ok(Outcome::Done(format!("{} is unblocked", resolution.budget))),
         };
@@ -135,7 +143,7 @@ pub(super) async fn until_unblocked(ctx: &StepContext) -> StepResult {
             let failure = failure!(Denied, "waiting will not unblock the PDB: {}", finding.summary());
             return Err(failure.with_hint(resolution.review_hint()));
         }
-        wait.interval = DIAGNOSIS_INTERVAL;
+        was_evictable = false;
         wait.pause(summary(&facts, &findings)).await?;
     }
 }
