@@ -123,7 +123,7 @@ pub fn under_replicated(
         let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
         return offender(format!("{ready_summary}: {reason}")).hint(hint);
     };
-    let default_reason = if pod.phase == PodPhase::Pending { "has not started" } else { "is not Ready" };
+    let default_reason = if pod.phase == PodPhase::Pending { "not started" } else { "not Ready" };
     let reason = pod.waiting.as_deref().unwrap_or(default_reason);
     let name = &pod.key.name;
     let describe = crate::cmd!("kubectl -n {} describe pod {}", namespace, name);

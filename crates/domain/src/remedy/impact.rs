@@ -76,7 +76,7 @@ pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
 }
 
 /// Describes the members other than `pod` that are not Ready or do not exist.
-fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<String> {
+pub(super) fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<String> {
     let workloads = facts.workloads.as_deref().unwrap_or_default();
     let members = members(facts);
 

@@ -104,6 +104,10 @@ impl Analysis {
         if let Some((better, _)) = rated().find(|(_, other)| *other < harm) {
             reason.push(format!("{} is safer, but your role does not allow it", better.remedy));
         }
+        let surge = self.offer(Remedy::Surge).filter(|surge| surge.forecast.is_some() && !surge.is_forbidden);
+        if let Some(unmet) = surge.and_then(Offer::first_unmet).filter(|_| best.downtime) {
+            reason.push(format!("no surge: {}", unmet.unmet_reason()));
+        }
         reason.extend(best.needs.delete_emptydir_data.then(|| "its emptyDir data is lost".to_owned()));
         reason.extend(best.first_unmet().map(|denial| format!("you have {}", denial.unmet_reason())));
         Some((best, reason.join("; ")))

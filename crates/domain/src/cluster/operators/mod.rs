@@ -30,6 +30,10 @@ pub enum Release {
 }
 
 impl Release {
+    pub fn is_switchover(self) -> bool {
+        matches!(self, Self::AfterCordon | Self::ToReplica { .. })
+    }
+
     /// Returns `true` if the operator itself acts to unblock the eviction.
     pub fn is_automatic(self) -> bool {
         !matches!(self, Self::OneByOne | Self::WhileStopping | Self::Manual)

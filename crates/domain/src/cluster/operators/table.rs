@@ -48,7 +48,7 @@ pub(super) const OPERATORS: &[Operator] = &[
         is_node_bound: false,
         commands: &[
             "kubectl cnpg status -n {namespace} {cluster}",
-            "kubectl cnpg promote -n {namespace} {cluster} {standby}  # if it does not switch over by itself",
+            "kubectl cnpg promote -n {namespace} {cluster} {standby}  # if it does not switch over automatically",
         ],
     },
     Operator {

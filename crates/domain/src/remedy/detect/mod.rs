@@ -12,6 +12,10 @@ use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{Health, is_stranded, predict_health, running_job};
 use crate::forecast::eviction;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long after the cordon a working operator has usually moved a primary.
+const SWITCHOVER_TIME: Duration = Duration::from_mins(5);
 
 /// Returns whether a target cannot leave its node now or, if there is no node to consider, whether any pod
 /// could not.
@@ -80,7 +84,17 @@ fn adjust_for_operator(findings: &mut [BlockFinding]) {
 /// Whether the operator of the pods to move releases them, by the rule that the drain forecast uses.
 pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
     let peers = || facts.peers.iter().map(|pod| &**pod);
-    relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers())).map(|manager| manager.allows)
+    let allows = relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers()))?.allows;
+    let is_in_doubt = allows == AllowsEviction::Automatically && overdue_switchover(facts).is_some();
+    Some(if is_in_doubt { AllowsEviction::Conditionally } else { allows })
+}
+
+/// Returns for how long the node has been cordoned, if its operator should have switched over by now.
+pub(super) fn overdue_switchover(facts: &BudgetFacts) -> Option<Duration> {
+    let (operator, pod) = known_operator(facts)?;
+    let waited = facts.now.since(facts.node_of(&pod.row)?.cordon.as_ref()?.since?);
+    let is_primary = primary_role(&pod.row.labels).is_some();
+    (operator.release.is_switchover() && is_primary && waited > SWITCHOVER_TIME).then_some(waited)
 }
 
 /// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
@@ -138,7 +152,10 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
             && rollout.updated < desired
             && !rollout.is_paused
         {
-            evidence.push(format!("{} is rolling out ({}/{desired} updated)", workload.key, rollout.updated));
+            evidence.insert(
+                0,
+                format!("{} is rolling out ({}/{desired} updated)", workload.key, rollout.updated),
+            );
         }
     }
     let starting = facts.reachable_pods().filter(|pod| pod.is_starting()).count();

@@ -3,12 +3,13 @@
 use super::{Condition, Diagnosis, Offer};
 use crate::base::selector::{Requirement, SelectorOperator};
 use crate::base::text::abbreviate;
+use crate::base::time::format_duration;
 use crate::cluster::operators::{AllowsEviction, Operator, Release};
 use crate::cluster::pod::{Owner, PodRow};
 use crate::cmd;
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
-use crate::remedy::detect::{known_operator, release};
+use crate::remedy::detect::{known_operator, overdue_switchover, release};
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::impact::{is_interchangeable, members};
 use crate::remedy::managers::primary_role;
@@ -47,8 +48,13 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     let advice = diagnosis.operator_in_charge().map(|Operator { name, .. }| {
         if is_alone {
             format!("{name} cannot move its only instance without DOWNTIME; to avoid that, add a second one")
+        } else if let Some(waited) = overdue_switchover(diagnosis.facts) {
+            format!(
+                "{name} has not acted {} after the cordon; check it, and switch over manually",
+                format_duration(waited)
+            )
         } else {
-            format!("{name} has its own procedure to move the pod")
+            format!("{name} knows when and how the pod can move safely")
         }
     });
 
@@ -56,7 +62,8 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     let can_take_over = |other: &&PodRow| other.ready && other.node != pod.row.node && is_schedulable(other);
     let standby = diagnosis.standbys().into_iter().find(can_take_over);
     let standby = standby.filter(|_| primary_role(&pod.row.labels).is_some());
-    let title = if is_alone { "use the operator's maintenance mode" } else { Remedy::HandOver.title() };
+    let title =
+        if is_alone { "use the operator's maintenance mode" } else { "use the operator's own procedure" };
     Offer { advice, title: title.to_owned(), ..Offer::new(Remedy::HandOver, effect) }
         .downtime_if(is_alone, "until the only instance is back")
         .with_commands(if is_alone {

@@ -18,7 +18,7 @@ use super::managers::{DeployTool, Ownership};
 use super::{Consent, Remedy, size};
 use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::budget::BudgetConstraint;
-use crate::cluster::operators::{Operator, Release};
+use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{Health, Replacement, predict_health};
 use serde::{Deserialize, Serialize};
@@ -143,6 +143,11 @@ impl Offer {
         self.with_condition(Condition::check(description, is_met, reason))
     }
 
+    /// Adds a precondition whose `reason` applies only if it is not met.
+    fn unless(self, is_unmet: bool, description: &str, reason: &str) -> Self {
+        self.require(description, !is_unmet, if is_unmet { reason } else { "" })
+    }
+
     fn with_command(self, command: String) -> Self {
         self.with_commands([command])
     }
@@ -264,6 +269,10 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     }
     withhold_broad_remedies(&mut offers);
     offers.sort_by_key(|offer| offer.remedy);
+
+    if findings.len() == 1 && diagnosis.has(BlockClass::StructuralZero) {
+        notes.push("to unblock later drains too, use maxUnavailable: 1 and at least two replicas".to_owned());
+    }
     notes
         .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
     notes.extend(facts.nodes.as_ref().err().map(|reason| format!("could not load nodes ({reason})")));
@@ -321,7 +330,7 @@ impl<'a> Diagnosis<'a> {
     /// Returns the other members of a database whose operator switches over. The primary's PDB omits them.
     fn standbys(&self) -> Vec<&'a PodRow> {
         let Some((operator, pod)) = known_operator(self.facts) else { return Vec::new() };
-        if !matches!(operator.release, Release::AfterCordon | Release::ToReplica { .. }) {
+        if !operator.release.is_switchover() {
             return Vec::new();
         }
         // The cluster's label is also on its connection poolers and its Jobs.

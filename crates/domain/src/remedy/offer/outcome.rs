@@ -17,6 +17,15 @@ const REPLICATION_WARNING: &str = "Ready does not prove that the other members h
 const MAX_LISTED: usize = 3;
 
 impl Diagnosis<'_> {
+    /// A preemption reserves only one node. From another, the victim's successor can repel the pod again.
+    fn can_lose_its_place(&self, pod: &PodRow, forecast: &RemedyForecast) -> bool {
+        let Ok(cluster) = &self.facts.cluster else { return false };
+        let repels = |pod: &PodRow| pod.rules.as_ref().is_some_and(|rules| !rules.apart.is_empty());
+        let mut victims =
+            forecast.preempts.iter().filter_map(|victim| cluster.pods().rows().get(&victim.pod));
+        forecast.replacement == Replacement::Elsewhere && victims.any(|victim| repels(victim) || repels(pod))
+    }
+
     pub(super) fn play(&self, steps: &[RemedyStep<'_>]) -> Fetched<RemedyForecast> {
         let cluster = self.facts.cluster.as_ref().map_err(Clone::clone)?;
         Ok(play(&ForecastInput::from_state(cluster, self.facts.now), &self.facts.budget, steps))
@@ -53,7 +62,15 @@ impl Offer {
 
     /// Completes the offer of a remedy that removes the Ready `pod` first, and says for how long it is missing.
     pub(super) fn removing_one(mut self, diagnosis: &Diagnosis<'_>, pod: &PodRow) -> Self {
-        let forecast = diagnosis.play(&[RemedyStep::Remove(vec![pod])]);
+        let mut forecast = diagnosis.play(&[RemedyStep::Remove(vec![pod])]);
+        if let Ok(forecast) = &mut forecast
+            && diagnosis.can_lose_its_place(pod, forecast)
+        {
+            forecast.ready_after = forecast.lowest_ready;
+            forecast.replacement =
+                Replacement::Unclear { why: "the pod that it preempts may be rescheduled first".to_owned() };
+        }
+
         let node = pod.node.as_ref().map_or("its node", |node| node.as_str());
         let until = match forecast.as_ref().map(|forecast| &forecast.replacement) {
             Ok(Replacement::Nowhere { returns: true, .. }) => Some(format!("until {node} is uncordoned")),

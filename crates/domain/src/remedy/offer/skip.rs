@@ -2,6 +2,7 @@
 
 use super::{Diagnosis, Offer};
 use crate::remedy::Remedy;
+use crate::remedy::impact::other_members_down;
 
 /// Offers to skip the first target pod or its node.
 pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
@@ -17,12 +18,16 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
         node,
         selector
     );
-    let pod_offer = diagnosis
+    let mut pod_offer = diagnosis
         .eviction_offer(Remedy::SkipPod, "Leaves the pod; it stops when the node goes down")
         .downtime_if(is_down, "when the node goes down; leaves the pod until then")
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --pod-selector {}", node, selector))
         .with_command(upgrade)
         .with_warning("the pod stays on the node; a reboot stops it regardless of its PDB");
+    if let Some(others) = other_members_down(diagnosis.facts, &pod.row) {
+        pod_offer.effect += &format!(", although {others}");
+    }
+
     let node_offer = diagnosis
         .eviction_offer(Remedy::SkipNode, "Stops the drain and uncordons the node")
         .with_command(crate::cmd!("kubectl uncordon {}", node))

@@ -28,7 +28,11 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     let targets: Vec<&PodRow> = diagnosis.targets().map(|pod| &*pod.row).collect();
     let count = pluralize(usize::try_from(surged).unwrap_or(0), "replica");
     offer = offer
-        .require("its strategy is not Recreate", workload.strategy != Strategy::Recreate, "")
+        .unless(
+            workload.strategy == Strategy::Recreate,
+            "its strategy is not Recreate",
+            "its strategy is Recreate",
+        )
         .with_condition(check_rollout_complete(workload))
         .require(
             "all its pods are healthy",
@@ -161,7 +165,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
         .require("the rollout adds a pod before removing one", strategy, reason)
         .with_condition(check_rollout_complete(workload))
-        .require("its rollout is not paused", !workload.rollout.is_paused, "")
+        .unless(workload.rollout.is_paused, "its rollout is not paused", "its rollout is paused")
         .adding_pods(diagnosis, steps.as_slice(), &replaced)
         .with_condition(check_readiness_probe(workload))
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))

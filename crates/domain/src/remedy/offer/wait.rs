@@ -4,6 +4,7 @@ use super::{Condition, Diagnosis, Met, Offer};
 use crate::base::text::prefixed;
 use crate::cluster::operators::Release;
 use crate::remedy::class::{BlockClass, Waiting};
+use crate::remedy::detect::overdue_switchover;
 use crate::remedy::{Remedy, kubectl};
 
 /// Offers to wait, with evidence for whether waiting can help.
@@ -24,6 +25,7 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         || diagnosis.has(BlockClass::RunningJob)
         || (diagnosis.has(BlockClass::Recovering) && !diagnosis.is_degraded());
     let advice = match operator {
+        Some(_) if overdue_switchover(diagnosis.facts).is_some() => None,
         // Only its own resources show whether the data is safe.
         Some(operator) if operator.release == Release::WhenDataIsSafe => {
             let command = diagnosis.targets().flat_map(|pod| operator.commands(&pod.row, None)).next();

@@ -3,7 +3,7 @@
 use crate::base::time::Stamp;
 use crate::cluster::budget::Amount::Pods;
 use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
-use crate::cluster::node::{NodeRow, Readiness};
+use crate::cluster::node::{CordonNote, NodeRow, Readiness};
 use crate::cluster::pod::{PodPhase, PodRow, sample_of};
 use crate::remedy::facts::{BudgetFacts, Strategy};
 use crate::remedy::fixtures::{NOW, analyze, crash_pod, facts, key, node};
@@ -196,4 +196,25 @@ fn rollout_whose_pods_fail_is_not_recovering() {
     rollout.progressing = Some((true, "ReplicaSetUpdated".into()));
     let classes: Vec<_> = analyze(&facts).findings.iter().map(|finding| finding.class).collect();
     assert_eq!(classes, [BlockClass::AppUnhealthy]);
+}
+
+#[test]
+fn operator_that_is_overdue_needs_the_manual_switchover() {
+    for (minutes, remedy, command) in
+        [(1, Remedy::Wait, "--remedy wait"), (40, Remedy::HandOver, "patronictl")]
+    {
+        let mut facts = facts(MinAvailable(Pods(1)), 1);
+        let labels = [("application", "spilo"), ("cluster-name", "orders"), ("spilo-role", "master")];
+        facts.pods[0].row.labels.extend(labels);
+        let mut standby = facts.pods[0].row.clone();
+        standby.key.name = "web-2".into();
+        standby.node = Some("worker-2".into());
+        facts.peers.push(standby);
+
+        let since = Some(Stamp(NOW.0 - minutes * 60_000));
+        let note =
+            CordonNote { run: None, holder: "kubectl".into(), since, reason: None, prior_cordoned: None };
+        facts.nodes.as_mut().unwrap().insert(NodeRow { cordon: Some(note), ..node("worker-1", true) });
+        assert_recommends(&facts, remedy, command);
+    }
 }
