@@ -203,11 +203,11 @@ fn yes_and_job_have_the_same_result() {
 
 #[test]
 fn fixed_findings_stay_fixed() {
-    for (path, case) in saved_cases("fixed") {
-        let (name, played) = (path.display().to_string(), play(&case));
+    in_parallel(&Vec::from_iter(saved_cases("fixed")), |(path, case)| {
+        let (name, played) = (path.display().to_string(), play(case));
         let has_returned = played.violates(case.violates.as_deref().expect("a class"));
         assert!(print_violations(&name, &played) == 0 && !has_returned, "{name}\n{}", played.transcript());
-    }
+    });
 }
 
 /// The invariants check only the last abort's report against what appears later.
