@@ -106,7 +106,8 @@ impl Operator {
     fn act(&mut self, model: &Model) {
         let run = own_run(model);
         let patience = if run.is_some() { TIME_TO_END } else { TIME_TO_START };
-        if run.is_some_and(|run| run.ended.is_some()) || self.opened.elapsed() > patience {
+        let is_over = run.is_some() && model.runs.iter().all(|run| run.ended.is_some());
+        if is_over || self.opened.elapsed() > patience {
             return self.process.terminate.cancel();
         }
         if Instant::now() >= self.next_look {

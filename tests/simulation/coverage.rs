@@ -5,13 +5,14 @@ use pitstop::domain::StepKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 12] = [
+const COMPARISONS: [(&str, usize); 13] = [
     ("control-plane", 20),
     ("drained", 40),
     ("one-reboot", 40),
     ("one-reboot/retry", 4),
     ("own-cluster", 5),
     ("recovered", 2),
+    ("recovery/remedy", 5),
     ("report", 80),
     ("screen/all-clear", 3),
     ("stable-peers", 4),
@@ -31,6 +32,7 @@ fn expected() -> BTreeSet<String> {
     let mut names: BTreeSet<String> =
         StepKind::ALL.into_iter().map(|kind| format!("step {kind:?}")).collect();
     names.insert("reboot prompt".to_owned());
+    names.extend(["relax", "surge"].map(|remedy| format!("console remedy {remedy}")));
     names.extend(["Node", "Pod", "Budget", "Lock", "Journal"].map(|object| format!("faulty write {object}")));
     for case in (0..2000).map(generate) {
         names.insert(format!("cluster {:?}", case.cluster.distribution));
