@@ -10,7 +10,8 @@ from pathlib import Path
 
 from .api import Json
 
-WATCH_TIMEOUT = 12
+# While a node is cordoned, `watch` announces a block only after it has lasted for 10s.
+WATCH_TIMEOUT = 40
 
 
 @dataclass
