@@ -42,7 +42,7 @@ class Block:
                 continue
 
             commands = diagnosis["recommended"]["commands"]
-            if all({"describe", "logs"} & set(command.split()) for command in commands):
+            if all(map(self.postpones, commands)):
                 self.ending = self.reason_to_postpone()
                 return
 
@@ -50,6 +50,10 @@ class Block:
             if not self.follow(offer, commands):
                 self.ending = Ending.FAILED
                 return
+
+    def postpones(self, command: str) -> bool:
+        words = set(command.split())
+        return bool({"describe", "logs"} & words) or {"uncordon", self.node} <= words
 
     def reason_to_postpone(self) -> Ending:
         """Takes the reason from the cluster, whatever pitstop says."""

@@ -54,6 +54,20 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
     }
 }
 
+/// An operator can give each member a workload and a PDB of its own. Only their labels then relate them.
+pub(super) fn is_sibling(facts: &BudgetFacts, other: &PodRow) -> bool {
+    const NAMES: [&str; 2] = ["app", "app.kubernetes.io/name"];
+    let Some(pod) = facts.targets().next().filter(|_| facts.ownership.operator().is_some()) else {
+        return false;
+    };
+    let labels = &pod.row.labels;
+    if Operator::from_labels(labels).is_some_and(|operator| !operator.are_peers(&pod.row, other)) {
+        return false;
+    }
+    NAMES.iter().any(|name| labels.contains_key(name))
+        && NAMES.iter().all(|name| labels.get(name) == other.labels.get(name))
+}
+
 /// Returns the PDB's pods. It may cover only a primary, so the other pods of their owners and of their
 /// operator's cluster are included.
 pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
@@ -62,6 +76,7 @@ pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
     let is_relative = |other: &PodRow| {
         facts.workloads.iter().flatten().any(|workload| workload.owns(other))
             || operated.is_some_and(|(operator, pod)| operator.are_peers(&pod.row, other))
+            || is_sibling(facts, other)
     };
 
     let mut seen: BTreeSet<_> = members.iter().map(|pod| &pod.key).collect();

@@ -322,6 +322,9 @@ pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
     let row = &facts.budget;
     match findings {
         [] if facts.pods.is_empty() => "not blocking: matches no pods".to_owned(),
+        [] if !row.allows_disruption() && !is_blocking(facts) && !facts.node_choice.is_certain() => {
+            "not blocking: pods that are not serving can be evicted".to_owned()
+        }
         [] if !row.allows_disruption() && !is_blocking(facts) => "not blocking this node".to_owned(),
         [] if row.allows_disruption() => format!("not blocking: {} can be evicted", row.allowed),
         [] => format!("0 disruptions allowed ({} required, {} healthy)", row.desired, facts.healthy()),

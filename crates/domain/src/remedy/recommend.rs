@@ -108,6 +108,9 @@ impl Analysis {
         if let Some(unmet) = surge.and_then(Offer::first_unmet).filter(|_| best.downtime) {
             reason.push(format!("no surge: {}", unmet.unmet_reason()));
         }
+        if self.offer(Remedy::Narrow).is_some() {
+            reason.push("until you narrow the PDB, it can block other nodes too".to_owned());
+        }
         reason.extend(best.needs.delete_emptydir_data.then(|| "its emptyDir data is lost".to_owned()));
         reason.extend(best.first_unmet().map(|denial| format!("you have {}", denial.unmet_reason())));
         Some((best, reason.join("; ")))
@@ -134,7 +137,8 @@ impl Analysis {
         let mut commands = Vec::from_iter(offer.suspend_command.clone());
         let apply = match self.choose(offer.remedy).targets.first().filter(|_| self.pending.is_empty()) {
             Some(target) => {
-                if self.is_node_schedulable && self.node() == Some(&target.node) {
+                if self.is_node_schedulable && offer.remedy.is_mutating() && self.node() == Some(&target.node)
+                {
                     commands.push(cmd!("pitstop cordon {}", target.node));
                 }
                 cmd!("pitstop resolve {} --node {} --remedy {}", self.budget, target.node, offer.remedy)

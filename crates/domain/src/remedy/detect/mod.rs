@@ -23,17 +23,18 @@ pub fn is_blocking(facts: &BudgetFacts) -> bool {
     if facts.node_choice.is_certain() || facts.targets().next().is_some() {
         return facts.targets().any(|pod| is_pod_blocked(facts, pod));
     }
-    facts
-        .pods
-        .iter()
-        .any(|pod| !facts.budget.allows_disruption() || facts.overlapping(&pod.row).next().is_some())
+    facts.pods.iter().any(|pod| is_refused(facts, &pod.row))
+}
+
+fn is_refused(facts: &BudgetFacts, pod: &PodRow) -> bool {
+    let covering: Vec<_> = std::iter::once(&facts.budget).chain(facts.overlapping(pod)).collect();
+    eviction::check(pod, &covering).is_err()
 }
 
 /// Returns whether the pod's eviction would be refused, or would not remove it.
 pub(super) fn is_pod_blocked(facts: &BudgetFacts, pod: &CoveredPod) -> bool {
     let row = &pod.row;
-    let covering: Vec<_> = std::iter::once(&facts.budget).chain(facts.overlapping(row)).collect();
-    eviction::check(row, &covering).is_err() || row.deleting.is_some() || facts.dead_node_of(row).is_some()
+    is_refused(facts, row) || row.deleting.is_some() || facts.dead_node_of(row).is_some()
 }
 
 /// Returns the block classes that apply, most significant first. The result is empty if nothing is blocked.

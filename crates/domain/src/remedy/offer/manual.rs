@@ -11,7 +11,6 @@ use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{known_operator, overdue_switchover, release};
 use crate::remedy::facts::BudgetFacts;
-use crate::remedy::impact::{is_interchangeable, members};
 use crate::remedy::managers::primary_role;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -26,18 +25,18 @@ const CONTROLLER_LABELS: [&str; 5] = [
 ];
 
 /// Offers the harmless manual remedies: an operator handover and narrowing the PDB.
-pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
+pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Vec<Offer> {
     let is_wide = diagnosis.has_any(&[BlockClass::Overlap, BlockClass::WideSelector]);
     let mut offers = Vec::new();
-    offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis)));
+    offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis, narrow)));
     offers.extend((is_wide || has_unscalable_pods(diagnosis)).then(|| offer_narrow(diagnosis)));
     offers
 }
 
 /// Offers the operator's own procedure, with its release condition and commands.
-fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
+fn offer_handover(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let Some((operator, pod)) = known_operator(diagnosis.facts) else {
-        return ask_unknown_operator(diagnosis);
+        return ask_unknown_operator(diagnosis, narrow);
     };
     let effect = match operator.release {
         Release::AfterCordon | Release::ToReplica { .. } => "Brief interruption; another pod takes over",
@@ -75,9 +74,9 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         .with_warning("if several nodes are cordoned first, there may be no node to move to")
 }
 
-/// Leads to the custom resource. That comes first if the operator itself guards the members of a set, because
-/// it can know of a reason, such as a rebalancing, that their Ready conditions do not show.
-fn ask_unknown_operator(diagnosis: &Diagnosis<'_>) -> Offer {
+/// Leads to the custom resource. That comes before a bypass of the operator's own PDB, because the operator
+/// can know of a reason, such as a rebalancing, that no Ready condition shows.
+fn ask_unknown_operator(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let facts = diagnosis.facts;
     let of_workloads = facts.workloads.iter().flatten().filter_map(|workload| workload.ownership.operator());
     let of_pods = facts.pods.iter().filter_map(|pod| pod.row.owner.as_deref());
@@ -86,8 +85,8 @@ fn ask_unknown_operator(diagnosis: &Diagnosis<'_>) -> Offer {
         cmd!("kubectl -n {} describe {} {}", facts.budget.key.namespace, resource_args(owner), owner.name)
     });
 
-    let is_member = diagnosis.targets().any(|pod| pod.row.ready && !is_interchangeable(&pod.row));
-    let comes_first = is_member && members(facts).len() > 1 && !diagnosis.is_degraded();
+    let safest = narrow.iter().find(|offer| offer.harm().is_some());
+    let comes_first = safest.is_some_and(|offer| offer.remedy.bypasses_budget());
     let advice = facts.ownership.operator().filter(|_| comes_first).map(|Owner { kind, name, .. }| {
         format!("{kind} {name} sets this PDB, so change it there; if its status is healthy, delete-healthy works too")
     });

@@ -13,7 +13,7 @@ mod wait;
 use super::class::{BlockClass, BlockFinding};
 use super::detect::{is_blocking, known_operator};
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
-use super::impact::causes_downtime;
+use super::impact::{causes_downtime, is_sibling, members};
 use super::managers::{DeployTool, Ownership};
 use super::{Consent, Remedy, size};
 use crate::base::text::{abbreviate, join, prefixed};
@@ -255,7 +255,7 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     let mut offers = narrow_offers(&diagnosis, &mut notes);
     offers.extend(repair::offer_capacity(&diagnosis, &offers));
     offers.push(wait::offer_wait(&diagnosis));
-    offers.extend(manual::safe_offers(&diagnosis));
+    offers.extend(manual::safe_offers(&diagnosis, &offers));
     offers.extend(skip::skip_offers(&diagnosis));
     offers.extend(pods::offer_disable_eviction(&diagnosis));
     offers.extend(pods::offer_out_of_service(&diagnosis));
@@ -271,7 +271,7 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     offers.sort_by_key(|offer| offer.remedy);
 
     if findings.len() == 1 && diagnosis.has(BlockClass::StructuralZero) {
-        notes.push("to unblock later drains too, use maxUnavailable: 1 and at least two replicas".to_owned());
+        notes.push("to unblock later drains too, let the PDB allow one disruption".to_owned());
     }
     notes
         .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
@@ -325,6 +325,20 @@ impl<'a> Diagnosis<'a> {
     fn is_degraded(&self) -> bool {
         self.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy, BlockClass::Stranded])
             || self.has_only_broken_standbys()
+            || self.has_broken_sibling()
+    }
+
+    /// A sibling without a node may only be waiting for this drain to end. A switchover needs just one standby.
+    fn has_broken_sibling(&self) -> bool {
+        let is_elsewhere =
+            |pod: &PodRow| pod.node.is_some() && self.targets().all(|target| target.row.node != pod.node);
+        let is_missed = |pod: &PodRow| pod.is_active() && is_elsewhere(pod) && is_sibling(self.facts, pod);
+        self.standbys().is_empty()
+            && members(self.facts).into_iter().any(|pod| is_missed(pod) && self.is_broken(pod))
+    }
+
+    fn is_broken(&self, pod: &PodRow) -> bool {
+        predict_health(pod, self.facts.node_of(pod), self.facts.now) != Health::Ready
     }
 
     /// Returns the other members of a database whose operator switches over. The primary's PDB omits them.
@@ -341,9 +355,7 @@ impl<'a> Diagnosis<'a> {
 
     fn has_only_broken_standbys(&self) -> bool {
         let standbys = self.standbys();
-        let is_broken =
-            |pod: &&PodRow| predict_health(pod, self.facts.node_of(pod), self.facts.now) != Health::Ready;
-        !standbys.is_empty() && standbys.iter().all(is_broken)
+        !standbys.is_empty() && standbys.iter().all(|pod| self.is_broken(pod))
     }
 
     /// Returns the operator whose own procedure comes first. None can proceed while the application is

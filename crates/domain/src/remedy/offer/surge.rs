@@ -170,7 +170,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_condition(check_readiness_probe(workload))
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
         .with_command(kubectl::rollout_status(workload))
-        .with_warning("all replicas are replaced, not only the one on this node")
+        .with_warning(format!("all replicas of {} are replaced, not only the one on this node", workload.key))
         .with_warning("new pods pick up changed ConfigMaps and mutable image tags")
         .with_manager_check(&workload.ownership, "spec.template", namespace);
     if let Some(operator) = workload.ownership.operator() {

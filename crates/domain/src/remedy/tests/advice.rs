@@ -6,7 +6,7 @@ use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
 use crate::cluster::node::{CordonNote, NodeRow, Readiness};
 use crate::cluster::pod::{PodPhase, PodRow, sample_of};
 use crate::remedy::facts::{BudgetFacts, Strategy};
-use crate::remedy::fixtures::{NOW, analyze, crash_pod, facts, key, node};
+use crate::remedy::fixtures::{NOW, analyze, crash_pod, facts, key, make_unschedulable, node};
 use crate::remedy::managers::DeployTool;
 use crate::remedy::{BlockClass, Remedy, Targets, Waiting};
 use std::time::Duration;
@@ -217,4 +217,42 @@ fn operator_that_is_overdue_needs_the_manual_switchover() {
         facts.nodes.as_mut().unwrap().insert(NodeRow { cordon: Some(note), ..node("worker-1", true) });
         assert_recommends(&facts, remedy, command);
     }
+}
+
+#[test]
+fn pdb_that_an_operator_keeps_per_member_depends_on_the_other_members() {
+    for labels in [vec![], vec![("rook_cluster", "shop")]] {
+        let mut facts = facts(MaxUnavailable(Pods(0)), 1);
+        facts.ownership.controller = Some(key("example.net/v1", "Storage", "main").as_owner());
+        facts.workloads.as_mut().unwrap()[0].strategy = Strategy::Recreate;
+        facts.pods[0].row.labels.extend(labels);
+        let mut other = facts.pods[0].row.clone();
+        other.key.name = "web-2".into();
+        other.node = Some("worker-2".into());
+        other.owner = Some(key("apps/v1", "ReplicaSet", "second").as_owner().into());
+        facts.peers.push(other);
+        assert!(!analyze(&facts).recommendation().unwrap().remedy.moves_pods());
+
+        facts.peers[0].ready = false;
+        facts.peers[0].waiting = Some("CrashLoopBackOff".into());
+        assert_recommends(&facts, Remedy::Capacity, "describe pod web-2");
+        assert!(!analyze(&facts).offer(Remedy::DeleteHealthy).unwrap().needs.risks.is_empty());
+    }
+}
+
+#[test]
+fn member_that_can_run_only_on_the_drained_node_needs_it_back() {
+    let mut facts = facts(MaxUnavailable(Pods(1)), 3);
+    make_unschedulable(&mut facts, 1);
+    facts.pods[1].row.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
+    assert_recommends(&facts, Remedy::Capacity, "kubectl uncordon worker-1");
+}
+
+#[test]
+fn pdb_of_pending_pods_blocks_nothing() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    crash_pod(&mut facts, 0);
+    facts.pods[0].row.phase = PodPhase::Pending;
+    facts.select(&Targets::Inferred);
+    assert!(!analyze(&facts).is_blocked);
 }

@@ -9,6 +9,7 @@ use crate::forecast::drain::{Replacement, is_stranded};
 use crate::health::gate::GateId;
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::impact::{is_interchangeable, members};
+use crate::remedy::placement::pinning_volumes;
 use crate::remedy::{BlockClass, Harm, Remedy};
 
 const MAX_DESCRIBED_PODS: usize = 2;
@@ -37,7 +38,9 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     let harm = least_harm(narrow);
     let has_other_way = diagnosis.operator_in_charge().is_some() || diagnosis.has(BlockClass::RunningJob);
     if harm != Some(Harm::Brief) && !has_other_way {
-        let repair = search::find(diagnosis, narrow).or_else(|| replace_stranded(facts));
+        let repair = search::find(diagnosis, narrow)
+            .or_else(|| replace_stranded(facts))
+            .or_else(|| return_node(facts));
         if let Some(repair) = repair.or_else(|| make_room(diagnosis, narrow)) {
             return Some(repair.into());
         }
@@ -98,6 +101,25 @@ fn replace_stranded(facts: &BudgetFacts) -> Option<Repair> {
 
     let advice = "once it is deleted, its owner starts another on a live node".to_owned();
     (!commands.is_empty()).then_some(Repair { title: "replace the pod of the dead node", advice, commands })
+}
+
+/// No new node helps a member that is pinned to the one being drained.
+fn return_node(facts: &BudgetFacts) -> Option<Repair> {
+    let cluster = facts.cluster.as_ref().ok()?;
+    facts.pods.iter().find_map(|pod| {
+        let node = search::node_awaited_by(facts, &pod.row)?;
+        let placed = PodRow { node: Some(node.clone()), ..PodRow::clone(&pod.row) };
+        let is_pinned = placed.node_selector.contains_key("kubernetes.io/hostname")
+            || !pinning_volumes(&placed, cluster).is_empty();
+        is_pinned.then(|| Repair {
+            title: "stop the drain and uncordon the node",
+            advice: format!(
+                "{} can run only on {node}; move a member off it first, or plan an outage",
+                placed.key.name
+            ),
+            commands: vec![cmd!("kubectl uncordon {}", node)],
+        })
+    })
 }
 
 /// Advises more capacity if, without it, the application would be down or the node's next pod blocked.
