@@ -61,12 +61,11 @@ fn console_lists_every_pdb_that_blocks_another_tool() {
     };
     let scenario = ["a", "b", "c"].map(|name| workload(name, "budget = { min_available = 1 }")).concat();
     with_console_sized((160, 45), &scenario, async |driver, env| {
-        driver.wait_for("worker-1").await;
         let cordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = true.into();
         env.sim.store().modify(&NODES, "", "worker-1", cordon).expect("the node");
         tokio::time::sleep(std::time::Duration::from_mins(1)).await;
         driver.type_text("B").await;
-        driver.wait_for("shop/a (1 of 3)").await;
+        driver.wait_for("(1 of 3)").await;
         driver.hang_up();
     });
 }
@@ -111,7 +110,7 @@ fn open_remedies_stay_with_their_node() {
         let node = pod["spec"]["nodeName"].as_str().expect("a node");
         driver.wait_for(node).await;
         store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = true.into()).expect("the node");
-        driver.wait_for("blocks a drain").await;
+        driver.wait_for("B resolve").await;
         driver.type_text("B").await;
         driver.wait_for("Recommended").await;
 

@@ -52,7 +52,22 @@ pub fn pdbs_to_resolve(model: &Model) -> Vec<BudgetKey> {
             pdbs.push(block.budget.clone());
         }
     }
-    pdbs
+    if pdbs.is_empty() { pdbs_of_old_cordon(model) } else { pdbs }
+}
+
+/// A drain that has been stuck since before the console opened looks like a forgotten cordon. It raises no
+/// alarm, but its PDBs can be resolved.
+fn pdbs_of_old_cordon(model: &Model) -> Vec<BudgetKey> {
+    // This is evaluated for every frame.
+    const MAX_NODES: usize = 8;
+    if model.live_runs().any(|run| run.kind.rules().drains) {
+        return Vec::new();
+    }
+
+    let cluster = &model.known.cluster;
+    let cordoned = cluster.nodes.values().filter(|node| node.cordoned && node.is_ready()).take(MAX_NODES);
+    let pdbs: BTreeSet<BudgetKey> = cordoned.flat_map(|node| budgets_blocking(cluster, &node.name)).collect();
+    pdbs.into_iter().filter(|budget| !has_only_skipped_pods(model, budget)).collect()
 }
 
 /// Returns the blocks ahead of a rolling update. A run of this console forecasts and postpones its own nodes.

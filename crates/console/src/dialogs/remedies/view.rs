@@ -109,7 +109,8 @@ fn title(model: &Model, page: &RemedyMenu) -> String {
     let all = blocks::pdbs_to_resolve(model);
     let index = all.iter().position(|budget| *budget == page.budget);
     let position = index.filter(|_| all.len() > 1).map(|index| format!(" ({} of {})", index + 1, all.len()));
-    let is_ahead = index.is_some() && !blocks::blocking_pdbs(model).contains(&page.budget);
+    let is_ahead = !blocks::nodes_ahead_of(model, &page.budget).is_empty()
+        && !blocks::blocking_pdbs(model).contains(&page.budget);
     let state = if is_ahead { "The update will be blocked" } else { "Eviction blocked" };
     format!("{state} by PDB {}{}", page.budget, position.unwrap_or_default())
 }
