@@ -89,7 +89,9 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let mut on_node = facts.pods.iter().filter(|pod| pod.row.node.as_ref() == Some(node));
     let helps =
         on_node.any(|pod| pod.is_target || (diagnosis.has(BlockClass::Stranded) && pod.pins.is_empty()));
-    let advice = helps
+    // A pod that tolerates the taint can be scheduled on the dead node again.
+    let is_tainted = facts.dead_node()?.taints.iter().any(|taint| taint.starts_with(OUT_OF_SERVICE));
+    let advice = (helps && !is_tainted)
         .then(|| format!("{node} is down; if you cannot bring it back, power it off and release its pods"));
     Some(Offer { advice, ..offer }.with_warning(warning))
 }

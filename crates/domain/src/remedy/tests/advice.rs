@@ -28,7 +28,7 @@ fn without_other_nodes(mut facts: BudgetFacts) -> BudgetFacts {
 }
 
 #[test]
-fn room_comes_before_an_outage_or_an_eviction_that_cannot_finish_the_drain() {
+fn capacity_comes_before_an_outage_or_an_eviction_that_cannot_finish_the_drain() {
     for replicas in [1, 2] {
         let full = without_other_nodes(facts(MinAvailable(Pods(replicas)), replicas));
         assert_recommends(&full, Remedy::Capacity, "describe nodes");
@@ -147,6 +147,14 @@ fn stateless_pod_of_a_dead_node_is_replaced_without_fencing() {
 
     facts.pods[1].row.claims.push("data".into());
     assert_recommends(&facts, Remedy::OutOfService, "--node worker-2");
+
+    let taints = vec!["node.kubernetes.io/out-of-service=nodeshutdown:NoExecute".to_owned()];
+    facts.nodes.as_mut().unwrap().insert(NodeRow {
+        readiness: Readiness::Unknown,
+        taints,
+        ..node("worker-2", false)
+    });
+    assert_recommends(&facts, Remedy::Capacity, "describe pod web-2");
 }
 
 #[test]
