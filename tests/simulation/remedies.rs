@@ -29,7 +29,7 @@ impl Remedies {
 
         match &event.change {
             RunChange::StepStarted { step, .. } => {
-                process.reach(Trigger::Step(view.steps[*step].step.kind, count))
+                process.reach(Trigger::Step(view.steps[*step].step.kind, count));
             }
             RunChange::StepEnded { .. } => process.print(&format!("remedy: {:?}", event.change)),
             RunChange::Finished { state, left, open } => {

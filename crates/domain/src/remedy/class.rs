@@ -31,7 +31,7 @@ enum_table! {
         PinnedPod => ("D11", "the pod is pinned to this node"),
         /// The PDB lacks a pod that is on a dead node.
         Stranded => ("D12", "a pod is stranded on a dead node"),
-        /// The pod ends by itself, and an eviction would discard its work.
+        /// The pod runs to completion, and an eviction would discard its work.
         RunningJob => ("D13", "the pod runs until its work is done"),
     }
 

@@ -36,7 +36,7 @@ pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Vec<Of
 /// Offers the operator's own procedure, with its release condition and commands.
 fn offer_handover(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let Some((operator, pod)) = known_operator(diagnosis.facts) else {
-        return ask_unknown_operator(diagnosis, narrow);
+        return offer_unknown_operator(diagnosis, narrow);
     };
     let effect = match operator.release {
         Release::AfterCordon | Release::ToReplica { .. } => "Brief interruption; another pod takes over",
@@ -76,7 +76,7 @@ fn offer_handover(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
 
 /// Leads to the custom resource. That comes before a bypass of the operator's own PDB, because the operator
 /// can know of a reason, such as a rebalancing, that no Ready condition shows.
-fn ask_unknown_operator(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
+fn offer_unknown_operator(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let facts = diagnosis.facts;
     let of_workloads = facts.workloads.iter().flatten().filter_map(|workload| workload.ownership.operator());
     let of_pods = facts.pods.iter().filter_map(|pod| pod.row.owner.as_deref());

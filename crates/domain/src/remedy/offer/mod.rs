@@ -321,7 +321,7 @@ impl<'a> Diagnosis<'a> {
         classes.iter().any(|class| self.has(*class))
     }
 
-    /// Returns whether a pod is down and will not recover by itself.
+    /// Returns whether a pod is down and will not recover without help.
     fn is_degraded(&self) -> bool {
         self.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy, BlockClass::Stranded])
             || self.has_only_broken_standbys()

@@ -17,7 +17,7 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         Waiting::Never => (Met::No, Waiting::Never.to_string()),
     };
 
-    // An operator that depends on an optional component may never act by itself.
+    // An operator that depends on an optional component may never act automatically.
     let operator = diagnosis.operator_in_charge().filter(|operator| {
         operator.release.is_automatic() && !matches!(operator.release, Release::OnRequestTo(_))
     });

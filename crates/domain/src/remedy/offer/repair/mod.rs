@@ -13,7 +13,7 @@ use crate::remedy::placement::pinning_volumes;
 use crate::remedy::{BlockClass, Harm, Remedy};
 
 const MAX_DESCRIBED_PODS: usize = 2;
-const MAKE_ROOM: &str = "add a node or make room first";
+const ADD_CAPACITY: &str = "add a node or make room first";
 
 struct Repair {
     title: &'static str,
@@ -41,7 +41,7 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
         let repair = search::find(diagnosis, narrow)
             .or_else(|| replace_stranded(facts))
             .or_else(|| return_node(facts));
-        if let Some(repair) = repair.or_else(|| make_room(diagnosis, narrow)) {
+        if let Some(repair) = repair.or_else(|| add_capacity(diagnosis, narrow)) {
             return Some(repair.into());
         }
     }
@@ -84,7 +84,7 @@ fn end_termination(facts: &BudgetFacts) -> Option<Offer> {
     let removal = cmd!("kubectl -n {} patch pod {} --type merge -p {}", pod.key.namespace, name, patch);
     Some(
         Offer::from(repair)
-            .with_warning(format!("if its controller is gone for good, skip the cleanup: {removal}")),
+            .with_warning(format!("if its controller was uninstalled, skip the cleanup: {removal}")),
     )
 }
 
@@ -123,7 +123,7 @@ fn return_node(facts: &BudgetFacts) -> Option<Repair> {
 }
 
 /// Advises more capacity if, without it, the application would be down or the node's next pod blocked.
-fn make_room(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
+fn add_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
     let best = narrow.iter().filter(|offer| offer.harm().is_some()).min_by_key(|offer| offer.harm())?;
     let Replacement::Nowhere { why, tied_to: None, .. } = &best.forecast.as_ref()?.replacement else {
         return None;
@@ -136,7 +136,7 @@ fn make_room(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
     let otherwise =
         if best.downtime { "causes DOWNTIME until the node is back" } else { "moves only one pod" };
     Some(Repair {
-        title: MAKE_ROOM,
+        title: ADD_CAPACITY,
         advice: format!("{why}; otherwise {} {otherwise}", best.remedy),
         commands: vec![cmd!("kubectl describe nodes")],
     })
@@ -168,14 +168,14 @@ fn investigate(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
         offer.effect = format!("To postpone, stop the drain and uncordon {node}; a pending pod fits there");
     }
     let has_risk = |finding| narrow.iter().any(|offer| offer.needs.risk(finding).is_some());
-    let lacks_room = has_risk(&GateId::Preemption) || has_risk(&GateId::NoNode);
+    let lacks_capacity = has_risk(&GateId::Preemption) || has_risk(&GateId::NoNode);
     offer.title = match down.first() {
         Some(pod) if pod.unschedulable_reason().is_some() => {
             format!("provide a node that fits {}", pod.key.name)
         }
         Some(pod) if diagnosis.is_degraded() => format!("repair {}", pod.key.name),
         Some(pod) => format!("let {} become Ready", pod.key.name),
-        None if lacks_room => MAKE_ROOM.to_owned(),
+        None if lacks_capacity => ADD_CAPACITY.to_owned(),
         None => "fix what keeps a new pod from starting".to_owned(),
     };
     offer
