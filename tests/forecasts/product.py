@@ -10,7 +10,6 @@ from pathlib import Path
 
 from .api import Json
 
-# While a node is cordoned, `watch` announces a block only after it has lasted for 10s.
 WATCH_TIMEOUT = 40
 
 

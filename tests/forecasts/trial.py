@@ -39,7 +39,8 @@ class Trial:
         cluster = self.cluster
         objects, before = cluster.dump(), cluster.pods()
         plan = self.pitstop.query("plan", "drain", node, "--force")
-        missed = self.pitstop.unannounced_blocks(node, plan)
+        is_watched = are_all_nodes_in_service(objects)
+        missed = self.pitstop.unannounced_blocks(node, plan) if is_watched else []
         rehearsal = self.pitstop.query("rehearse", "drain", node, "--force", "--timeout", "3m")
         cluster.mirror.history.clear()
         remaining = cluster.drain(node, cluster.pods_on(node))
@@ -48,7 +49,7 @@ class Trial:
             remaining = cluster.drain(node, remaining)
         observed = self.observe_drain(node, before)
         score = compare_drain(plan, observed)
-        for budget in blocking_budgets(plan):
+        for budget in blocking_budgets(plan) if is_watched else []:
             score.judge("watch", budget in missed, False, f"{budget} was not announced")
         drains = [step for step in rehearsal["play"]["steps"] if step["step"] == "drain"]
         # A run can stop before its evictions, which tells nothing about the simulated cluster.
@@ -86,6 +87,12 @@ class Trial:
             return False
         budget = mirror.get("PodDisruptionBudget", f"{victim['metadata']['namespace']}/{app_of(victim)}")
         return bool(budget) and self.cluster.lowest_ready(app_of(victim)) < budget["status"]["desiredHealthy"]
+
+
+def are_all_nodes_in_service(objects: list[Json]) -> bool:
+    """Otherwise, `watch` takes the absent nodes for part of the update, and forecasts the time after their return."""
+    nodes = [item for item in objects if item["kind"] == "Node"]
+    return all(is_ready(node) and not node["spec"].get("unschedulable") for node in nodes)
 
 
 def budget_of(pod: Json) -> str:
