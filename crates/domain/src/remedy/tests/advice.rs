@@ -1,10 +1,13 @@
 //! The recommendation for blocks whose cause lies outside the PDB's numbers.
 
+use crate::base::selector::Selector;
 use crate::base::time::Stamp;
 use crate::cluster::budget::Amount::Pods;
 use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
+use crate::cluster::inspection::{Hazard, Quota};
 use crate::cluster::node::{CordonNote, NodeRow, Readiness};
 use crate::cluster::pod::{PodPhase, PodRow, sample_of};
+use crate::cluster::state::ClusterState;
 use crate::remedy::facts::{BudgetFacts, Strategy};
 use crate::remedy::fixtures::{NOW, analyze, crash_pod, facts, key, make_unschedulable, node};
 use crate::remedy::managers::DeployTool;
@@ -263,4 +266,24 @@ fn pdb_of_pending_pods_blocks_nothing() {
     facts.pods[0].row.phase = PodPhase::Pending;
     facts.select(&Targets::Inferred);
     assert!(!analyze(&facts).is_blocked);
+}
+
+#[test]
+fn overdrawn_quota_is_raised_although_the_dry_run_has_failed() {
+    let mut facts = facts(MinAvailable(Pods(1)), 1);
+    let pod = facts.pods[0].row.clone();
+    let nodes = [node("worker-1", true), node("worker-2", false)];
+    let mut cluster = ClusterState::from_rows(nodes, [pod.clone()], [facts.budget.clone()]);
+    cluster.inspection.hazards.insert(pod.key.clone(), Hazard::CannotStart("exceeded quota".into()));
+    cluster.inspection.quotas = Some(vec![Quota {
+        namespace: "shop".into(),
+        name: "team".into(),
+        scopes: Selector::default(),
+        free: [("pods".to_owned(), -1000)].into(),
+        hard: [("pods".to_owned(), 2000)].into(),
+    }]);
+    facts.cluster = Ok(cluster.into());
+
+    let commands = crate::remedy::analyze(&facts).recommendation().unwrap().commands;
+    assert!(commands[0].contains(r#"{"pods":"4"}"#), "{commands:?}");
 }

@@ -114,6 +114,10 @@ impl Search<'_> {
         let mut withholds_a_pod = false;
         for quota in repaired.inspection.quotas.iter_mut().flatten() {
             withholds_a_pod |= missing > 0 && !quota_shortage(inspection, quota, pod, 1).is_empty();
+            // An overdrawn quota also failed the dry run of the replacement, which a forecast cannot repeat.
+            let is_overdrawn = !quota_shortage(inspection, quota, pod, 0).is_empty();
+            withholds_a_pod |= is_overdrawn && inspection.start_failure(&pod.key).is_some();
+
             let mut hard = BTreeMap::new();
             for (resource, amount) in quota_shortage(inspection, quota, pod, missing + surge) {
                 *quota.free.get_mut(&resource)? += amount;
