@@ -55,6 +55,10 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
         if let Some(row) = input.target() {
             evidence.get_or_insert_with(|| ReturnEvidence::new(row));
             super::node_check::ensure_same_node(ctx, row)?;
+            // No earlier step records the return from a reboot that a roll's command did not declare.
+            if ctx.checkpoint().returned.is_none() && row.is_ready() && has_rebooted(ctx, row) {
+                ctx.save(|checkpoint| checkpoint.returned = row.ready_since)?;
+            }
             if let Some(message) = super::node_check::describe_external_change(ctx, row)
                 .filter(|message| last_warning.as_ref() != Some(message))
             {
