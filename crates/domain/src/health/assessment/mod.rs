@@ -134,8 +134,16 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
             None => problems.push(problem_of(seen, finding, node)),
         }
     }
-    problems.sort_by_key(|problem| (problem.urgency.max(Urgency::Warning), problem.kind, problem.urgency));
+    problems.sort_by_key(|problem| {
+        (problem.urgency.max(Urgency::Warning), problem.kind, problem.urgency, !is_of_etcd_pod(problem))
+    });
     problems
+}
+
+/// Without etcd's certificates, a member's static pod is the only evidence that quorum is at risk.
+fn is_of_etcd_pod(problem: &Problem) -> bool {
+    let Some(offender) = &problem.offender else { return false };
+    problem.nodes.iter().any(|node| offender.name.strip_prefix("etcd-") == Some(node.as_str()))
 }
 
 fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bool {
