@@ -4,6 +4,9 @@ use crate::generate::generate;
 use pitstop::domain::StepKind;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Further seeds, which reach what the first ones miss: `--wait-for-pods`, a whole migration, and an exclusion.
+pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
+
 /// In how many cases each invariant must have had something to compare.
 const COMPARISONS: [(&str, usize); 13] = [
     ("control-plane", 20),

@@ -117,7 +117,7 @@ fn is_repeatable(name: &str, case: &Case, played: &Played) -> bool {
 fn random_cases_violate_only_open_findings() {
     let is_default = option::<u64>("SEEDS").is_none();
     let (first, count) = (option("SEED").unwrap_or(0), option("SEEDS").unwrap_or(DEFAULT_SEEDS));
-    let seeds = first..first + count;
+    let seeds = (first..first + count).chain(coverage::RARE_SEEDS.into_iter().filter(|_| is_default));
     let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
         Some(path) => vec![(path.display().to_string(), read_case(&path))],
         None => seeds.map(|seed| (format!("seed {seed}"), generate(seed))).collect(),
