@@ -15,7 +15,7 @@ use std::time::Duration;
 const GRACE: Duration = Duration::from_secs(5);
 const MAX_LISTED_NODES: usize = 5;
 /// A reason can list every pod of a node. The command at the end of each notification shows the rest.
-const MAX_REASON_BYTES: usize = 320;
+const MAX_REASON_BYTES: usize = 380;
 
 /// The notifications of one runner.
 pub(super) struct Notices {
