@@ -257,6 +257,8 @@ fn unfinished_run_alerts_until_viewed() {
 #[test]
 fn key_from_other_pane_shows_hint() {
     let mut model = samples::model();
+    // With its cordon, `B` would have a PDB to open.
+    make_ready(&mut model, "worker-1");
     let flash_text = |model: &Model| model.flash.as_ref().map(|flash| flash.text.clone()).unwrap_or_default();
     for (typed, expected) in [
         ("3R", "R applies to a node; press 1 first"),
