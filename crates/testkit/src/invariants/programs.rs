@@ -70,7 +70,10 @@ impl Checker {
 
     /// A member may be taken out if all the others are up, or if those that are make a quorum.
     pub(super) fn check_quorum_without(&mut self, node: &str, action: &str) {
-        self.check_stable_peers(node, action);
+        if !self.has_only_unseen_spare_returned(node) {
+            self.check_stable_peers(node, action);
+        }
+
         let members = || {
             self.machines
                 .iter()

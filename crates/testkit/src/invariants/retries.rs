@@ -23,6 +23,25 @@ impl Checker {
         }
     }
 
+    /// With five members, this work may start while one is down. That one can return after the final check.
+    pub(super) fn has_only_unseen_spare_returned(&self, node: &str) -> bool {
+        let mut members = 1;
+        let mut stable = 0;
+        let mut unseen = 0;
+        for (name, Since(state, since)) in &self.machines {
+            if name == node || !state.is_control_plane {
+                continue;
+            }
+            members += 1;
+            if state.is_up && (*since <= TOLERANCE || self.now >= *since + self.evidence.stability_window) {
+                stable += 1;
+            } else if state.is_up && !self.is_seen(*since) {
+                unseen += 1;
+            }
+        }
+        unseen == 1 && stable == members - 2 && stable > members / 2
+    }
+
     /// A repeated command confirms nothing new, so `one-reboot` judges it.
     pub(super) fn note_repeat(&mut self, run: RunNumber) {
         if self.runs[&run].nodes.keys().any(|node| self.reboot_requests.contains_key(node)) {
