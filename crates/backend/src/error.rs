@@ -37,6 +37,8 @@ pub struct Error {
     pub no_login: Option<LoginFailure>,
     /// Whether a host presented another key than the recorded one.
     pub is_host_key_changed: bool,
+    /// Whether the machine responded that nothing listens on the port.
+    pub is_port_closed: bool,
     /// Whether an established connection broke before the full response arrived.
     pub is_connection_lost: bool,
     /// A watch was forbidden, and the feed polls instead.
@@ -58,6 +60,7 @@ impl Error {
             refusal: None,
             no_login: None,
             is_host_key_changed: false,
+            is_port_closed: false,
             is_connection_lost: false,
             is_polling: false,
         }

@@ -89,6 +89,12 @@ pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Failure> {
             return Err(refuse("the API server is serving reads, so etcd has quorum; do not restore it"));
         }
         _ if view.as_ref().is_some_and(EtcdView::has_lost_quorum) => print_notice("etcd has lost quorum"),
+        // A member responds, so the others are silent for a reason that proves nothing.
+        _ if view.as_ref().is_some_and(|view| view.quorum().is_some() && !view.is_unreachable()) => {
+            return Err(refuse(
+                "could not verify that etcd has lost quorum: most members cannot be observed",
+            ));
+        }
         Ok(Err(failure)) if !failure.kind.is_transient() && failure.kind != FailureKind::Unexpected => {
             return Err(refuse("could not verify that etcd has lost quorum").with_cause(failure.to_line()));
         }
@@ -100,7 +106,7 @@ pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Failure> {
 }
 
 fn has_quorum(view: &EtcdView) -> bool {
-    view.leader().is_some() && !view.has_lost_quorum()
+    view.quorum_presence() == crate::domain::cluster::sighting::Presence::Up
 }
 
 /// Selects a snapshot and builds the instructions for restoring it.

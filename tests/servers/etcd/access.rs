@@ -111,7 +111,7 @@ async fn reads_status_from_health_ports_without_certificate() {
     members.stop(stopped);
     let view = members.wait_until(&etcd, |view| healthy_count(view) == 2).await;
     let down = view.member_on(&"cp-3".into()).expect("it stays in the view");
-    assert!(matches!(down.health, MemberHealth::Silent(_)) && down.status.is_some(), "{down:?}");
+    assert!(down.poll_failure().is_some() && down.status.is_some(), "{down:?}");
     members.signal(rest[0], "-STOP");
     let view = members.wait_until(&etcd, |view| healthy_count(view) == 0).await;
     members.signal(rest[0], "-CONT");

@@ -164,7 +164,7 @@ async fn detects_hung_and_stopped_members() {
     assert_eq!(view.quorum().expect("quorum").margin(), Some(0));
     let stopped_member = view.member_on(&followers[1].as_str().into()).expect("still in the view");
     assert!(
-        matches!(&stopped_member.health, MemberHealth::Silent(failure) if failure.kind == FailureKind::Unreachable),
+        matches!(&stopped_member.health, MemberHealth::Stopped(failure) if failure.kind == FailureKind::Unreachable),
         "{stopped_member:?}"
     );
     assert!(stopped_member.status.is_some(), "the last status is kept");

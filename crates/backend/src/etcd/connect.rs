@@ -254,7 +254,12 @@ impl Etcd {
         match (route, &self.inner.hosts, &slot.row) {
             (EtcdRoute::Direct, ..) => {
                 let dialed = self.inner.dialer.dial(address).await;
-                dialed.map_err(|error| Error::unreachable("connect to", &slot.label, error))
+                dialed.map_err(|error| Error {
+                    // With other routes, a refusal may only mean that a firewall guards the port.
+                    is_port_closed: error.kind() == io::ErrorKind::ConnectionRefused
+                        && slot.endpoints.len() == 1,
+                    ..Error::unreachable("connect to", &slot.label, error)
+                })
             }
             (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
             (EtcdRoute::PortForward, Some(hosts), Some(row))
@@ -332,8 +337,15 @@ pub(super) fn connect_timeout_error(slot: &MemberSlot, time_limit: Duration) -> 
 /// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.
 fn all_routes_failed(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
     // The member's own host has found the port closed, so the errors of the other routes only distract.
-    if failed.iter().any(|(_, error)| error.op == crate::host::OPEN_TUNNEL) {
-        return Error::unreachable("connect to", &slot.label, "its host responds, but etcd is not listening");
+    if failed.iter().any(|(route, error)| *route == EtcdRoute::Ssh && error.is_port_closed) {
+        let closed =
+            Error::unreachable("connect to", &slot.label, "its host responds, but etcd is not listening");
+        return Error { is_port_closed: true, ..closed };
+    }
+
+    // The other routes are fallbacks, and their missing permissions are not what the user has to fix.
+    if let Some(index) = failed.iter().position(|(_, error)| error.no_login.is_some()) {
+        return failed.remove(index).1;
     }
     if failed.len() == 1 {
         return failed.remove(0).1;

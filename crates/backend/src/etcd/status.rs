@@ -10,7 +10,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::base::version::parse_version;
 use pitstop_domain::cluster::etcd::EtcdUpdate;
-use pitstop_domain::{EtcdView, Failure, FailureKind, Liveness, MemberHealth, MemberStatus, Stamp};
+use pitstop_domain::{EtcdView, Failure, FailureKind, Liveness, MemberStatus, Stamp};
 use pitstop_etcd_api::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -258,10 +258,7 @@ fn liveness_of(result: &Result<EtcdView>, last_seen: &mut Option<Stamp>) -> Live
                 *last_seen = Some(timestamp);
                 return Liveness::Live(timestamp);
             }
-            let first_failure = view.members.iter().find_map(|member| match &member.health {
-                MemberHealth::Silent(failure) => Some(failure.clone()),
-                _ => None,
-            });
+            let first_failure = view.members.iter().find_map(|member| member.poll_failure().cloned());
             let failure = first_failure
                 .unwrap_or_else(|| Failure::new(FailureKind::Unreachable, "no etcd member is reachable"));
             Liveness::Failing { last: *last_seen, report: failure }

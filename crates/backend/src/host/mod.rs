@@ -54,7 +54,6 @@ pub use patch::{PatchLaunch, PatchProcess, PatchStatus, patch_directory};
 pub use pod::HostPods;
 pub use privilege::SudoVerdict;
 pub use reboot::RebootResponse;
-pub(crate) use session::OPEN_TUNNEL;
 pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;
 pub use storage::BACKUP_DIRECTORY;

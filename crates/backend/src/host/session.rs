@@ -156,7 +156,8 @@ impl HostSession {
         // `MaxSessions` gives the same reason, but does not apply to tunnels.
         if let Ok(Err(russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed))) = opened {
             let message = format!("nothing is listening on port {port}, or the host could not connect");
-            return Err(Error::new(FailureKind::Unreachable, OPEN_TUNNEL, target.label(), message));
+            let closed = Error::unreachable("open a tunnel through", target.label(), message);
+            return Err(Error { is_port_closed: true, ..closed });
         }
         let channel = map_channel_result(target, opened)?;
         self.carries_tunnels.store(true, Ordering::Relaxed);
@@ -173,7 +174,9 @@ impl HostSession {
 pub(super) async fn dial(hop: &Hop, via: Option<&Arc<HostSession>>, dialer: &Dialer) -> Result<Stream> {
     let target = &hop.target;
     if let Some(jump) = via {
-        return jump.tunnel(target, &target.host, target.port).await;
+        // A jump host gives the same answer for a closed port and for a machine that is off.
+        let tunnel = jump.tunnel(target, &target.host, target.port).await;
+        return tunnel.map_err(|error| Error { is_port_closed: false, ..error });
     }
     let connect_timeout = hop.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
     let dialed = async {
@@ -270,9 +273,6 @@ pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh
         other => fail(FailureKind::Unexpected, &other.to_string()),
     }
 }
-
-/// The operation of a tunnel that a responding host could not connect.
-pub(crate) const OPEN_TUNNEL: &str = "open a tunnel through";
 
 #[cfg(test)]
 mod tests {

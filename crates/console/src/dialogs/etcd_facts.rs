@@ -37,6 +37,7 @@ pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> 
         let describe = |other: &MemberRow| {
             let state = match (other.health.is_healthy(), other.is_leader()) {
                 _ if other.id == member.id => condition.to_uppercase(),
+                (false, _) if other.access_failure().is_some() => "UNKNOWN".to_owned(),
                 (false, _) => "UNHEALTHY".to_owned(),
                 (true, true) => "leader".to_owned(),
                 (true, false) if other.learner => "learner".to_owned(),

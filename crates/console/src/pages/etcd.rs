@@ -56,7 +56,7 @@ fn health_facts(row: &MemberRow) -> Vec<Fact> {
     match &row.health {
         MemberHealth::Healthy => vec![Fact::with_tone(FactTone::Good, "health", "healthy")],
         MemberHealth::Unhealthy(reasons) => labeled_list(FactTone::Bad, "health", reasons.iter().cloned()),
-        MemberHealth::Silent(failure) => {
+        MemberHealth::Silent(failure) | MemberHealth::Stopped(failure) => {
             vec![Fact::with_tone(FactTone::Bad, "health", format!("unreachable: {}", failure.to_line()))]
         }
         MemberHealth::Unstarted => {

@@ -38,7 +38,7 @@ pub const COLUMNS: &[MemberColumn] = &[
         .filter_by(&["state"], |model, row| vec![health_badge(model, row).label])
         .sort_by(|_, row| {
             let urgency = match &row.health {
-                MemberHealth::Silent(_) | MemberHealth::Unstarted => 0,
+                MemberHealth::Silent(_) | MemberHealth::Stopped(_) | MemberHealth::Unstarted => 0,
                 MemberHealth::Unhealthy(_) => 1,
                 MemberHealth::Healthy if row.is_lagging() => 2,
                 MemberHealth::Healthy => 3,
@@ -121,9 +121,8 @@ fn expected_outage(model: &Model, row: &MemberRow) -> Option<&'static str> {
 
 fn cluster_problem(view: &EtcdView) -> Option<String> {
     let alarm = || view.alarms().first().map(|alarm| alarm.describe(&view.member_name(alarm.member)));
-    let is_leaderless = !view.members.is_empty() && !view.is_unreachable() && view.leader().is_none();
     let problem = view.disagreement.clone().or_else(|| view.unseen.clone()).or_else(alarm);
-    problem.or_else(|| is_leaderless.then(|| "no leader; ! next steps".to_owned()))
+    problem.or_else(|| view.is_leaderless().then(|| "no leader; ! next steps".to_owned()))
 }
 
 /// Returns a key that sorts the largest values first and unknown values last.
@@ -168,6 +167,12 @@ pub(super) fn health_badge(model: &Model, row: &MemberRow) -> StatusBadge {
             None => StatusBadge::new(glyphs.good, "healthy", Tone::Good),
         },
         MemberHealth::Unhealthy(_) => StatusBadge::new(glyphs.bad, "unhealthy", Tone::Bad),
+        MemberHealth::Silent(_) if row.access_failure().is_some() => {
+            StatusBadge::new(glyphs.unknown, "no access", Tone::Unknown)
+        }
+        MemberHealth::Stopped(_) => {
+            StatusBadge::new(glyphs.bad, format!("down{}", last_response.unwrap_or_default()), Tone::Bad)
+        }
         MemberHealth::Silent(_) => StatusBadge::new(
             glyphs.bad,
             format!("unreachable{}", last_response.unwrap_or_default()),

@@ -189,6 +189,12 @@ pub fn quorum_tone(model: &Model) -> Tone {
     let is_stale = matches!(source_state(model, Source::Etcd), SourceState::Lost(_));
     match margins().flatten().min().flatten() {
         _ if is_stale || etcd.is_unreachable() || margins().any(|margin| margin.is_none()) => Tone::Unknown,
+        None if etcd
+            .clusters()
+            .all(|cluster| !cluster.has_lost_quorum() && !cluster.has_responding_majority()) =>
+        {
+            Tone::Unknown
+        }
         None => Tone::Bad,
         Some(0) => Tone::Warn,
         Some(_) if count_lagging_members(etcd) > 0 => Tone::Warn,

@@ -19,6 +19,7 @@ pub mod operators;
 pub mod pod;
 pub mod power;
 pub mod scheduling;
+pub mod sighting;
 pub mod state;
 pub mod temporary_change;
 pub mod usage;

@@ -193,6 +193,7 @@ fn member_health(
     }
     let reply = node.and_then(|node| replies.iter().find(|reply| reply.node == *node));
     MemberHealth::Silent(match reply.map(|reply| &reply.response) {
+        Some(Err(error)) if error.is_port_closed => return MemberHealth::Stopped(error.to_failure()),
         Some(Err(error)) => error.to_failure(),
         Some(Ok(other)) => Failure::new(
             FailureKind::Identity,

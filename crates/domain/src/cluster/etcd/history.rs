@@ -97,7 +97,7 @@ impl EtcdHistory {
                     HealthMark::Healthy
                 } else if is_serviced(member) {
                     HealthMark::Serviced
-                } else if cluster.is_unreachable() {
+                } else if cluster.is_unreachable() || member.access_failure().is_some() {
                     HealthMark::Unknown
                 } else {
                     HealthMark::Down

@@ -5,6 +5,7 @@ pub mod discovery;
 mod hash;
 pub mod history;
 pub mod peers;
+mod presence;
 mod quorum;
 mod removal;
 pub mod scheduled;
@@ -17,7 +18,7 @@ pub use hash::{HashReading, KeyspaceHash};
 pub use quorum::Quorum;
 
 use super::feed::Liveness;
-use crate::base::failure::Failure;
+use crate::base::failure::{Failure, LoginFailure};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use crate::base::version::parse_version;
@@ -32,8 +33,10 @@ pub enum MemberHealth {
     Healthy,
     /// The member responded but has these problems, such as alarms or no leader.
     Unhealthy(Vec<String>),
-    /// The member did not respond in time. It always counts as unhealthy.
+    /// The member did not respond, or could not be queried. It never counts as healthy.
     Silent(Failure),
+    /// The member's host responded, and nothing listens on the member's port.
+    Stopped(Failure),
     /// The member was added but never started. It counts as an unhealthy voter.
     Unstarted,
 }
@@ -128,7 +131,11 @@ impl MemberRow {
         let mut concerns = match &self.health {
             MemberHealth::Healthy => Vec::new(),
             MemberHealth::Unhealthy(reasons) => reasons.clone(),
-            MemberHealth::Silent(failure) => vec![format!("is unreachable: {}", failure.to_line())],
+            MemberHealth::Silent(failure) | MemberHealth::Stopped(failure) => {
+                let state =
+                    if self.access_failure().is_some() { "cannot be observed" } else { "is unreachable" };
+                vec![format!("{state}: {}", Failure { hint: None, ..failure.clone() })]
+            }
             MemberHealth::Unstarted => vec!["was added but never started; it counts as a voter".to_owned()],
         };
         if self.learner {
@@ -159,11 +166,10 @@ impl MemberRow {
             MemberHealth::Unstarted => {
                 Some(format!("start it, or remove it with etcdctl member remove {id:x}"))
             }
-            MemberHealth::Silent(_) => {
-                let node = self.node.as_ref()?;
-                let replace = crate::cmd!("pitstop replace {}", node);
-                Some(format!("start etcd on {node}, or replace the node if it is lost: {replace}"))
+            MemberHealth::Stopped(_) => {
+                Some(format!("read etcd's log on {} to see why it has stopped", self.node.as_ref()?))
             }
+            MemberHealth::Silent(failure) => self.remedy_for_silence(failure),
             _ if self.status.as_ref().is_some_and(|status| status.downgrading) => {
                 Some("finish the downgrade or cancel it: etcdctl downgrade cancel".to_owned())
             }
@@ -175,6 +181,19 @@ impl MemberRow {
             ),
             _ => None,
         })
+    }
+
+    fn remedy_for_silence(&self, failure: &Failure) -> Option<String> {
+        let Some(node) = &self.node else { return failure.hint.clone() };
+        if failure.no_login == Some(LoginFailure::Refused) {
+            return Some(format!("check sshd and the firewall on {node}, which refuses SSH connections"));
+        }
+        if !failure.kind.is_transient() || self.access_failure().is_some() {
+            return failure.hint.clone().or_else(|| Some(format!("restore this machine's access to {node}")));
+        }
+
+        let replace = crate::cmd!("pitstop replace {}", node);
+        Some(format!("check that {node} runs and is reachable from here; only if it is lost, run {replace}"))
     }
 
     /// Returns warnings about the member that do not block a run.
@@ -335,7 +354,7 @@ impl EtcdView {
                 let divergent = self.divergent_voters(leader).into_iter();
                 concerns.extend(divergent.map(|(member, text)| format!("{}: {text}", member.label())));
             }
-            None if self.unseen.is_none() && !self.is_unreachable() && !self.members.is_empty() => {
+            None if self.is_leaderless() => {
                 concerns.push(self.describe_no_leader());
             }
             None => {}
@@ -385,19 +404,18 @@ impl EtcdView {
         !self.members.is_empty() && !self.members.iter().any(MemberRow::is_responsive)
     }
 
-    /// Returns `true` if some members respond but too few to elect a leader, so that etcd can serve neither reads nor
-    /// writes.
-    pub fn has_lost_quorum(&self) -> bool {
-        let lacks_margin = self.quorum().is_some_and(|quorum| quorum.margin().is_none());
-        lacks_margin && !self.is_unreachable() && self.leader().is_none()
-    }
-
     /// Describes the loss of quorum, such as `etcd has no quorum: 1 of 3 voters responds, 2 required`.
     pub fn describe_quorum_loss(&self) -> String {
         let quorum = self.count_voters(MemberRow::is_responsive);
         let responding = quorum.healthy;
         let verb = if responding == 1 { "responds" } else { "respond" };
         let (label, needed) = (self.label(), quorum.needed());
+        if responding >= needed {
+            return format!(
+                "{label} has no quorum: {responding} of {} voters {verb}, but none has a leader",
+                quorum.voters
+            );
+        }
         format!("{label} has no quorum: {responding} of {} voters {verb}, {needed} required", quorum.voters)
     }
 
@@ -434,7 +452,14 @@ impl EtcdView {
         if self.is_unreachable() {
             return Some((": ", "no member responds".to_owned()));
         }
-        if quorum.margin().is_none() && self.leader().is_some() {
+        let is_unobserved = |member: &&MemberRow| matches!(member.health, MemberHealth::Silent(_));
+        let unobserved = self.voters().filter(is_unobserved).count();
+        let is_access_problem =
+            quorum.margin().is_none() || self.voters().any(|member| member.access_failure().is_some());
+        if unobserved > 0 && is_access_problem && !self.has_lost_quorum() {
+            return Some((" ", format!("{}/{}, {unobserved} not observable", quorum.healthy, quorum.voters)));
+        }
+        if quorum.margin().is_none() && !self.has_lost_quorum() {
             // The responsive members have a leader, but too few of them are healthy.
             return Some((" ", format!("{}/{} healthy, can lose 0", quorum.healthy, quorum.voters)));
         }

@@ -55,7 +55,8 @@ impl HealthySince {
                 } else {
                     track.observed = None;
                     track.confirmed = None;
-                    track.has_failed |= shows_failures;
+                    track.has_failed |= shows_failures
+                        && member.access_failure().is_none_or(|failure| failure.kind.is_transient());
                 }
             }
         }
@@ -141,6 +142,9 @@ impl EtcdView {
     /// Describes a voter outside `node` that is unhealthy or unsettled, if there is one.
     pub fn unreliable_peer(&self, node: &NodeName) -> Option<String> {
         match self.peers_of(node).find(|member| !member.health.is_healthy()) {
+            Some(member) if member.access_failure().is_some() => {
+                Some(format!("etcd member {} cannot be observed", member.label()))
+            }
             Some(member) => Some(format!("etcd member {} is unhealthy", member.label())),
             None => self.unsettled_peer(node),
         }

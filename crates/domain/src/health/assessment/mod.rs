@@ -1,5 +1,6 @@
 //! The one assessment of a cluster's health. Every front end displays it, and none adds a rule of its own.
 
+mod members;
 mod nodes;
 mod sources;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use crate::base::time::Stamp;
 use crate::cluster::etcd::history::EtcdHistory;
 use crate::cluster::etcd::space::ALARM_KIND;
 use crate::cluster::feed::{Liveness, Source, SourceState};
+use crate::cluster::sighting::Sighting;
 use crate::cluster::state::ClusterState;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -63,6 +65,8 @@ pub enum ProblemKind {
     ControlPlaneComponent,
     ApiUnavailable,
     ControlPlaneNode,
+    /// An etcd member cannot be queried, and nothing shows that it is down.
+    Unobservable,
     Worker,
     Other,
     MissingData,
@@ -90,6 +94,9 @@ pub struct Problem {
     /// The errors and the symptoms that belong to the problem.
     pub details: Vec<String>,
     pub next_steps: Vec<String>,
+    /// How the state of the node or member is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sighting: Option<Sighting>,
     /// The object that a check has reported, if that is the whole problem.
     #[serde(skip)]
     pub offender: Option<Offender>,
@@ -104,8 +111,17 @@ impl Problem {
             nodes: Vec::new(),
             details: Vec::new(),
             next_steps: Vec::new(),
+            sighting: None,
             offender: None,
         }
+    }
+
+    /// Returns whether the problem is an outage of its nodes, which explains whatever else fails on them.
+    pub fn is_of_nodes(&self) -> bool {
+        matches!(
+            self.kind,
+            ProblemKind::ControlPlaneComponent | ProblemKind::ControlPlaneNode | ProblemKind::Worker
+        )
     }
 
     pub fn is_alarm(&self) -> bool {
@@ -126,6 +142,7 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
 
     let mut problems = sources::problems(seen);
     problems.extend(nodes::problems(seen, &findings));
+    problems.extend(members::unobservable(seen, &problems));
     for finding in findings {
         let node = seen.node_of(finding);
         match problems.iter_mut().find(|problem| explains(problem, finding, node.as_ref())) {
@@ -153,6 +170,9 @@ fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bo
         }
         ProblemKind::ControlPlaneComponent | ProblemKind::ControlPlaneNode | ProblemKind::Worker => {
             node.is_some_and(|node| problem.nodes.contains(node))
+        }
+        ProblemKind::Unobservable => {
+            finding.offender.kind == "EtcdMember" && node.is_some_and(|node| problem.nodes.contains(node))
         }
         ProblemKind::ApiUnavailable | ProblemKind::Other | ProblemKind::MissingData => false,
     }

@@ -1,9 +1,7 @@
 //! Merges what is known about each unhealthy node into one problem, named after its deepest known cause.
 
-use super::{Observations, Problem, ProblemKind, Service, Urgency};
+use super::{Observations, Problem, ProblemKind, Service, Urgency, members};
 use crate::base::ids::NodeName;
-use crate::cluster::etcd::history::HealthMark;
-use crate::cluster::etcd::{EtcdView, MemberRow};
 use crate::health::finding::Finding;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,12 +15,8 @@ pub(super) fn problems(seen: &Observations<'_>, findings: &[&Finding]) -> Vec<Pr
     // This runs for every frame, so it must not search the pods. The findings cover a node without the label.
     nodes
         .extend(seen.cluster.nodes.values().filter(|row| row.is_control_plane()).map(|row| row.name.clone()));
-    nodes.extend(members(seen).filter_map(|member| member.node.clone()));
+    nodes.extend(members::all(seen).filter_map(|member| member.node.clone()));
     nodes.iter().filter_map(|node| problem_of(seen, node, findings)).collect()
-}
-
-fn members<'a>(seen: &'a Observations<'_>) -> impl Iterator<Item = &'a MemberRow> {
-    seen.current_etcd().into_iter().flat_map(EtcdView::all_members)
 }
 
 fn problem_of(seen: &Observations<'_>, node: &NodeName, findings: &[&Finding]) -> Option<Problem> {
@@ -33,13 +27,13 @@ fn problem_of(seen: &Observations<'_>, node: &NodeName, findings: &[&Finding]) -
             let kind = if is_control_plane { ProblemKind::ControlPlaneComponent } else { kind };
             Problem::new(kind, Urgency::Critical, format!("{node}: {}", link.text))
         }
-        None => outage(seen, node, kind).or_else(|| recent_failure(seen, node))?,
+        None => outage(seen, node, kind).or_else(|| members::recent_failure(seen, node))?,
     };
     if let Some(activity) = seen.expected_activity(node) {
         problem.urgency = Urgency::Expected;
         problem.text = format!("{node} is {activity}");
     }
-    if is_control_plane && problem.is_alarm() && has_no_margin(seen) {
+    if is_control_plane && problem.is_alarm() && members::have_no_spare(seen) {
         problem.text += "; etcd has no spare member";
         problem.next_steps.push("do not restart any other control-plane node".to_owned());
     }
@@ -77,38 +71,11 @@ fn outage(seen: &Observations<'_>, node: &NodeName, kind: ProblemKind) -> Option
             format!("{node} down{}", seen.duration_since(row.ready_since)),
         ));
     }
-    if let Some(member) =
-        members(seen).find(|member| member.node.as_ref() == Some(node) && !member.is_responsive())
-    {
-        let span = seen.duration_since(member.status.as_ref().map(|status| status.at));
-        let mut problem =
-            Problem::new(kind, Urgency::Critical, format!("etcd on {node} is unreachable{span}"));
-        problem.next_steps.extend(member.remedy());
+    if let Some(problem) = members::outage(seen, node) {
         return Some(problem);
     }
     if (seen.service)(node) == Some(Service::Overdue) {
         return Some(Problem::new(kind, Urgency::Warning, format!("{node} is not back on time")));
     }
     None
-}
-
-fn recent_failure(seen: &Observations<'_>, node: &NodeName) -> Option<Problem> {
-    let etcd = seen.current_etcd()?;
-    let mut own = etcd.all_members().filter(|member| member.node.as_ref() == Some(node));
-    let (member, since) = own.find_map(|member| Some((member, etcd.recent_return(member)?)))?;
-
-    let (urgency, state) = match seen.etcd_history.of(member).and_then(|chart| chart.last_outage()) {
-        Some(HealthMark::Serviced) => return None,
-        Some(_) => (Urgency::Warning, "failed, and has been back"),
-        // Only the cluster has recorded the return, which may have been planned.
-        None => (Urgency::Pending, "has been back only"),
-    };
-    let text = format!("etcd on {node} {state}{}", seen.duration_since(Some(since)));
-    Some(Problem::new(ProblemKind::ControlPlaneNode, urgency, text))
-}
-
-fn has_no_margin(seen: &Observations<'_>) -> bool {
-    let mut quorums =
-        seen.current_etcd().into_iter().flat_map(EtcdView::clusters).filter_map(EtcdView::quorum);
-    quorums.any(|quorum| quorum.voters > 1 && quorum.margin() == Some(0))
 }

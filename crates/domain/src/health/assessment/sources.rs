@@ -37,8 +37,16 @@ pub fn quorum_loss(etcd: &EtcdView) -> Option<Problem> {
     let down = etcd.members.iter().filter(|member| !member.is_responsive());
     let nodes: Vec<NodeName> = down.filter_map(|member| member.node.clone()).collect();
     let mut problem = Problem::new(ProblemKind::QuorumLost, Urgency::Critical, etcd.describe_quorum_loss());
+    if etcd.has_responding_majority() {
+        problem
+            .next_steps
+            .push("check the network between the members (port 2380) and their peer certificates".to_owned());
+        problem.nodes = etcd.members.iter().filter_map(|member| member.node.clone()).collect();
+        return Some(problem);
+    }
+
     if !nodes.is_empty() {
-        problem.next_steps.push(format!("start etcd or the machine on {}", join(&nodes, " or ")));
+        problem.next_steps.push(format!("bring back etcd on {}", join(&nodes, " or ")));
     }
     problem.next_steps.push(format!("save the remaining data with {}", crate::cmd!("pitstop snapshot")));
     problem.next_steps.push(RESTORE_HINT.into());

@@ -38,7 +38,7 @@ fn cluster(down: &[u64]) -> ClusterState {
         name: format!("cp-{id}"),
         node: Some(node(id).name),
         learner: false,
-        health: if down.contains(&id) { MemberHealth::Silent(refused()) } else { MemberHealth::Healthy },
+        health: if down.contains(&id) { MemberHealth::Stopped(refused()) } else { MemberHealth::Healthy },
         status: Some(status.clone()),
         lag: None,
         peer_urls: Vec::new(),
@@ -82,5 +82,24 @@ fn ranks_causes_first_and_expects_only_the_serviced_node() {
             service: &|node| service.filter(|_| node.as_str() == "cp-2"),
         });
         assert_eq!(problems.first().map(|first| (first.kind, first.urgency)), expected, "{problems:#?}");
+    }
+}
+
+#[test]
+fn quorum_is_lost_only_if_the_members_that_respond_show_it() {
+    use crate::base::failure::LoginFailure;
+    use crate::cluster::sighting::Presence::{Down, Unobservable, Up};
+
+    let locked_out =
+        Failure { no_login: Some(LoginFailure::NotAccepted), ..Failure::new(FailureKind::Identity, "key") };
+    for (failure, leader, expected) in
+        [(&locked_out, 2, Up), (&refused(), 2, Up), (&locked_out, 0, Unobservable), (&refused(), 0, Down)]
+    {
+        let mut etcd = cluster(&[]).etcd.expect("a view");
+        etcd.members[0].status.as_mut().expect("a status").leader = leader;
+        for member in &mut etcd.members[1..] {
+            member.health = MemberHealth::Silent(failure.clone());
+        }
+        assert_eq!(etcd.quorum_presence(), expected, "{failure}, leader {leader}");
     }
 }

@@ -97,6 +97,16 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
     if quorum.can_lose(member) {
         return Ok(());
     }
+    let unobserved: Vec<&MemberRow> =
+        etcd.members.iter().filter(|row| row.id != member.id && row.access_failure().is_some()).collect();
+    if let Some(first) = unobserved.first() {
+        let names = crate::base::text::join(unobserved.iter().map(|row| row.label()), " and ");
+        let message = format!(
+            "rebooting {node} is denied: etcd on {names} cannot be observed, so quorum is not assured"
+        );
+        return Err(Failure { hint: first.remedy(), ..Failure::new(FailureKind::Denied, message) });
+    }
+
     let remaining = quorum.healthy_without(member);
     let failure = Failure::new(
         FailureKind::Denied,
@@ -123,10 +133,12 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
         let unhealthy = etcd.members.iter().filter(|row| row.id != member.id && !row.health.is_healthy());
         let names: Vec<&str> =
             unhealthy.map(|row| row.node.as_ref().map_or(row.name.as_str(), NodeName::as_str)).collect();
-        match quorum.margin() {
-            None => failure.with_hint(RESTORE_HINT),
-            Some(_) if names.is_empty() => failure.with_hint("recover the other members first"),
-            Some(_) => failure.with_hint(format!("recover {} first", names.join(" and "))),
+        if etcd.has_lost_quorum() {
+            failure.with_hint(RESTORE_HINT)
+        } else if names.is_empty() {
+            failure.with_hint("recover the other members first")
+        } else {
+            failure.with_hint(format!("recover {} first", names.join(" and ")))
         }
     })
 }

@@ -1,6 +1,7 @@
 //! The etcd checks: quorum without the node, health across two samples, a quorum read, the member's return, and
 //! keyspace hashes.
 
+use super::etcd_access::require_observation;
 use super::etcd_samples::{highest_term, is_requested_transfer};
 use super::input::{Samples, unavailable};
 use super::{CheckPurpose, GateInput, RuleOutcome, RuleResult, nospace, not_applicable, pass_if_empty};
@@ -117,6 +118,7 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
     if is_outage && offenders.is_empty() {
         return Ok(RuleOutcome::Accepted(format!("planned outage: {OUTAGE_IMPACT}"), summaries.join("; ")));
     }
+    require_observation(input, view, &offenders)?;
     pass_if_empty(offenders, summaries.join("; "))
 }
 
@@ -140,6 +142,7 @@ fn check_fault_tolerance(input: &GateInput, view: &EtcdView) -> RuleResult {
             Some(_) => {}
         }
     }
+    require_observation(input, view, &offenders)?;
     pass_if_empty(offenders, summary)
 }
 
@@ -152,7 +155,10 @@ pub(super) fn cluster_prefix(view: &EtcdView) -> String {
 pub(super) fn quorum_offenders(view: &EtcdView, summary: &str) -> Vec<Offender> {
     let unhealthy = view.members.iter().filter(|member| !member.learner && !member.health.is_healthy());
     let missed = unhealthy.filter(|member| !member.has_only_nospace());
-    let missed = missed.map(|member| member_offender(member, format!("is unhealthy: {summary}")));
+    let missed = missed.map(|member| {
+        let state = if member.access_failure().is_some() { "cannot be observed" } else { "is unhealthy" };
+        member_offender(member, format!("{state}: {summary}"))
+    });
     let missed =
         missed.map(|offender| if view.has_lost_quorum() { offender.hint(RESTORE_HINT) } else { offender });
     let offenders: Vec<Offender> = nospace::offender(view).into_iter().chain(missed).collect();
@@ -202,6 +208,7 @@ pub(super) fn check_health(input: &GateInput) -> RuleResult {
     }
     let evidence = join(view.clusters().map(|cluster| health_summary(input, cluster)), "; ");
     let excused = super::repair::excuse_own(input, &GateId::EtcdHealthy, &mut offenders);
+    require_observation(input, view, &offenders)?;
     pass_if_empty(offenders, evidence + &prefixed("; ", excused) + &format_advice(view))
 }
 
@@ -222,7 +229,7 @@ fn health_offenders(view: &EtcdView) -> Vec<Offender> {
             let strays = view.divergent_voters(leader).into_iter();
             offenders.extend(strays.map(|(member, problem)| sick_member(view, member, problem)));
         }
-        None if !view.is_unreachable() => {
+        None if view.is_leaderless() => {
             let leaderless =
                 cluster_offender(view, "has no leader recognized by a majority of voters".to_owned());
             offenders.push(if view.has_lost_quorum() { leaderless.hint(RESTORE_HINT) } else { leaderless });

@@ -13,6 +13,7 @@ mod control_plane;
 mod detail;
 mod elsewhere;
 mod etcd;
+mod etcd_access;
 pub(crate) mod etcd_samples;
 mod fetch_scope;
 mod host;
