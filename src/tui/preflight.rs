@@ -27,6 +27,21 @@ pub(super) async fn run(
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     match prepared.refusals.into_iter().next() {
         Some(report) if !may_override => PreflightResult::Blocked(report),
+        Some(failure)
+            if failing.iter().all(|gate| gate.name == GateId::NextBoot && !gate.offenders.is_empty())
+                && !failing.is_empty() =>
+        {
+            let faults = failing.iter().flat_map(|gate| &gate.offenders);
+            PreflightResult::WillNotReturn {
+                verdict: failure.message,
+                faults: faults
+                    .map(|fault| {
+                        format!("{} ({})", fault.describe(), fault.hint.as_deref().unwrap_or_default())
+                    })
+                    .collect(),
+                warnings: prepared.warnings,
+            }
+        }
         Some(report) => PreflightResult::Refused(report),
         None => PreflightResult::Passed {
             checks: prepared.checks.iter().filter(|gate| gate.verdict == Verdict::Passed).count(),

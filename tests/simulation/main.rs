@@ -14,6 +14,7 @@ mod coverage;
 mod dice;
 mod front_end;
 mod generate;
+mod incidents;
 mod job;
 mod network;
 mod nights;
@@ -166,6 +167,14 @@ fn a_few_seeds_keep_every_guarantee() {
     let problems =
         in_parallel(&seeds, |seed| print_violations(&format!("seed {seed}"), &play(&aim(generate(*seed)))));
     assert_eq!(problems.iter().sum::<usize>(), 0, "run tests/simulate --seed SEED --history");
+}
+
+#[test]
+fn incidents_are_shown_and_none_is_invented() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(incidents::KINDS)).collect();
+    let violations = in_parallel(&seeds, |seed| incidents::play(*seed)).concat();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Clients for external systems (Kubernetes, etcd, hosts and disks) that return domain types.
 
 pub mod backoff;
+mod certificate;
 mod clearance;
 pub mod clock;
 pub mod dial;

@@ -40,7 +40,7 @@ struct CheckJson<'a> {
     findings: &'a [Finding],
     /// The assessment that the console shows, with causes before symptoms.
     problems: &'a [Problem],
-    /// The configured safeguards and commands that may not take effect.
+    /// The configured safeguards and commands that may not take effect, and how hosts differ from their next boot.
     warnings: &'a [String],
     /// Checks that could not be evaluated.
     unknown: Vec<UnknownCheckJson<'a>>,
@@ -73,7 +73,7 @@ pub async fn evaluate(
     if let Err(error) = backends.cluster.version().await {
         return Err(diagnose_api_failure(backends, error.into()).await);
     }
-    let input = GateInput::fetch_for_check(backends, watched).await;
+    let mut input = GateInput::fetch_for_check(backends, watched).await;
     if let Err(failure) = input.nodes() {
         return Err(diagnose_api_failure(backends, failure).await);
     }
@@ -84,7 +84,10 @@ pub async fn evaluate(
     if with_hosts || backends.host_pods().is_some() {
         let rows = input.cluster.nodes.values().filter(|row| row.is_ready());
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
-        gates.push(host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await);
+        let hosts = host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await;
+        input.boot_warnings = hosts.next_boots.warnings();
+        gates.extend(hosts.next_boots.gate(input.at));
+        gates.push(hosts.access);
     }
     // If no run could start a pod, etcd stays unknown.
     if gates.last().is_some_and(|gate| gate.verdict.allows_progress()) {
@@ -111,7 +114,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     let exit = exit_status(&gates);
     let problems = Box::pin(assess_with_hosts(backends, &input, &all_findings)).await;
     let context = backends.settings.context.as_str();
-    let warnings = &backends.settings.service.warnings;
+    let warnings = &[&backends.settings.service.warnings[..], &input.boot_warnings].concat();
     if format == Format::Text {
         for warning in warnings {
             print_notice(&format!("warning: {warning}"));

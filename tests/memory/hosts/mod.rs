@@ -11,6 +11,7 @@ use pitstop::backend::store;
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::cluster::etcd::{EtcdView, MemberHealth};
 use pitstop::domain::cluster::host::Privilege;
+use pitstop::domain::cluster::next_boot::Topic;
 use pitstop::domain::cluster::node::NodeRow;
 use pitstop::domain::health::startup::NodeReports;
 use pitstop::domain::run::kinds::Kind;
@@ -258,14 +259,14 @@ async fn detects_problems_that_would_prevent_host_recovery() {
             faults.disabled = disabled.map(str::to_owned);
         });
         let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
-        readiness.blocking().map(|finding| finding.check.clone()).collect::<Vec<_>>()
+        readiness.next_boot.expect("a comparison").fatal().map(|fault| fault.topic).collect::<Vec<_>>()
     };
     let fstab = "/dev/sdb1 none swap sw 0 0\nUUID=0-1 /data ext4 defaults 0 2\n";
-    assert_eq!(blocking_checks(fstab, Some("containerd")).await, ["start", "swap", "mount"]);
-    assert_eq!(blocking_checks("", Some("kubelet")).await, ["start"]);
+    assert_eq!(blocking_checks(fstab, Some("containerd")).await, [Topic::Unit, Topic::Swap, Topic::Mount]);
+    assert_eq!(blocking_checks("", Some("kubelet")).await, [Topic::Unit]);
     assert_eq!(
         blocking_checks("# /dev/sdb1 none swap sw 0 0\nUUID=0-1 /data ext4 nofail 0 2\n", None).await,
-        Vec::<String>::new()
+        []
     );
     let reports = NodeReports::new(&pitstop::domain::ClusterState::from_nodes([node.clone()]), node);
     assert_eq!(fixture.hosts.trace_startup(&reports).await.focus(), None);

@@ -129,7 +129,7 @@ async fn run_and_check_agree_with_the_plan_on_talos() {
     let check = async |env: &TestEnv| {
         let input = GateInput::fetch_for_check(&env.backends, None).await;
         let rows = input.cluster.nodes.values().cloned().collect();
-        host_access(&env.backends, &input, rows, &[], Duration::MAX).await
+        host_access(&env.backends, &input, rows, &[], Duration::MAX).await.access
     };
     let gate = check(&env).await;
     assert!(gate.verdict == Verdict::Failed && gate.evidence.contains("Talos"), "{gate:?}");

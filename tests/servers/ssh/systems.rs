@@ -4,7 +4,6 @@
 use super::server::Server;
 use super::test_node;
 use pitstop::domain::cluster::host::{HostFinding, RebootRequirement};
-use pitstop::domain::cluster::node::NodeRow;
 use pitstop_testkit::require;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -169,47 +168,14 @@ async fn detects_held_package_manager_lock() {
     assert_eq!(findings, [(true, expected)]);
 }
 
+/// The rules have their own tests, on the answers of a real node.
 #[tokio::test]
-async fn full_boot_partition_blocks_reboot_except_on_flatcar() {
+async fn next_boot_script_runs_in_a_real_shell() {
     require!("sshd", "ssh", "ssh-keygen");
-    let full = (
-        "df",
-        "printf 'Filesystem 1024-blocks Used Available Capacity Mounted on\\n/dev/vda1 129039 128258 781 100%% /boot\\n'",
-    );
-    let findings = StubHost::new(&[full]).findings("boot-room").await;
-    assert!(matches!(&findings[..], [(true, _)]), "a package manager's kernel: {findings:?}");
-    let flatcar = "case \"$1\" in /etc/os-release) printf 'ID=flatcar\\nID_LIKE=coreos\\n' ;; *) exec /bin/cat \"$@\" ;; esac";
-    assert_eq!(StubHost::new(&[full, ("cat", flatcar)]).findings("boot-room").await, []);
-}
+    let full = "printf 'Filesystem 1024-blocks Used Available Capacity Mounted on\\n/dev/vda1 129039 128258 781 100%% /boot\\n'";
+    let host = StubHost::new(&[("df", full)]);
+    let readiness = host.server.hosts().check_readiness(&test_node()).await.expect("readiness");
 
-/// Returns an expired certificate in PEM format.
-fn expired_certificate() -> String {
-    let key = rcgen::KeyPair::generate().expect("key");
-    let mut params = rcgen::CertificateParams::new(vec!["x".to_owned()]).expect("params");
-    (params.not_before, params.not_after) =
-        (rcgen::date_time_ymd(2020, 1, 1), rcgen::date_time_ymd(2021, 1, 1));
-    params.self_signed(&key).expect("certificate").pem()
-}
-
-#[tokio::test]
-async fn expired_certificate_does_not_block_if_reboot_renews_it() {
-    require!("sshd", "ssh", "ssh-keygen");
-    let cat = format!(
-        "case \"$1\" in *apiserver.crt) printf '%s' '{}' ;; *.crt|*.pem) echo \"cat: $1: No such file or directory\" >&2; exit 1 ;; *) exec /bin/cat \"$@\" ;; esac",
-        expired_certificate()
-    );
-    let host = StubHost::new(&[("cat", &cat)]);
-    let blocks = async |version: &str| {
-        let row = NodeRow { version: version.to_owned(), ..test_node() };
-        let findings = host.server.hosts().check_readiness(&row).await.expect("readiness").findings;
-        let findings: Vec<bool> = findings
-            .iter()
-            .filter(|finding| finding.check == "certificates")
-            .map(|finding| finding.blocks)
-            .collect();
-        findings
-    };
-    assert_eq!(blocks("v1.36.2").await, [true], "kubeadm does not renew certificates automatically");
-    assert_eq!(blocks("v1.36.2+k3s1").await, [false]);
-    assert_eq!(blocks("v1.36.2+rke2r1").await, [false]);
+    let next_boot = readiness.next_boot.expect("a comparison");
+    assert!(next_boot.fatal().any(|fault| fault.subject == "the file system /boot"), "{next_boot:?}");
 }

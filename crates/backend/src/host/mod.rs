@@ -5,12 +5,9 @@
 
 mod archive;
 mod auth;
-mod boot_config;
-mod boot_space;
 mod disk;
 mod dpkg;
 mod exec;
-mod expiry;
 mod facts;
 mod idle;
 mod inhibitors;
@@ -19,6 +16,7 @@ mod known_hosts;
 mod known_hosts_command;
 mod login;
 mod logs;
+mod next_boot;
 mod output;
 mod packages;
 mod patch;

@@ -48,10 +48,12 @@ impl Hosts {
             findings.extend(self.unfinished_packages(&target).await?);
         }
         findings.extend(changes);
-        findings.extend(self.check_boot_space(&target).await?);
-        findings.extend(self.check_boot_config(&target, node, as_root).await?);
-        findings.extend(self.check_certificate_expiry(&target, node, as_root, clock::now()).await?);
-        Ok(HostReadiness { at: clock::now(), privilege, findings })
+
+        let next_boot = match Box::pin(self.compare_next_boot(node, as_root)).await {
+            Err(error) if error.kind == pitstop_domain::FailureKind::Unreachable => return Err(error),
+            result => result.map_err(Into::into),
+        };
+        Ok(HostReadiness { at: clock::now(), privilege, findings, next_boot })
     }
 
     /// Warns if the host holds the API server's virtual IP, which has to fail over during the reboot.

@@ -1,6 +1,6 @@
 //! Reads which of a node's components run on its host. Only their logs need root.
 
-use super::boot_config::RUNTIME_UNITS;
+use super::next_boot::RUNTIME_UNITS;
 use super::{HostTarget, Hosts};
 use crate::clock::now;
 use crate::{Error, Result};

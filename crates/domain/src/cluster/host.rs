@@ -1,5 +1,7 @@
 //! Facts about a host: its identity, its uptime and anything that would prevent a reboot.
 
+use super::next_boot::NextBoot;
+use crate::base::failure::Failure;
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -42,7 +44,7 @@ impl Privilege {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFinding {
     /// Stable name of the check (`kexec`, `soft-reboot`, `scheduled-shutdown`, `inhibitor`, `package-manager`,
-    /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `boot-room`, `certificates`, `patch-sudo`).
+    /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `patch-sudo`).
     pub check: String,
     /// Whether the condition blocks a reboot. Otherwise it is a warning.
     pub blocks: bool,
@@ -77,6 +79,7 @@ pub struct HostReadiness {
     pub at: Stamp,
     pub privilege: Privilege,
     pub findings: Vec<HostFinding>,
+    pub next_boot: Result<NextBoot, Failure>,
 }
 
 impl HostReadiness {

@@ -14,6 +14,7 @@ pub mod inspection;
 pub mod job;
 pub mod lock;
 pub mod mark;
+pub mod next_boot;
 pub mod node;
 pub mod operators;
 pub mod pod;

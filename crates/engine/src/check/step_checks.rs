@@ -1,8 +1,8 @@
 //! Evaluates the checks of one step, both for a run and before it starts.
 
 use super::gate::{
-    CheckPurpose, DetailCache, GateInput, check_hosts, evaluate_checks, failed_gates, ignore_transient,
-    patch_access,
+    CheckPurpose, DetailCache, GateInput, NextBoots, check_hosts, evaluate_checks, failed_gates,
+    ignore_transient, patch_access,
 };
 use crate::context::StepContext;
 use crate::context::host_access::{hold_if_ready, reach_etcd};
@@ -107,28 +107,42 @@ impl StepChecks<'_> {
         reach_etcd(ctx).await
     }
 
-    /// Checks the hosts of a roll's later nodes. Returns `None` if there are none, or if the plan needs no hosts.
+    /// Checks the hosts of a roll's later nodes, if it needs them. Also returns the warnings about the next boot
+    /// of those hosts and of the target's.
     pub async fn later_hosts(
         &self,
         input: &GateInput,
         run: Option<&StepContext>,
-    ) -> Result<Option<Gate>, Failure> {
+    ) -> Result<(Vec<Gate>, Vec<String>), Failure> {
+        let mut next_boots =
+            if self.only_drains() { NextBoots::default() } else { NextBoots::of_target(input) };
         let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
-            return Ok(None);
+            return Ok((Vec::new(), next_boots.warnings()));
         };
         let pending = pending_nodes(self.backends, self.plan).await?;
         let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));
         let rows: Vec<_> = later.filter_map(|node| input.cluster.nodes.get(node)).cloned().collect();
         let is_waived = self.accepted.contains(&GateId::UpgradeHosts, self.step.kind);
         if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
-            return Ok(None);
+            return Ok((Vec::new(), next_boots.warnings()));
         }
-        let mut gate =
+
+        let hosts =
             check_hosts(self.backends, input, rows, self.pending_patch(), HOST_BUDGET, run).boxed().await;
-        if roll.options.keep_going && !gate.verdict.allows_progress() {
-            gate.verdict = Verdict::Accepted("--keep-going".to_owned());
+        // Accepting `host-access` leaves every host to its own node's preflight.
+        let is_deferred = self.accepted.contains(&GateId::HostAccess, self.step.kind);
+        let boot =
+            hosts.next_boots.gate(input.at).filter(|gate| !gate.verdict.allows_progress() && !is_deferred);
+        next_boots.0.extend(hosts.next_boots.0);
+
+        let mut gates = Vec::new();
+        for mut gate in std::iter::once(hosts.access).chain(boot) {
+            if roll.options.keep_going && !gate.verdict.allows_progress() {
+                gate.verdict = Verdict::Accepted("--keep-going".to_owned());
+            }
+            gates.push(self.accepted.apply(gate, self.step.kind));
         }
-        Ok(Some(self.accepted.apply(gate, self.step.kind)))
+        Ok((gates, next_boots.warnings()))
     }
 
     /// Returns the node to check: the step's own, or for a roll the first one that is not skipped.
@@ -141,7 +155,9 @@ impl StepChecks<'_> {
 
     fn evaluate(&self, input: &GateInput) -> Vec<Gate> {
         let apply_overrides = |mut gate: Gate| {
-            if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
+            if self.only_drains()
+                && matches!(gate.name, GateId::HostIdentity | GateId::HostReady | GateId::NextBoot)
+            {
                 gate =
                     gate.name.gate(Verdict::NotApplicable, "a drain does not require host access", gate.at);
             }

@@ -55,6 +55,12 @@ pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
     if failing.is_empty() {
         return None;
     }
+    if let [only] = failing[..]
+        && let Some(failure) = crate::check::gate::next_boot::failure(only)
+    {
+        return Some(failure);
+    }
+
     let message = summarize_failing(&failing);
     let cause = |gate: &&Gate| {
         let is_in_message = message.contains(&gate.evidence);

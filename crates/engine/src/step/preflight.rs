@@ -34,11 +34,16 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     ctx.set_status("running checks");
     let (input, mut gates) = wait_for_checks(ctx).await?;
     // a resumed roll may have a node that is down for its reboot
-    if ctx.checkpoint().node_uid.is_none()
-        && let Some(hosts) = checks(ctx).later_hosts(&input, Some(ctx)).await?
-    {
-        ctx.emit_gate(hosts.clone()).await;
-        gates.push(hosts);
+    if ctx.checkpoint().node_uid.is_none() {
+        let (later, warnings) = checks(ctx).later_hosts(&input, Some(ctx)).await?;
+        // Each node's own run logs its host's warnings.
+        for warning in warnings.into_iter().filter(|_| ctx.shared.plan.kind != Kind::Roll) {
+            ctx.warn(warning).await;
+        }
+        for gate in later {
+            ctx.emit_gate(gate.clone()).await;
+            gates.push(gate);
+        }
         checks_failure(&gates).map_or(Ok(()), Err)?;
     }
     let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
@@ -165,6 +170,8 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
         checkpoint.other_members = extra_members;
         checkpoint.baseline = baseline;
         checkpoint.manifests = manifests;
+        checkpoint.boot_differences =
+            input.next_boot().iter().flat_map(|it| &it.differences).map(|it| it.subject.clone()).collect();
     })
 }
 

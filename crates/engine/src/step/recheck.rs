@@ -47,11 +47,27 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     super::backup::ensure_snapshot_recent(ctx)?;
     let leader_note = super::leader::ensure_not_leader(ctx, input.etcd_view()).await?;
     let containers = input.target().and_then(|row| ContainerStarts::record(row, input.cluster.pods().all()));
+    report_new_differences(ctx, &input).await;
     ctx.save(|checkpoint| {
+        if let Some(next_boot) = input.next_boot() {
+            checkpoint.boot_differences = next_boot.differences.iter().map(|it| it.subject.clone()).collect();
+            checkpoint.host_before = Some(next_boot.facts.clone());
+        }
         (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers);
     })?;
     let passed = summarize_passed(&gates, " again");
     Ok(Outcome::Done(leader_note.into_iter().fold(passed, |message, note| message + "; " + &note)))
+}
+
+/// Logs the differences from the next boot that have appeared since the preflight, as after a patch.
+async fn report_new_differences(ctx: &StepContext, input: &GateInput) {
+    let Some((node, next_boot)) = input.node.as_ref().zip(input.next_boot()) else { return };
+    let known = ctx.checkpoint().boot_differences;
+    for difference in &next_boot.differences {
+        if !known.contains(&difference.subject) {
+            ctx.warn(format!("next boot of {node}: {}", difference.with_hint())).await;
+        }
+    }
 }
 
 /// Limits how long a step waits until the cluster can spare its node.

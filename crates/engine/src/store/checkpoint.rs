@@ -109,6 +109,12 @@ pub struct Checkpoint {
     /// When the containers on the node started, as read before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers_before: Option<pitstop_domain::cluster::boot::ContainerStarts>,
+    /// The host's values at the last check before the reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_before: Option<pitstop_domain::cluster::next_boot::BootFacts>,
+    /// The subjects of the differences from the next boot that have been reported.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boot_differences: Vec<String>,
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,

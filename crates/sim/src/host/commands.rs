@@ -219,6 +219,7 @@ impl Host {
                 self.start_patch(directory, command, !launcher.is_empty(), caller.is_root)
             }
             ["-c", _, storage::RECEIVER, rest @ ..] => self.storage_command(storage::RECEIVER, rest, caller),
+            ["-c", _, "pitstop-next-boot", queries @ ..] => self.answer_boot_queries(queries, caller),
             ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
             ["-ec", _, "pitstop-preview", .., version] => kubeadm::preview_images(self, version),
             ["-c", line, ..] if line.contains("madison kubeadm") => packages::list_available_versions(line),
@@ -293,7 +294,7 @@ impl Host {
         output
     }
 
-    fn read_file(&self, path: &str, caller: &Caller) -> Result<Vec<u8>, &'static str> {
+    pub(super) fn read_file(&self, path: &str, caller: &Caller) -> Result<Vec<u8>, &'static str> {
         match (self.system_file(path), self.inner.files.get(path)) {
             (Some(text), _) => Ok(text.into_bytes()),
             (_, Some(file)) if caller.is_root || file.mode & 0o004 != 0 => Ok(file.content.clone()),
@@ -345,7 +346,7 @@ impl Host {
         Output::line(format!("up {days} days, {hours} hours, {rest} minutes"))
     }
 
-    fn df(&self, arguments: &[&str]) -> Output {
+    pub(super) fn df(&self, arguments: &[&str]) -> Output {
         let used = if self.faults().boot_full { 1_992_552 } else { 312_840 };
         let total = 1_992_552;
         let header = "Filesystem     1024-blocks      Used Available Capacity Mounted on\n";

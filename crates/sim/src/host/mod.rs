@@ -8,6 +8,7 @@ mod etcd_health;
 mod files;
 mod filter;
 mod kubeadm;
+mod next_boot;
 mod packages;
 mod patch;
 mod pending_reboot;
@@ -111,6 +112,10 @@ pub struct HostFaults {
     pub fstab: String,
     /// A unit that is running but not enabled.
     pub disabled: Option<String>,
+    /// A file that was deleted after its component started. Only the comparison with the next boot sees this.
+    pub deleted_file: Option<Box<str>>,
+    /// A file that was edited an hour before the simulation started.
+    pub edited_file: Option<Box<str>>,
     /// How many seconds a login takes.
     pub slow_login: u64,
     /// `/boot` is full.

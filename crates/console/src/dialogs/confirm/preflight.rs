@@ -23,6 +23,8 @@ pub enum PreflightResult {
     Passed { checks: usize, warnings: Vec<String> },
     /// The run would stop at a check that the user can override.
     Refused(Failure),
+    /// The run would stop because of `faults` that wait for the next boot. The user can override that.
+    WillNotReturn { verdict: String, faults: Vec<String>, warnings: Vec<String> },
     /// The run would be refused, whatever the user accepts.
     Blocked(Failure),
     /// The cluster could not be read.
@@ -107,6 +109,17 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
         }
         (Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)), _) => {
             (FactTone::Bad, format!("Preflight failed: {}", failure.message), failure.hint.clone())
+        }
+        (Some(PreflightResult::WillNotReturn { verdict, faults, warnings }), _) => {
+            facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
+            let mut lines =
+                vec![Fact::with_tone(FactTone::Bad, VERDICT, format!("Preflight failed: {verdict}"))];
+            lines.extend(faults.iter().map(|fault| Fact::with_tone(FactTone::Bad, VERDICT, fault)));
+            lines.extend(
+                warnings.iter().map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)),
+            );
+            facts.splice(0..0, lines);
+            return;
         }
         (Some(PreflightResult::Unknown(failure)), _) => {
             (FactTone::Attention, format!("Preflight result unknown: {}", failure.to_line()), None)

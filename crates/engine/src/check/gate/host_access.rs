@@ -1,6 +1,6 @@
 //! The `host-access` check: applies the host checks of a reboot to many nodes at once.
 
-use super::{GateInput, RuleOutcome, host, patch_access};
+use super::{GateInput, NextBoots, RuleOutcome, host, patch_access};
 use crate::context::StepContext;
 use crate::context::host_access::{preview, with_host};
 use crate::setup::settings::Backends;
@@ -26,6 +26,19 @@ pub(crate) fn ignore_transient(readiness: &mut HostReadiness) {
 
 type Probe = (NodeRow, Result<HostFacts, Failure>, Option<Result<HostReadiness, Failure>>);
 
+/// What was found on the hosts of several nodes.
+#[derive(Debug)]
+pub struct HostChecks {
+    pub access: Gate,
+    pub next_boots: NextBoots,
+}
+
+impl From<Gate> for HostChecks {
+    fn from(access: Gate) -> Self {
+        Self { access, next_boots: NextBoots::default() }
+    }
+}
+
 /// Checks SSH access, identity, sudo and reboot blockers on the hosts of `nodes`. Read-only.
 ///
 /// `patch` is the patch command that sudo must allow, or empty if there is none.
@@ -36,15 +49,15 @@ pub async fn host_access(
     nodes: Vec<NodeRow>,
     patch: &[String],
     budget: Duration,
-) -> Gate {
+) -> HostChecks {
     let mut offenders: Vec<Offender> =
         nodes.iter().filter_map(|row| platform_offender(backends, row)).collect();
-    let gate = check_hosts(backends, cluster, nodes, patch, budget, None).await;
-    if offenders.is_empty() {
-        return gate;
+    let mut checks = check_hosts(backends, cluster, nodes, patch, budget, None).await;
+    if !offenders.is_empty() {
+        offenders.append(&mut checks.access.offenders);
+        checks.access = GateId::HostAccess.failed(offenders, now());
     }
-    offenders.extend(gate.offenders);
-    GateId::HostAccess.failed(offenders, now())
+    checks
 }
 
 /// Reports a node that a roll would include, but could not reboot with the current settings.
@@ -65,23 +78,23 @@ pub(crate) async fn check_hosts(
     patch: &[String],
     budget: Duration,
     run: Option<&StepContext>,
-) -> Gate {
+) -> HostChecks {
     let platform = nodes.iter().find_map(NodeRow::platform);
     nodes.retain(|row| row.platform().is_none());
     if nodes.is_empty()
         && let Some(platform) = platform
     {
-        return GateId::HostAccess.gate(Verdict::NotApplicable, platform.limit(), now());
+        return GateId::HostAccess.gate(Verdict::NotApplicable, platform.limit(), now()).into();
     }
     if backends.host_pods().is_some() && run.is_none() {
-        return preview::check_host_access(backends, &nodes).await;
+        return preview::check_host_access(backends, &nodes).await.into();
     }
     let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
     let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
     let Some(hosts) = &backends.hosts else {
         return match host::check_identity(&input) {
-            Err(failure) => gate(Verdict::Unknown, failure.to_line()),
-            Ok(_) => gate(Verdict::NotApplicable, "nodes are rebooted without SSH".to_owned()),
+            Err(failure) => gate(Verdict::Unknown, failure.to_line()).into(),
+            Ok(_) => gate(Verdict::NotApplicable, "nodes are rebooted without SSH".to_owned()).into(),
         };
     };
 
@@ -90,7 +103,11 @@ pub(crate) async fn check_hosts(
     let checked = results.len();
     let mut offenders = Vec::new();
     let mut warning = None;
+    let mut next_boots = NextBoots::default();
     for (row, facts, readiness) in results {
+        if let Some(Ok(readiness)) = &readiness {
+            next_boots.0.insert(row.name.clone(), readiness.next_boot.clone());
+        }
         if warning.is_none()
             && let Some(Ok(readiness)) = &readiness
         {
@@ -104,7 +121,7 @@ pub(crate) async fn check_hosts(
     }
     if !offenders.is_empty() {
         offenders.sort_by(|a, b| a.name.cmp(&b.name));
-        return GateId::HostAccess.failed(offenders, now());
+        return HostChecks { access: GateId::HostAccess.failed(offenders, now()), next_boots };
     }
 
     let mut evidence = vec![format!("{} checked", pluralize(checked, "host"))];
@@ -113,7 +130,7 @@ pub(crate) async fn check_hosts(
         evidence.push(format!("{rest} more not checked yet (each is checked before its node is cordoned)"));
     }
     evidence.extend(warning);
-    gate(Verdict::Passed, evidence.join("; "))
+    HostChecks { access: gate(Verdict::Passed, evidence.join("; ")), next_boots }
 }
 
 /// Probes the hosts concurrently. No probe starts after `budget`, but those in progress finish.

@@ -3,7 +3,7 @@
 use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
     RuleOutcome, RuleResult, apps, backups, budgets, claims, cluster, etcd, host, locks, loss, network,
-    node_state, nodes, pods,
+    next_boot, node_state, nodes, pods,
 };
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 use pitstop_domain::cluster::etcd::discovery::expand_etcdctl;
@@ -79,6 +79,7 @@ const COMMON_GATES: &[GateRow] = gates! {
     Claims, &[Check], claims::check_claims;
     HostIdentity, &[Before], host::check_identity;
     HostReady, &[Before], host::check_can_reboot;
+    NextBoot, &[Before], next_boot::check;
 };
 
 /// Checks that run only for a control-plane or etcd node, or for the whole cluster.

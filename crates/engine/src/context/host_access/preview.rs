@@ -124,5 +124,8 @@ pub async fn defer_checks(backends: &Backends, etcd: Option<&EtcdView>, gates: &
             deferred.push(gate.name.clone());
         }
     }
+    if deferred.contains(&GateId::HostReady) {
+        deferred.push(GateId::NextBoot);
+    }
     deferred
 }

@@ -95,11 +95,9 @@ async fn run_checks(
                 unreached = Unreached::find(backends, prepared, Some(&input)).await;
                 record_checks(prepared, gates, unreached);
                 prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
-                record_checks(
-                    prepared,
-                    checks.later_hosts(&input, None).await?.into_iter().collect(),
-                    unreached,
-                );
+                let (later, warnings) = checks.later_hosts(&input, None).await?;
+                record_checks(prepared, later, unreached);
+                prepared.warnings.extend(warnings);
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {
                     Ok(output) => prepared.guard_output = output,

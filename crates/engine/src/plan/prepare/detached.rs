@@ -18,10 +18,11 @@ use std::collections::BTreeSet;
 const LEFT_TO_JOB: &str = "left to the Job";
 
 /// The checks whose result depends on the permissions, programs or credentials of whoever evaluates them.
-const ACCESS_GATES: [GateId; 9] = [
+const ACCESS_GATES: [GateId; 10] = [
     GateId::Permissions,
     GateId::HostIdentity,
     GateId::HostReady,
+    GateId::NextBoot,
     GateId::HostAccess,
     GateId::UpgradeHosts,
     GateId::EtcdQuorum,

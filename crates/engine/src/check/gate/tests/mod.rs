@@ -15,6 +15,7 @@ use pitstop_domain::cluster::actor::Leader;
 use pitstop_domain::cluster::etcd::scheduled::ScheduledBackup;
 use pitstop_domain::cluster::etcd::{HashReading, KeyspaceHash};
 use pitstop_domain::cluster::host::{HostReadiness, Privilege};
+use pitstop_domain::cluster::next_boot::NextBoot;
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{
     ClusterState, EtcdView, FailureKind, HostFacts, HostFinding, LockChoice, MemberHealth, MemberRow,
@@ -127,7 +128,12 @@ pub(super) fn healthy_input() -> GateInput {
             kernel: String::new(),
             os: String::new(),
         })),
-        readiness: Some(Ok(HostReadiness { at: NOW, privilege: Privilege::Root, findings: Vec::new() })),
+        readiness: Some(Ok(HostReadiness {
+            at: NOW,
+            next_boot: Ok(NextBoot::default()),
+            privilege: Privilege::Root,
+            findings: Vec::new(),
+        })),
         permissions: vec![PermissionCheck { permission: "patch nodes".into(), result: Ok(None) }],
         ..GateInput::new(purpose, &settings_with_backup_age(), ClusterState::from_rows(nodes, pods, []), NOW)
     }
@@ -312,8 +318,12 @@ fn detects_host_that_is_not_the_node() {
 fn blocking_host_finding_fails_check() {
     let mut input = healthy_input();
     let finding = |blocks| HostFinding { check: "kexec".into(), blocks, text: "a kernel is loaded".into() };
-    let readiness =
-        |blocks| HostReadiness { at: NOW, privilege: Privilege::Root, findings: vec![finding(blocks)] };
+    let readiness = |blocks| HostReadiness {
+        at: NOW,
+        next_boot: Ok(NextBoot::default()),
+        privilege: Privilege::Root,
+        findings: vec![finding(blocks)],
+    };
     input.readiness = Some(Ok(readiness(false)));
     assert!(failed_gates(&evaluate_checks(&input)).is_empty());
     input.readiness = Some(Ok(readiness(true)));
@@ -393,7 +403,12 @@ fn final_check_evaluates_target_node() {
 #[test]
 fn uncertain_privilege_makes_host_check_unknown() {
     let with_readiness = |privilege, findings| GateInput {
-        readiness: Some(Ok(HostReadiness { at: NOW, privilege, findings })),
+        readiness: Some(Ok(HostReadiness {
+            at: NOW,
+            next_boot: Ok(NextBoot::default()),
+            privilege,
+            findings,
+        })),
         ..healthy_input()
     };
     let doubtful = || Privilege::Doubtful("a password is required".into());

@@ -1,0 +1,221 @@
+//! The mounts that hold the node's data now, against those that the next boot makes.
+//!
+//! Sources: fstab(5), proc_pid_mountinfo(5), and systemd.special(7), by which a failed local mount leads to
+//! `emergency.target`.
+
+use super::comparison::{Comparison, Data};
+use super::component::below;
+use super::reading::{Reading, settings};
+use super::units::Unit;
+use pitstop_domain::cluster::next_boot::{Difference, Topic};
+
+/// Mount options that keep a failed mount from blocking the boot.
+const NON_BLOCKING_OPTIONS: [&str; 4] = ["noauto", "nofail", "_netdev", "x-systemd.automount"];
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FstabEntry<'a> {
+    pub source: &'a str,
+    point: &'a str,
+    kind: &'a str,
+    options: &'a str,
+}
+
+pub(super) fn fstab(host: &Reading) -> impl Iterator<Item = FstabEntry<'_>> {
+    settings(host.text("/etc/fstab")).filter_map(|line| {
+        let mut fields = line.split_whitespace();
+        Some(FstabEntry {
+            source: fields.next()?,
+            point: fields.next()?.trim_end_matches('/'),
+            kind: fields.next()?,
+            options: fields.next().unwrap_or_default(),
+        })
+    })
+}
+
+impl FstabEntry<'_> {
+    fn has_any_option(self, options: &[&str]) -> bool {
+        self.options.split(',').any(|option| options.contains(&option))
+    }
+
+    fn is_automatic(self) -> bool {
+        !self.has_any_option(&["noauto"]) || self.has_any_option(&["x-systemd.automount"])
+    }
+
+    pub(super) fn is_swap(self) -> bool {
+        self.kind == "swap" && self.is_automatic()
+    }
+
+    fn device(self) -> Option<String> {
+        match self.source.split_once('=') {
+            Some((tag @ ("UUID" | "LABEL" | "PARTUUID" | "PARTLABEL"), id)) => {
+                Some(format!("/dev/disk/by-{}/{}", tag.to_lowercase(), id.trim_matches('"')))
+            }
+            _ => (self.source.starts_with("/dev/") || self.has_any_option(&["loop"]))
+                .then(|| self.source.to_owned()),
+        }
+    }
+}
+
+/// Paths have no trailing slash, so the root is empty.
+#[derive(Debug, Clone, Copy)]
+struct Mount<'a> {
+    device: &'a str,
+    /// The directory of the device that is mounted.
+    root: &'a str,
+    point: &'a str,
+    is_read_only: bool,
+    kind: &'a str,
+}
+
+/// Returns the mounts in their order, without those that bind a directory to itself, as the kubelet does.
+fn mounts(host: &Reading) -> Vec<Mount<'_>> {
+    let mut mounts: Vec<Mount<'_>> = Vec::new();
+    for line in host.get("mounts", "").unwrap_or_default().lines() {
+        let Some((fields, rest)) = line.split_once(" - ") else { continue };
+        let [_, _, device, root, point, options, ..] = fields.split(' ').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let mount = Mount {
+            device,
+            root: root.trim_end_matches('/'),
+            point: point.trim_end_matches('/'),
+            is_read_only: options.starts_with("ro"),
+            kind: rest.split(' ').next().unwrap_or_default(),
+        };
+
+        let is_redundant = holder(&mounts, mount.point).is_some_and(|parent| {
+            parent.device == device
+                && parent.is_read_only == mount.is_read_only
+                && below(mount.root, parent.root) == below(mount.point, parent.point)
+        });
+        if !is_redundant && mount.kind != "autofs" {
+            mounts.push(mount);
+        }
+    }
+    mounts
+}
+
+/// Returns the topmost mount that contains `path`.
+fn holder<'a>(mounts: &[Mount<'a>], path: &str) -> Option<Mount<'a>> {
+    mounts
+        .iter()
+        .copied()
+        .filter(|mount| below(path, mount.point).is_some())
+        .max_by_key(|mount| mount.point.len())
+}
+
+pub(super) fn compare(out: &mut Comparison<'_>) {
+    let host = out.host;
+    let mounts = mounts(host);
+    let is_mounted = |point: &str| host.get("mounts", "").unwrap_or_default().contains(&format!(" {point} "));
+    let pending: Vec<_> = fstab(host)
+        .filter(|it| it.point.starts_with('/') && it.kind != "swap" && !is_mounted(it.point))
+        .collect();
+
+    for entry in pending.iter().filter(|entry| !entry.has_any_option(&NON_BLOCKING_OPTIONS)) {
+        if entry.device().is_some_and(|device| host.stat(&device).is_missing()) {
+            let text = format!(
+                "is in /etc/fstab with the missing device {}, which will block the boot",
+                entry.source
+            );
+            out.stop(Topic::Mount, entry.point, &text, "remove that entry, or add nofail");
+        } else if host.stat(entry.point).found().is_none_or(|it| !is_mounted(it.real_path))
+            && below(entry.point, "/run").is_none()
+        {
+            out.warn(
+                Topic::Mount,
+                entry.point,
+                "is in /etc/fstab but not mounted, and the boot will wait for it",
+                "test it with mount, or add nofail",
+            );
+        }
+    }
+
+    for (path, data) in out.data.clone() {
+        let Some(real_path) = host.stat(&path).found().map(|file| file.real_path) else { continue };
+        let Some(mount) = holder(&mounts, real_path) else { continue };
+        out.record(
+            &path,
+            &format!("on {} at {}", mount.kind, if mount.point.is_empty() { "/" } else { mount.point }),
+        );
+        let is_fatal = data != Data::Cache && out.node.managed_group().is_none();
+
+        if let Some(entry) = pending.iter().find(|it| {
+            it.is_automatic() && it.point.len() > mount.point.len() && below(real_path, it.point).is_some()
+        }) {
+            let text =
+                format!("is mounted at boot, but not now; that will hide the present content of {path}");
+            out.report(
+                Difference::new(
+                    Topic::Mount,
+                    entry.point,
+                    &text,
+                    "move the data there first, or correct /etc/fstab",
+                )
+                .fatal_if(is_fatal && data == Data::Etcd),
+            );
+        } else if mount.kind == "tmpfs" && (data == Data::Etcd || !is_made_at_boot(host, &mounts, mount)) {
+            out.report(
+                Difference::new(
+                    Topic::Mount,
+                    &path,
+                    "is in memory (tmpfs), and its content is lost at a reboot",
+                    "move it to a disk",
+                )
+                .fatal_if(is_fatal),
+            );
+        } else if !is_made_at_boot(host, &mounts, mount) {
+            let text = format!(
+                "is mounted, but not at boot{}",
+                if mount.point == path { String::new() } else { format!("; it holds {path}") }
+            );
+            out.report(
+                Difference::new(Topic::Mount, mount.point, &text, "add it to /etc/fstab")
+                    .fatal_if(is_fatal && data == Data::Etcd),
+            );
+        } else if mount.is_read_only && path.starts_with("/var/") {
+            out.warn(
+                Topic::Space,
+                &path,
+                "is on a read-only file system",
+                "look for disk errors in the kernel's log",
+            );
+        }
+    }
+}
+
+fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_>) -> bool {
+    let names_it = |entry: FstabEntry<'_>| {
+        entry.point == mount.point
+            || (entry.point.starts_with('/')
+                && entry.device().is_some()
+                && host.stat(entry.point).found().is_some_and(|it| it.real_path == mount.point))
+    };
+    if mount.point.is_empty()
+        || mount.kind == "zfs"
+        || fstab(host).any(|entry| entry.is_automatic() && names_it(entry))
+    {
+        return true;
+    }
+    // systemd dates only the lowest of several mounts on one directory.
+    if all.iter().filter(|other| other.point == mount.point).count() > 1 {
+        return false;
+    }
+
+    let Some(unit) = Unit::query(host, mount.point) else { return true };
+    if unit.get("SourcePath") == "/etc/fstab" {
+        return false;
+    }
+    if !unit.get("FragmentPath").is_empty() {
+        return unit.dependents().next().is_some() || !unit.get("TriggeredBy").is_empty();
+    }
+    // An initial RAM disk or a script that has mounted it during this boot will do so again.
+    let finished = Unit::query(host, "").and_then(|systemd| systemd.time("Finish"));
+    unit.time("InactiveExit").zip(finished).is_none_or(|(mounted, finished)| mounted <= finished)
+}
+
+/// Returns whether a mount hides the file that the next boot will find at `path`.
+pub(super) fn is_covered_by_hand(host: &Reading, path: &str) -> bool {
+    let all = mounts(host);
+    holder(&all, path).is_some_and(|mount| mount.point == path && !is_made_at_boot(host, &all, mount))
+}
