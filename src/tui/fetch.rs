@@ -80,6 +80,6 @@ pub(super) async fn read_host_log(
     let Some((row, hosts)) = node.and_then(|row| Some((row, backends.ssh_hosts_of(row)?))) else {
         return Err(Failure::new(FailureKind::Local, "the node's host cannot be reached over SSH"));
     };
-    let lines = Box::pin(hosts.read_log(row, log)).await?;
+    let lines = Box::pin(hosts.read_log(row, log)).await?.lines();
     Ok(HostLogLines::reveal(&lines).to_vec())
 }

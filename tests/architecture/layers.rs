@@ -64,7 +64,7 @@ const BANS: [Ban; 8] = [
         except: &[
             "crates/console/src/model/startup.rs",
             "crates/console/src/pages/step.rs",
-            "src/commands/check/mod.rs",
+            "src/commands/check/causes.rs",
             "src/commands/run/host_log.rs",
             "src/tui/fetch.rs",
         ],

@@ -133,6 +133,7 @@ impl Wire for NodeWire {
             conditions,
             roles: roles(&metadata.labels, &status.conditions),
             readiness: readiness(ready),
+            ready_message: ready.and_then(not_ready_message),
             ready_since: ready.and_then(|condition| condition.last_transition_time),
             heartbeat: ready.and_then(|condition| condition.last_heartbeat_time),
             cordoned: spec.unschedulable,
@@ -161,6 +162,17 @@ impl Wire for NodeWire {
             labels: sanitize_labels(metadata.labels),
         })
     }
+}
+
+fn not_ready_message(ready: &WireCondition) -> Option<String> {
+    // The runtime's status codes before its message say nothing more.
+    let message = match ready.message.split_once(": NetworkReady=false") {
+        Some((start, rest)) => {
+            format!("{start}: {}", rest.rsplit("returns error: ").next().unwrap_or(rest).trim())
+        }
+        None => ready.message.clone(),
+    };
+    (ready.status == "False" && !message.is_empty()).then(|| sanitize_owned(message))
 }
 
 fn maintenance_markers(metadata: &FullMeta, spec: &NodeSpec) -> Vec<NodeMark> {

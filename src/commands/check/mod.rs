@@ -8,17 +8,16 @@
 //! active tools; PDBs that allow no disruption, are broken or overlap; and unhealthy control-plane components,
 //! system-critical pods, networking, DNS or etcd.
 
+mod causes;
 mod interrupted;
 
 use super::connect;
 use crate::cli::{GlobalFlags, Output};
 use crate::domain::base::text::pluralize;
-use crate::domain::cluster::etcd::history::EtcdHistory;
-use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess};
+use crate::domain::health::assessment::Problem;
 use crate::domain::health::finding::{Finding, collect_findings};
 use crate::domain::health::gate::explain_hint;
-use crate::domain::health::startup::{HostLogLines, NodeReports};
-use crate::domain::{ClusterState, Exit, Failure, Gate, GateId, Liveness, Source, Stamp, Verdict};
+use crate::domain::{ClusterState, Exit, Failure, Gate, GateId, Stamp, Verdict};
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
@@ -26,7 +25,6 @@ use crate::engine::{Backends, DetailCache, GateInput, RebootMethod, check_versio
 use crate::output::{Format, print_json, print_line, print_notice};
 use crate::setup::Environment;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The JSON output of `pitstop check`. Field names are stable.
@@ -112,7 +110,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     let mut all_findings = collect_findings(&gates, input.clock);
     Box::pin(interrupted::merge_findings(backends, &input.cluster, &mut all_findings, input.clock)).await;
     let exit = exit_status(&gates);
-    let problems = Box::pin(assess_with_hosts(backends, &input, &all_findings)).await;
+    let problems = Box::pin(causes::assess_with_hosts(backends, &input, &mut all_findings)).await;
     let context = backends.settings.context.as_str();
     let warnings = &[&backends.settings.service.warnings[..], &input.boot_warnings].concat();
     if format == Format::Text {
@@ -144,17 +142,8 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?;
         }
         Format::Text => {
-            // A full etcd is already the first finding, with its symptoms and the command that fixes it.
-            if let Some(cause) = problems.first()
-                && cause.is_alarm()
-                && cause.kind < ProblemKind::Other
-                && cause.kind != ProblemKind::EtcdFull
-            {
-                print_notice(&format!(
-                    "first cause: {}{}",
-                    cause.text,
-                    crate::domain::base::text::prefixed("; ", cause.details.first())
-                ));
+            for line in causes::describe(&problems) {
+                print_notice(&line);
             }
             for finding in &all_findings {
                 print_line(&finding.line(input.clock))?;
@@ -191,51 +180,6 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
         print_notice(&message);
     }
     Ok(exit)
-}
-
-/// Assesses the cluster as the console does, including the components on the host of the first unhealthy control-plane node.
-async fn assess_with_hosts(backends: &Backends, input: &GateInput, findings: &[Finding]) -> Vec<Problem> {
-    const HOST_TIMEOUT: Duration = Duration::from_secs(5);
-    let mut cluster = input.cluster.clone();
-    cluster.etcd = input.etcd_view().cloned();
-    let etcd = if input.etcd.is_some() && input.other_store.is_none() {
-        Liveness::Live(input.clock)
-    } else {
-        Liveness::absent(String::new())
-    };
-    let sources = [(Source::Api, Liveness::Live(input.clock)), (Source::Etcd, etcd)].into();
-    let assess_with = |chains: &BTreeMap<_, _>| {
-        assess(&Observations {
-            now: input.clock,
-            cluster: &cluster,
-            sources: &sources,
-            findings,
-            etcd_history: &EtcdHistory::default(),
-            chains,
-            service: &|_| None,
-        })
-    };
-    let problems = assess_with(&BTreeMap::new());
-    let suspect = problems
-        .iter()
-        .flat_map(|problem| &problem.nodes)
-        .find(|node| cluster.hosts_control_plane_or_etcd(node));
-    let Some(row) = suspect.and_then(|node| cluster.nodes.get(node)) else { return problems };
-    let Some(hosts) = backends.ssh_hosts_of(row) else { return problems };
-    let Ok(chain) =
-        tokio::time::timeout(HOST_TIMEOUT, hosts.trace_startup(&NodeReports::new(&cluster, row))).await
-    else {
-        return problems;
-    };
-    let mut evidence = HostLogLines::reveal_labeled(&chain.errors);
-    evidence.extend(chain.unreadable.as_ref().map(Failure::to_line));
-    let mut problems = assess_with(&[(row.name.clone(), chain)].into());
-    if let Some(problem) =
-        problems.iter_mut().find(|problem| problem.kind == ProblemKind::ControlPlaneComponent)
-    {
-        problem.details.splice(0..0, evidence);
-    }
-    problems
 }
 
 fn unknown_checks(gates: &[Gate]) -> impl Iterator<Item = &Gate> {

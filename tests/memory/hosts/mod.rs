@@ -269,7 +269,7 @@ async fn detects_problems_that_would_prevent_host_recovery() {
         []
     );
     let reports = NodeReports::new(&pitstop::domain::ClusterState::from_nodes([node.clone()]), node);
-    assert_eq!(fixture.hosts.trace_startup(&reports).await.focus(), None);
+    assert_eq!(fixture.hosts.trace_startup(&reports).await.broken(), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,8 +4,8 @@ use super::startup::KUBELET_UNITS;
 use super::{HostTarget, Hosts};
 use crate::{Error, Result};
 use pitstop_domain::base::text::sanitize;
-use pitstop_domain::health::startup::{HostLog, HostLogLines};
-use pitstop_domain::{FailureKind, NodeRow};
+use pitstop_domain::health::startup::{HostLog, HostLogLines, TimedLog};
+use pitstop_domain::{FailureKind, NodeRow, Stamp};
 
 const POD_LOGS: &str = "/var/log/pods";
 /// RKE2 writes the kubelet's log to a file.
@@ -23,14 +23,24 @@ pub(super) struct LogFile {
 impl Hosts {
     /// Returns the lines of the kubelet's log that are most likely to explain a failure.
     pub async fn kubelet_errors(&self, node: &NodeRow) -> Result<HostLogLines> {
-        Ok(HostLogLines::new("kubelet", &self.read_journal(node, &KUBELET_UNITS).await?).errors())
+        let clock = self.read_clock(&self.target(node)).await?;
+        let log = TimedLog::from_journal("kubelet", &self.read_journal(node, &KUBELET_UNITS).await?, clock);
+        let current = log.current_errors();
+        Ok(if current.is_empty() { log.exit_errors() } else { current })
+    }
+
+    /// Returns the host's time, against which the ages of its logs are measured.
+    pub(super) async fn read_clock(&self, target: &HostTarget) -> Result<Stamp> {
+        let seconds = self.read_stdout(target, &["date", "+%s"]).await?.parse::<i64>();
+        Ok(seconds.map_or_else(|_| crate::clock::now(), |seconds| Stamp(seconds.saturating_mul(1000))))
     }
 
     /// Returns the last lines of a log.
-    pub async fn read_log(&self, node: &NodeRow, log: &HostLog) -> Result<HostLogLines> {
+    pub async fn read_log(&self, node: &NodeRow, log: &HostLog) -> Result<TimedLog> {
+        let clock = self.read_clock(&self.target(node)).await?;
         let previous = match log {
             HostLog::Unit(unit) => {
-                return Ok(HostLogLines::new(unit, &self.read_journal(node, &[unit]).await?));
+                return Ok(TimedLog::from_journal(unit, &self.read_journal(node, &[unit]).await?, clock));
             }
             HostLog::Container { previous, .. } => *previous,
         };
@@ -45,12 +55,12 @@ impl Hosts {
             ));
         };
         let text = self.read_protected(&target, &["tail", "-n", LINE_COUNT, &file.path]).await?;
-        Ok(HostLogLines::new(log.name(), &unwrap_container_log(&text)))
+        Ok(TimedLog::from_container(log.name(), &text, clock))
     }
 
     async fn read_journal(&self, node: &NodeRow, units: &[&str]) -> Result<String> {
         let target = self.target(node);
-        let mut argv = vec!["journalctl", "--no-pager", "-b", "-o", "cat", "-n", LINE_COUNT];
+        let mut argv = vec!["journalctl", "--no-pager", "-b", "-o", "short-unix", "-n", LINE_COUNT];
         argv.extend(units.iter().flat_map(|unit| ["-u", unit]));
         let mut text = self.read_protected(&target, &argv).await?;
         if node.version.contains("+rke2") {
@@ -102,17 +112,4 @@ impl Hosts {
         let hint = "add the sudoers rule USER ALL=(root) NOPASSWD: ALL; for the logs of units, the group systemd-journal is enough";
         Err(Error::new(FailureKind::Forbidden, "read a log on", target.label(), sanitize(&reason)).hint(hint))
     }
-}
-
-/// Removes the time and the stream from the lines of a container's log, and joins those that the runtime has split.
-fn unwrap_container_log(text: &str) -> String {
-    let mut unwrapped = String::new();
-    for line in text.lines() {
-        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
-            [_, "stdout" | "stderr", "P", part] => unwrapped.push_str(part),
-            [_, "stdout" | "stderr", "F", part] => unwrapped.extend([part, "\n"]),
-            _ => unwrapped.extend([line, "\n"]),
-        }
-    }
-    unwrapped
 }

@@ -5,6 +5,7 @@
 
 mod archive;
 mod auth;
+mod boot_memory;
 mod disk;
 mod dpkg;
 mod exec;

@@ -32,6 +32,7 @@ pub(super) struct SshState {
     /// Nodes whose hosts were contacted only for display, most recent last.
     pub(super) displayed: Mutex<VecDeque<NodeName>>,
     pub(super) prompts: prompts::PromptState,
+    pub(super) boots: super::boot_memory::BootMemory,
     /// The address of the last successful login for each node.
     last_addresses: Mutex<BTreeMap<NodeName, String>>,
 }
@@ -47,6 +48,7 @@ impl SshClient {
                 slots: Mutex::default(),
                 displayed: Mutex::default(),
                 prompts: prompts::PromptState::default(),
+                boots: super::boot_memory::BootMemory::default(),
                 last_addresses: Mutex::default(),
             }),
         }

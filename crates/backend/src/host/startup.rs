@@ -4,10 +4,10 @@ use super::next_boot::RUNTIME_UNITS;
 use super::{HostTarget, Hosts};
 use crate::clock::now;
 use crate::{Error, Result};
-use pitstop_domain::NodeRow;
 use pitstop_domain::health::startup::{
-    HostLog, NodeReports, ServerReading, StartupChain, StartupReading, UnitReading,
+    HostLog, NodeReports, ServerReading, StartupChain, StartupReading, Symptom, UnitReading,
 };
+use pitstop_domain::{FailureKind, NodeRow};
 use std::time::Duration;
 
 /// The systemd units that run the kubelet under kubeadm and most other distributions, k3s, RKE2, k0s, MicroK8s, and
@@ -26,23 +26,81 @@ pub(super) const KUBELET_UNITS: [&str; 10] = [
 ];
 const ETCD: &str = "etcd";
 const API_SERVER: &str = "kube-apiserver";
-const PROPERTIES: &str =
-    "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,NRestarts,ActiveEnterTimestampMonotonic";
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,NRestarts,ActiveEnterTimestampMonotonic,\
+    StateChangeTimestampMonotonic";
+/// The exit code of curl for a timeout.
+const CURL_TIMEOUT: u32 = 28;
 
 impl Hosts {
     /// Finds the first component that keeps a node from being healthy, and the errors in its log.
     pub async fn trace_startup(&self, reports: &NodeReports) -> StartupChain {
-        let mut chain = match Box::pin(self.read_startup(reports)).await {
-            Ok(reading) => StartupChain::new(&reading, reports, now()),
+        let node = &reports.node;
+        let reading = match Box::pin(self.read_startup(reports)).await {
+            Ok(reading) => reading,
             Err(error) => return StartupChain::unreachable(error.into(), now()),
         };
-        if let Some(log) = chain.broken().and_then(|link| link.log.clone()) {
-            match Box::pin(self.read_log(&reports.node, &log)).await {
-                Ok(lines) => chain.errors = lines.errors(),
-                Err(error) => chain.unreadable = Some(error.into()),
-            }
+        let mut chain = StartupChain::new(&reading, reports, now());
+        chain.unreadable = Box::pin(self.quote_logs(node, &reading, &mut chain)).await.err().map(Into::into);
+
+        // A node can be Ready and still be broken by its boot, as by a firewall.
+        if (chain.broken().is_some() || reports.is_overdue)
+            && let Some(comparison) = self.recent_comparison(node).await
+        {
+            chain.set_faults(&comparison);
+            chain.changes = self
+                .facts_before_boot(&node.name)
+                .map(|before| comparison.facts.changes_since(&before))
+                .unwrap_or_default();
         }
         chain
+    }
+
+    async fn quote_logs(
+        &self,
+        node: &NodeRow,
+        reading: &StartupReading,
+        chain: &mut StartupChain,
+    ) -> Result<()> {
+        let Some((log, symptom)) = chain.broken().and_then(|link| link.log.clone().zip(link.symptom)) else {
+            return Ok(());
+        };
+        let own = match self.read_log(node, &log).await {
+            Err(error) if error.kind == FailureKind::NotFound => None,
+            own => Some(own?),
+        };
+
+        let is_absent_pod = matches!(log, HostLog::Container { .. })
+            && matches!(symptom, Symptom::Exits | Symptom::NotStarted);
+        if let Some(source) = reading.kubelet_log().filter(|_| is_absent_pod) {
+            let kubelet = self.read_log(node, &source).await?;
+            chain.quote(own.as_ref(), Some((source, &kubelet)));
+        } else {
+            chain.quote(own.as_ref(), None);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the server has another address or requires credentials, or if the host has no curl.
+    async fn probe_own_api_server(&self, target: &HostTarget) -> Option<bool> {
+        let argv = [
+            "curl",
+            "-ks",
+            "-m",
+            "3",
+            "--noproxy",
+            "*",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            "https://127.0.0.1:6443/readyz",
+        ];
+        let output = self.run_on(target, &argv).await.ok()?;
+        match output.stdout.as_str() {
+            "200" => Some(true),
+            "500" => Some(false),
+            _ => (output.status == Some(CURL_TIMEOUT)).then_some(false),
+        }
     }
 
     async fn read_startup(&self, reports: &NodeReports) -> Result<StartupReading> {
@@ -79,6 +137,12 @@ impl Hosts {
             }
             if node.is_control_plane() {
                 reading.api_server = Some(self.read_server(&target, node, API_SERVER, &units, uptime).await?);
+                reading.is_api_server_ready = self.probe_own_api_server(&target).await;
+            }
+            for name in &reports.ailing_controllers {
+                reading
+                    .controllers
+                    .push((name, self.read_server(&target, node, name, &units, uptime).await?));
             }
         }
         // Read last, so that components that a shutdown has stopped meanwhile do not count as broken.
@@ -103,14 +167,18 @@ impl Hosts {
             return Ok(ServerReading::Unit(unit));
         }
         let log = HostLog::of_static_pod(name, node);
-        let is_running = match self.run_on(target, &["pgrep", "-x", name]).await?.status {
-            Some(0) => return Ok(ServerReading::StaticPod { log, is_running: Some(true), attempts: None }),
-            // With `hidepid`, the SSH user sees no process of root.
-            Some(1) if self.run_on(target, &["test", "-d", "/proc/1"]).await?.status == Some(0) => {
-                Some(false)
-            }
-            _ => None,
-        };
+        // The kernel keeps 15 bytes of a process's name.
+        let is_running =
+            match self.run_on(target, &["pgrep", "-x", name.get(..15).unwrap_or(name)]).await?.status {
+                Some(0) => {
+                    return Ok(ServerReading::StaticPod { log, is_running: Some(true), attempts: None });
+                }
+                // With `hidepid`, the SSH user sees no process of root.
+                Some(1) if self.run_on(target, &["test", "-d", "/proc/1"]).await?.status == Some(0) => {
+                    Some(false)
+                }
+                _ => None,
+            };
         let clock = self.read_stdout(target, &["date", "+%s"]).await?.parse::<f64>().ok();
         let files = self.list_log_files(target, &log).await.ok();
         let attempts = files.zip(clock).map(|(files, clock)| {
@@ -141,6 +209,9 @@ fn parse_unit(block: &str, uptime: Duration) -> Option<UnitReading> {
             .then(|| uptime.saturating_sub(entered)),
         has_failed: value("ActiveState") == "failed" || value("SubState").starts_with("auto-restart"),
         is_queued: value("ActiveState") == "activating" || !matches!(value("Job"), "" | "0"),
+        changed_ago: uptime.saturating_sub(Duration::from_micros(
+            value("StateChangeTimestampMonotonic").parse().unwrap_or(0),
+        )),
         is_enabled: value("UnitFileState").starts_with("enabled"),
         is_masked: value("LoadState") == "masked",
         restarts: value("NRestarts").parse().unwrap_or(0),

@@ -90,8 +90,10 @@ fn suspects(model: &Model) -> Vec<NodeName> {
             )
         })
     };
-    let unhealthy =
-        problems(model).into_iter().flat_map(|problem| problem.nodes).filter(|node| !is_booting(node));
+    let unhealthy = problems(model)
+        .into_iter()
+        .flat_map(|problem| problem.nodes.into_iter().take(MAX_TRACED))
+        .filter(|node| !is_booting(node));
     let mut nodes = Vec::new();
     for node in shown.chain(awaited).chain(unhealthy) {
         if nodes.len() < MAX_TRACED && !nodes.contains(&node) {
@@ -163,8 +165,15 @@ pub fn chain_cell(glyphs: &Glyphs, chain: &StartupChain) -> Cell {
 pub fn explanation(chain: &StartupChain) -> Vec<(Tone, String)> {
     let Some(link) = chain.focus() else { return Vec::new() };
     let tone = if link.state == LinkState::Broken { Tone::Bad } else { Tone::Muted };
-    let mut lines = vec![(tone, format!("{}{}", link.text, if chain.errors.is_empty() { "" } else { ":" }))];
+    [vec![(tone, link.text.clone())], evidence(chain)].concat()
+}
+
+pub fn evidence(chain: &StartupChain) -> Vec<(Tone, String)> {
+    let mut lines: Vec<_> = chain.describe_host().into_iter().map(|line| (Tone::Warn, line)).collect();
     lines.extend(HostLogLines::reveal(&chain.errors).iter().map(|line| (Tone::Strong, line.clone())));
+    if chain.is_unexplained() {
+        lines.push((Tone::Muted, "No recent line of its log explains this".to_owned()));
+    }
     lines.extend(chain.unreadable.iter().map(|failure| (Tone::Warn, failure.to_line())));
     lines
 }

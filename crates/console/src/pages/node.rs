@@ -27,6 +27,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
         "roles",
         if row.roles.is_empty() { "<none>".to_owned() } else { row.roles.join(", ") },
     ));
+    facts.extend(row.ready_message.as_ref().map(|message| Fact::with_tone(FactTone::Bad, "reason", message)));
     facts.extend(row.ready_since.map(|since| Fact::plain("since", format_ago(model, since))));
     facts.extend(row.heartbeat.map(|at| Fact::plain("heartbeat", format_ago(model, at))));
     facts.extend(cordon_facts(model, row));

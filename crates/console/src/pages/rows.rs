@@ -43,7 +43,9 @@ pub fn rows<'m>(model: &'m Model, subject: &Subject, width: usize) -> Cow<'m, [C
         }
         (Subject::Problems, _) => super::problems::list(&mut out, model),
         (Subject::Startup(node), _) => super::problems::startup(&mut out, model, node),
-        (Subject::HostLog(..), Some(Ok(Content::Text(text)))) => super::problems::host_log(&mut out, text),
+        (Subject::HostLog(node, _), Some(Ok(Content::Text(text)))) => {
+            super::problems::host_log(&mut out, model, node, text);
+        }
         (Subject::Step(op, index), _) => step::write(&mut out, model, *op, *index),
         _ => out.facts(&facts(model, subject)),
     }

@@ -7,6 +7,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod boot_id;
+mod boot_trace;
 mod clearance;
 pub(crate) mod cluster_check;
 pub(crate) mod command;

@@ -1,6 +1,7 @@
 //! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
 
 use super::boot_id::{BootPace, fetch_boot_id_after_request, has_ssh};
+use super::boot_trace::BootTrace;
 use super::power;
 use super::reboot::last_known_node;
 use crate::context::{StepContext, StepResult};
@@ -10,12 +11,10 @@ use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{prefixed, short_boot_id};
 use pitstop_domain::base::time::{format_duration, format_timer};
 use pitstop_domain::cluster::node::platform::Platform;
-use pitstop_domain::health::startup::{HostLog, NodeReports, StartupChain};
+use pitstop_domain::health::startup::{NodeReports, StartupChain};
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Progress, Stamp, Step, StepKind, cmd};
 use std::time::Duration;
 
-/// How often the host is read for the component that is not up.
-const TRACE_INTERVAL: Duration = Duration::from_secs(20);
 /// How long a node usually takes at most from its boot to Ready.
 const EARLY_PERIOD: Duration = Duration::from_secs(30);
 /// How many times more often the Node is read until then. Its stability window starts when it is first seen Ready.
@@ -131,38 +130,25 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     failure.with_cause(current).with_cause(power).with_causes(repair).with_hint(hint)
 }
 
-/// Reads from the host which component keeps the node from being Ready.
-async fn trace_startup(ctx: &StepContext, row: &NodeRow) -> Option<StartupChain> {
-    let hosts = ctx.backends().ssh_hosts_of(row)?;
-    let reports = NodeReports {
-        node: row.clone(),
-        has_member: ctx.checkpoint().member_before.is_some(),
-        is_member_healthy: None,
-        is_api_server_ready: None,
-        is_ready: Some(false),
+/// Returns what the cluster reports about a node that has not returned.
+async fn fetch_reports(ctx: &StepContext, row: &NodeRow) -> NodeReports {
+    let has_member = ctx.checkpoint().member_before.is_some();
+    let view = match ctx.backends().etcd.as_ref().filter(|_| has_member && has_ssh(ctx, row)) {
+        Some(etcd) => Box::pin(etcd.fetch_status()).await.ok(),
+        None => None,
     };
-    Some(Box::pin(hosts.trace_startup(&reports)).await)
+    NodeReports { has_member, is_ready: Some(false), ..NodeReports::of_row(row) }.with_etcd(view.as_ref())
 }
 
-/// Returns how to read the log of the broken component, or else that of the kubelet. A notification and the
-/// in-cluster copy have only this hint, and not the lines.
-fn log_hint(ctx: &StepContext, row: &NodeRow, chain: Option<&StartupChain>) -> String {
-    let unit = match chain.and_then(|chain| chain.broken()?.log.as_ref()) {
-        Some(HostLog::Container { container, .. }) => {
-            return format!("read the log of {container} in /var/log/pods on {}", row.name);
-        }
-        Some(HostLog::Unit(unit)) => unit.as_str(),
-        None => "kubelet",
-    };
-
+/// Returns what to do about the node. A notification and the in-cluster copy have this, and not the log's lines.
+fn next_step(row: &NodeRow, chain: Option<&StartupChain>) -> String {
     if row.platform() == Some(Platform::Talos) {
         let address = row.address.as_deref().unwrap_or(row.name.as_str());
-        format!("run {}", cmd!("talosctl logs kubelet --nodes {}", address))
-    } else if has_ssh(ctx, row) {
-        format!("run {}", cmd!("ssh {} sudo journalctl -u {} -n 50", row.name, unit))
-    } else {
-        "read the kubelet log on the machine's console".to_owned()
+        return format!("run {}", cmd!("talosctl logs kubelet --nodes {}", address));
     }
+    chain
+        .and_then(|chain| chain.next_step(&row.name))
+        .unwrap_or_else(|| "read the kubelet log on the machine's console".to_owned())
 }
 
 /// Polls until the node is Ready with boot ID `boot`, and returns it.
@@ -174,39 +160,34 @@ async fn wait_for_ready(
 ) -> Result<NodeRow, Failure> {
     let timing = &ctx.settings().timing;
     let started = now();
-    let mut chain: Option<StartupChain> = None;
+    let mut trace = BootTrace::new(ctx);
+    let mut latest = row.clone();
     loop {
         // A suspension during any of the reads moves the deadline.
         let deadline = || started.plus(timing.ready_timeout + ctx.extra_time());
         let mut text = match ctx.cluster().fetch_node(&row.name).await {
             Ok(current) => {
                 super::node_check::ensure_same_node(ctx, &current)?;
-                match pending_reason(&current, boot, checkpoint) {
-                    None => return Ok(current),
-                    Some(reason) => reason,
-                }
+                let Some(reason) = pending_reason(&current, boot, checkpoint) else { return Ok(current) };
+                latest = NodeRow { roles: row.roles.clone(), ..current };
+                reason
             }
             Err(error) if error.kind.is_transient() => {
                 format!("the host is up, but the API request failed: {error}")
             }
             Err(error) => return Err(super::node_check::explain_not_found(error.into(), &row.name)),
         };
-        if now() >= deadline()
-            || now().since(chain.as_ref().map_or(started, |chain| chain.at)) >= TRACE_INTERVAL
-        {
-            let known = chain.as_ref().and_then(StartupChain::broken).map(|link| link.name.clone());
-            chain = trace_startup(ctx, row).await;
-            if let Some(chain) = &chain
-                && let Some(link) = chain.broken()
-                && known.as_ref() != Some(&link.name)
-            {
-                ctx.warn(format!("{}{}", link.text, prefixed("; ", chain.unreadable.as_ref()))).await;
-            }
+
+        let is_overdue = now() >= deadline();
+        if is_overdue || trace.is_due() {
+            let reports = NodeReports { is_overdue, ..fetch_reports(ctx, &latest).await };
+            Box::pin(trace.read(ctx, &reports)).await;
         }
-        if let Some(link) = chain.as_ref().and_then(StartupChain::broken) {
+        let chain = trace.chain.as_ref();
+        if let Some(link) = chain.and_then(StartupChain::broken) {
             text = format!("{}: {}", row.name, link.text);
         }
-        let host_log = chain.as_ref().map(|chain| Box::new(chain.errors.clone()));
+        let host_log = trace.host_log();
         ctx.progress(Progress {
             text: text.clone(),
             deadline: Some(deadline()),
@@ -221,9 +202,9 @@ async fn wait_for_ready(
             let failure =
                 failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
             let unreadable = chain.iter().flat_map(|chain| &chain.unreadable).map(Failure::to_line);
-            let hint = log_hint(ctx, row, chain.as_ref());
-            let hint = format!("{hint}; fix the cause, then retry or resume; the node stays cordoned");
-            return Err(failure.with_cause(text).with_causes(unreadable).with_hint(hint));
+            let hint = format!("{}; then retry or resume; the node stays cordoned", next_step(row, chain));
+            let host = chain.map(StartupChain::describe_host).unwrap_or_default();
+            return Err(failure.with_cause(text).with_causes(host).with_causes(unreadable).with_hint(hint));
         }
         let is_early = now().since(started) < EARLY_PERIOD;
         tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
@@ -237,7 +218,10 @@ fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Opt
         return Some(format!("{name}: the kubelet has not reported boot ID {} yet", short_boot_id(boot)));
     }
     if !current.is_ready() {
-        return Some(format!("{name} reports the new boot ID but is not Ready yet"));
+        return Some(format!(
+            "{name} reports the new boot ID but is not Ready yet{}",
+            prefixed(": ", current.ready_message.as_ref())
+        ));
     }
     match (checkpoint.heartbeat_before, current.heartbeat) {
         (Some(before), Some(heartbeat)) if heartbeat <= before => {

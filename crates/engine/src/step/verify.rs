@@ -13,10 +13,14 @@ use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::startup::NodeReports;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, Step, StepKind, cmd};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// If the checks still fail after this time, the host is read for the cause.
+const USUAL_RECOVERY: Duration = Duration::from_secs(45);
 
 /// Plans the verification step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
@@ -40,6 +44,8 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut details = DetailCache::default();
     let mut timer = ReadyTimer::new(ctx.checkpoint().returned, ctx.shared.seen_ready.lock().take());
     let mut evidence: Option<ReturnEvidence> = None;
+    let mut trace = super::boot_trace::BootTrace::new(ctx);
+    let started = Instant::now();
     // No sample from before the node's return may count.
     if let Some(etcd) = &ctx.backends().etcd {
         etcd.discard_samples();
@@ -105,6 +111,16 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             (passed_since, steady) = (None, None);
             report_failing(ctx, &failing);
             ensure_member_has_data(&input)?;
+            if let Some(row) =
+                input.target().filter(|_| started.elapsed() >= USUAL_RECOVERY && trace.is_due())
+            {
+                let reports = NodeReports {
+                    is_overdue: true,
+                    is_ready: Some(row.is_ready()),
+                    ..NodeReports::new(&input.cluster, row)
+                };
+                Box::pin(trace.read(ctx, &reports)).await;
+            }
             tokio::time::sleep(poll).await;
         }
     }

@@ -82,7 +82,7 @@ impl Host {
     /// Implements `pgrep -x NAME`.
     pub(super) fn find_process(&self, name: &str) -> Output {
         let has_etcd = self.inner.etcd.as_ref().is_some_and(|etcd| etcd.is_up(self.machine().name()));
-        if has_etcd && matches!(name, "etcd" | "kube-apiserver") {
+        if has_etcd && matches!(name, "etcd" | "kube-apiserver" | "kube-controller" | "kube-scheduler") {
             Output::line("904")
         } else {
             Output::status(1)
@@ -90,11 +90,13 @@ impl Host {
     }
 
     pub(super) fn kubelet_journal(&self) -> Output {
-        Output::line(if self.is_broken(Component::Kubelet) {
+        let line = if self.is_broken(Component::Kubelet) {
             BAD_CONFIG
         } else {
             "\"Starting kubelet\" version=v1.34.2"
-        })
+        };
+        let time = crate::entropy::now().as_second() - 2;
+        Output::line(format!("{time}.000000 {} kubelet[812]: {line}", self.machine().name()))
     }
 
     /// Implements `find` and `tail` under `/var/log/pods`, where only a failing etcd has logs.

@@ -198,7 +198,11 @@ fn member_health(
         Some(Ok(other)) => Failure::new(
             FailureKind::Identity,
             format!("its node responds as a different member ({:x})", other.member_id),
-        ),
+        )
+        .with_hint(format!(
+            "it has started with other data; rebuild it as {} describes",
+            crate::cmd!("pitstop explain etcd-member")
+        )),
         None => {
             Failure::new(FailureKind::NotFound, "not on a known node").with_hint("add it to etcd.endpoints")
         }

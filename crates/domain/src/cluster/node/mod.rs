@@ -93,6 +93,9 @@ pub struct NodeRow {
     pub roles: Vec<String>,
     pub readiness: Readiness,
     pub ready_since: Option<Stamp>,
+    /// The kubelet's reason, if it reports the node as NotReady.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready_message: Option<String>,
     /// The kubelet's last heartbeat, from the Ready condition or the node Lease, whichever is later.
     pub heartbeat: Option<Stamp>,
     /// `spec.unschedulable`.

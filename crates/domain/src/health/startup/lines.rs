@@ -1,6 +1,5 @@
 //! Holds the lines of a host's log, which only the operator's screen may show.
 
-use super::errors::error_lines;
 use crate::base::secret::redact;
 use crate::base::text::sanitize;
 use std::fmt;
@@ -27,13 +26,10 @@ impl HostLogLines {
     pub fn new(source: &str, text: &str) -> Self {
         let redacted = redact(text);
         let lines = redacted.lines().filter(|line| !line.trim().is_empty());
-        Self { source: sanitize(source), lines: lines.map(|line| sanitize(&shorten(line))).collect() }
-    }
-
-    /// Selects the lines that are most likely to explain a failure, newest first.
-    #[must_use]
-    pub fn errors(self) -> Self {
-        Self { lines: error_lines(&self.lines), ..self }
+        Self {
+            source: sanitize(source),
+            lines: lines.map(|line| sanitize(&shorten(line, HEAD_CHARS, TAIL_CHARS))).collect(),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -57,14 +53,13 @@ impl fmt::Debug for HostLogLines {
     }
 }
 
-fn shorten(line: &str) -> String {
+pub(super) fn shorten(line: &str, head: usize, tail: usize) -> String {
     let length = line.chars().count();
-    if length <= HEAD_CHARS + TAIL_CHARS {
+    if length <= head + tail {
         return line.to_owned();
     }
-
-    let head: String = line.chars().take(HEAD_CHARS).collect();
-    let tail: String = line.chars().skip(length - TAIL_CHARS).collect();
+    let head: String = line.chars().take(head).collect();
+    let tail: String = line.chars().skip(length - tail).collect();
     format!("{head} [...] {tail}")
 }
 
@@ -75,7 +70,7 @@ mod tests {
     #[test]
     fn long_line_keeps_its_severity_and_its_end() {
         let text = format!("E0101 03:00:12.0 8 run.go:7] start {} ErrImagePull\nother", "é ".repeat(5000));
-        let log = HostLogLines::new("kubelet", &text).errors();
+        let log = HostLogLines::new("kubelet", &text);
 
         let line = &log.lines[0];
         assert!(line.starts_with("start") && line.ends_with("ErrImagePull"), "{line}");

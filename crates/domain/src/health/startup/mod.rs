@@ -1,28 +1,26 @@
 //! The chain of components that must run for a node to be Ready, and which of them is broken.
 
+mod advice;
 mod errors;
 mod lines;
+mod links;
+mod log;
 #[cfg(test)]
 mod tests;
 
 use crate::base::failure::{Failure, LoginFailure};
 use crate::base::time::Stamp;
+use crate::cluster::etcd::EtcdView;
+use crate::cluster::next_boot::Difference;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-pub use errors::error_lines;
 pub use lines::HostLogLines;
+pub use log::TimedLog;
 
-/// How long after the boot a unit may be inactive.
-const UNIT_GRACE: Duration = Duration::from_secs(20);
-/// A unit that has restarted counts as running once it has been active for this long.
-const STEADY_AFTER: Duration = Duration::from_secs(8);
-/// How long the kubelet may take to start a static pod.
-const POD_GRACE: Duration = Duration::from_secs(40);
-/// How long after the kubelet's start a running component may be unhealthy.
-const HEALTH_GRACE: Duration = Duration::from_secs(90);
+const CONTROLLERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
 /// A log on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +58,8 @@ pub struct UnitReading {
     pub has_failed: bool,
     /// Whether systemd is starting it, or will once its dependencies have started.
     pub is_queued: bool,
+    /// How long it has been in its present state.
+    pub changed_ago: Duration,
     pub is_enabled: bool,
     pub is_masked: bool,
     pub restarts: u32,
@@ -87,6 +87,10 @@ pub struct StartupReading {
     pub kubelet: Option<UnitReading>,
     pub etcd: Option<ServerReading>,
     pub api_server: Option<ServerReading>,
+    /// The API server's answer to a request from its own host, if it gave one.
+    pub is_api_server_ready: Option<bool>,
+    /// Those of [`NodeReports::ailing_controllers`].
+    pub controllers: Vec<(&'static str, ServerReading)>,
 }
 
 /// What etcd and the API server report about a node. `None` means unknown.
@@ -97,26 +101,88 @@ pub struct NodeReports {
     pub is_member_healthy: Option<bool>,
     pub is_api_server_ready: Option<bool>,
     pub is_ready: Option<bool>,
+    /// Whether the member has no leader although enough others are up.
+    pub is_member_cut_off: bool,
+    /// `false` only if quorum is known to be lost.
+    pub has_quorum: bool,
+    /// The static pods other than etcd and the API server that are missing or not Ready.
+    pub ailing_controllers: Vec<&'static str>,
+    /// Whether a wait for the node has expired, so that nothing counts as still starting.
+    pub is_overdue: bool,
 }
 
 impl NodeReports {
-    pub fn new(cluster: &ClusterState, node: &NodeRow) -> Self {
-        let is_current = cluster.is_live() && cluster.was_listed(crate::cluster::feed::TableKind::Nodes);
-        let etcd = cluster.etcd.as_ref().filter(|etcd| !etcd.is_unreachable());
-        let mut pods = cluster.pods().on_node(&node.name).iter();
-        let api_server = pods.find(|pod| pod.mirror && pod.key.name.starts_with("kube-apiserver-"));
+    /// Creates the reports of a node of which only its row is known.
+    pub fn of_row(node: &NodeRow) -> Self {
         Self {
             node: node.clone(),
-            has_member: cluster.hosts_etcd(&node.name),
-            // A member that responds without a leader suffers from the failure of the others.
-            is_member_healthy: etcd
-                .and_then(|etcd| etcd.member_on(&node.name))
-                .map(|member| member.is_responsive()),
-            // Only a kubelet that reports keeps the pod's status current.
-            is_api_server_ready: api_server.filter(|_| is_current && node.is_ready()).map(|pod| pod.ready),
-            is_ready: is_current.then_some(node.is_ready()),
+            has_member: false,
+            is_member_healthy: None,
+            is_api_server_ready: None,
+            is_ready: Some(node.is_ready()),
+            is_member_cut_off: false,
+            has_quorum: true,
+            ailing_controllers: Vec::new(),
+            is_overdue: false,
         }
     }
+
+    pub fn new(cluster: &ClusterState, node: &NodeRow) -> Self {
+        let is_current = cluster.is_live() && cluster.was_listed(crate::cluster::feed::TableKind::Nodes);
+        // Only a kubelet that reports keeps the status of its pods current.
+        let pods = if is_current && node.is_ready() { cluster.pods().on_node(&node.name) } else { &[] };
+        let is_pod_ready = |name: &str| {
+            pods.iter().find(|pod| pod.mirror && pod.key.name.starts_with(name)).map(|pod| pod.ready)
+        };
+        let is_api_server_ready = is_pod_ready("kube-apiserver-");
+        let is_ailing = |name: &&str| is_api_server_ready.is_some() && is_pod_ready(name) != Some(true);
+
+        Self {
+            has_member: cluster.hosts_etcd(&node.name),
+            is_api_server_ready,
+            is_ready: is_current.then_some(node.is_ready()),
+            ailing_controllers: CONTROLLERS.into_iter().filter(is_ailing).collect(),
+            ..Self::of_row(node)
+        }
+        .with_etcd(cluster.etcd.as_ref())
+    }
+
+    /// Adds what etcd reports about the node's member.
+    #[must_use]
+    pub fn with_etcd(mut self, etcd: Option<&EtcdView>) -> Self {
+        let Some(etcd) = etcd.filter(|etcd| !etcd.is_unreachable()) else { return self };
+        self.has_quorum = !etcd.has_lost_quorum();
+        let Some(member) = etcd.member_on(&self.node.name).filter(|member| member.access_failure().is_none())
+        else {
+            return self;
+        };
+
+        // A member that lacks a leader because most others are down is not at fault.
+        self.is_member_cut_off =
+            member.is_responsive() && !member.is_serving() && etcd.has_responding_majority();
+        if member.is_serving() || !member.is_responsive() || self.is_member_cut_off {
+            self.is_member_healthy = Some(member.is_serving());
+        }
+        self
+    }
+}
+
+/// How a link is broken, which decides what is quoted and advised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Symptom {
+    Stopped,
+    Disabled,
+    Masked,
+    /// Its process ends.
+    Exits,
+    /// It does not finish starting.
+    Hangs,
+    /// The kubelet does not get as far as running the static pod.
+    NotStarted,
+    Unhealthy,
+    /// An etcd member cannot talk to the others.
+    CutOff,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,11 +203,31 @@ pub struct Link {
     pub text: String,
     /// The log that is most likely to explain the state.
     pub log: Option<HostLog>,
+    #[serde(default)]
+    pub symptom: Option<Symptom>,
 }
 
 impl Link {
-    fn new(name: &str, state: LinkState, what: &str, log: Option<HostLog>) -> Self {
-        Self { name: name.to_owned(), state, text: format!("{name} {what}"), log }
+    fn new(name: &str, log: Option<HostLog>) -> Self {
+        Self {
+            name: name.to_owned(),
+            state: LinkState::Up,
+            text: format!("{name} is running"),
+            log,
+            symptom: None,
+        }
+    }
+
+    fn with(self, state: LinkState, what: &str) -> Self {
+        Self { state, text: format!("{} {what}", self.name), symptom: None, ..self }
+    }
+
+    fn fails(self, symptom: Symptom, what: &str) -> Self {
+        Self { symptom: Some(symptom), ..self.with(LinkState::Broken, what) }
+    }
+
+    fn not_started(self) -> Self {
+        self.fails(Symptom::NotStarted, "was not started by the kubelet")
     }
 }
 
@@ -150,54 +236,81 @@ impl Link {
 pub struct StartupChain {
     pub at: Stamp,
     pub links: Vec<Link>,
-    /// The error lines of the broken link's log, newest first.
+    /// The lines that explain the broken link, each with its age.
     #[serde(skip)]
     pub errors: HostLogLines,
     /// Why the host or the log could not be read.
     pub unreadable: Option<Failure>,
+    /// What is wrong with the host's files and settings, and may explain the broken link.
+    #[serde(default)]
+    pub faults: Vec<Difference>,
+    /// How the host differs from what it was before its last reboot.
+    #[serde(default)]
+    pub changes: Vec<String>,
 }
 
 impl StartupChain {
     pub fn new(reading: &StartupReading, reports: &NodeReports, at: Stamp) -> Self {
-        // A running API server cannot serve without its local member.
-        let lacks_etcd = reading.etcd.is_some() && reports.is_member_healthy == Some(false);
-        let is_api_server_ready = if lacks_etcd { Some(false) } else { reports.is_api_server_ready };
-        let mut links = vec![Link::new("host", LinkState::Up, "responds", None)];
-        for unit in reading.runtime.iter().chain(&reading.kubelet) {
-            links.push(reading.unit_link(unit));
-        }
-        links.extend(
-            reading.etcd.as_ref().map(|etcd| reading.server_link("etcd", etcd, reports.is_member_healthy)),
-        );
-        links.extend(
-            reading
-                .api_server
-                .as_ref()
-                .map(|api| reading.server_link("API server", api, is_api_server_ready)),
-        );
-        links.push(reading.ready_link(reports));
+        let mut links = vec![Link::new("host", None).with(LinkState::Up, "responds")];
+        links.extend(reading.links(reports));
+
         let mut not_up =
             links.iter_mut().filter(|link| matches!(link.state, LinkState::Waiting | LinkState::Broken));
-        not_up.next();
+        if let Some(first) =
+            not_up.next().filter(|link| reports.is_overdue && link.state == LinkState::Waiting)
+        {
+            first.state = LinkState::Broken;
+            first.symptom = Some(Symptom::Unhealthy);
+        }
         for consequence in not_up {
             consequence.state = LinkState::Waiting;
         }
-        Self { at, links, errors: HostLogLines::default(), unreadable: None }
+        Self::from_links(links, at)
+    }
+
+    fn from_links(links: Vec<Link>, at: Stamp) -> Self {
+        Self {
+            at,
+            links,
+            errors: HostLogLines::default(),
+            unreadable: None,
+            faults: Vec::new(),
+            changes: Vec::new(),
+        }
     }
 
     /// Creates the chain of a host that could not be read.
     pub fn unreachable(failure: Failure, at: Stamp) -> Self {
-        let what = if failure.no_login == Some(LoginFailure::Silent) {
-            "does not respond"
-        } else {
-            "cannot be read"
+        let what = match failure.no_login {
+            Some(LoginFailure::Silent | LoginFailure::NoRoute) => "does not respond",
+            Some(LoginFailure::Refused) => "refuses SSH connections",
+            Some(LoginFailure::NotAccepted) => "responds, but the SSH login fails",
+            None => "cannot be read",
         };
         Self {
-            at,
-            links: vec![Link::new("host", LinkState::Unknown, what, None)],
-            errors: HostLogLines::default(),
             unreadable: Some(failure),
+            ..Self::from_links(vec![Link::new("host", None).with(LinkState::Unknown, what)], at)
         }
+    }
+
+    /// Quotes the lines that explain the broken link. `kubelet` is given for a static pod that does not run.
+    pub fn quote(&mut self, own: Option<&TimedLog>, kubelet: Option<(HostLog, &TimedLog)>) {
+        let Some(link) = self.links.iter_mut().find(|link| link.state == LinkState::Broken) else { return };
+        if let (Some((source, kubelet)), Some(pod)) = (kubelet, &link.log) {
+            let errors = kubelet.errors_about(pod.name(), own.and_then(TimedLog::silence));
+            // The pod's own log is then that of an earlier container.
+            if !errors.is_empty() || link.symptom == Some(Symptom::NotStarted) {
+                *link = Link { log: Some(source), ..link.clone().not_started() };
+                self.errors = errors;
+                return;
+            }
+        }
+
+        self.errors = match (own, link.symptom) {
+            (Some(log), Some(Symptom::Exits)) => log.exit_errors(),
+            (Some(log), Some(Symptom::Hangs | Symptom::Unhealthy | Symptom::CutOff)) => log.current_errors(),
+            _ => HostLogLines::default(),
+        };
     }
 
     pub fn broken(&self) -> Option<&Link> {
@@ -206,80 +319,7 @@ impl StartupChain {
 
     /// Returns the link to look at: the broken one, or else the first that is not known to be up.
     pub fn focus(&self) -> Option<&Link> {
-        self.broken().or_else(|| self.links.iter().find(|link| link.state != LinkState::Up))
-    }
-}
-
-impl StartupReading {
-    fn kubelet_log(&self) -> Option<HostLog> {
-        self.kubelet.as_ref().map(|unit| HostLog::Unit(unit.name.clone()))
-    }
-
-    fn kubelet_age(&self) -> Duration {
-        self.kubelet.as_ref().map_or(self.uptime, |unit| unit.active_for.unwrap_or_default())
-    }
-
-    fn unit_link(&self, unit: &UnitReading) -> Link {
-        let is_looping = unit.restarts >= 2;
-        let (state, what) = match unit.active_for {
-            Some(age) if age >= STEADY_AFTER || !is_looping => (LinkState::Up, "is running"),
-            _ if unit.is_masked => (LinkState::Broken, "is stopped and masked"),
-            _ if is_looping && (unit.has_failed || unit.is_queued || unit.active_for.is_some()) => {
-                (LinkState::Broken, "fails to start")
-            }
-            _ if self.uptime < UNIT_GRACE => (LinkState::Waiting, "is starting"),
-            _ if unit.has_failed => (LinkState::Broken, "fails to start"),
-            _ if unit.is_queued => (LinkState::Waiting, "is starting"),
-            _ if unit.is_enabled => (LinkState::Broken, "is stopped"),
-            _ => (LinkState::Broken, "is stopped and disabled"),
-        };
-        Link::new(&unit.name, state, what, Some(HostLog::Unit(unit.name.clone())))
-    }
-
-    fn server_link(&self, name: &str, server: &ServerReading, is_healthy: Option<bool>) -> Link {
-        let age = self.kubelet_age();
-        let link = match server {
-            ServerReading::Unit(unit) => Link { name: name.to_owned(), ..self.unit_link(unit) },
-            ServerReading::StaticPod { log, is_running, attempts } => {
-                let own_log = Some(log.clone());
-                match (is_running, attempts) {
-                    (Some(true), _) => Link::new(name, LinkState::Up, "is running", own_log),
-                    (None, _) if is_healthy == Some(true) => {
-                        Link::new(name, LinkState::Up, "is running", own_log)
-                    }
-                    (None, _) => Link::new(name, LinkState::Unknown, "has an unknown state", own_log),
-                    (_, Some(2..)) => Link::new(name, LinkState::Broken, "fails to start", own_log),
-                    _ if age < POD_GRACE => Link::new(name, LinkState::Waiting, "is starting", own_log),
-                    // The cause is then in its manifest or its image.
-                    (_, Some(0)) => Link::new(
-                        name,
-                        LinkState::Broken,
-                        "was not started by the kubelet",
-                        self.kubelet_log(),
-                    ),
-                    _ => Link::new(name, LinkState::Broken, "is not running", own_log),
-                }
-            }
-        };
-        if link.state != LinkState::Up || is_healthy != Some(false) {
-            return link;
-        }
-        if age < HEALTH_GRACE {
-            return Link::new(name, LinkState::Waiting, "is starting", link.log);
-        }
-        Link::new(name, LinkState::Broken, "is running but unhealthy", link.log)
-    }
-
-    fn ready_link(&self, reports: &NodeReports) -> Link {
-        let is_this_boot = reports.node.boot_id.is_empty() || reports.node.boot_id == self.boot_id;
-        let (state, text) = match reports.is_ready {
-            None => (LinkState::Unknown, "the node's status is unknown"),
-            Some(true) if is_this_boot => (LinkState::Up, "the node is Ready"),
-            Some(_) if self.kubelet_age() < HEALTH_GRACE => {
-                (LinkState::Waiting, "the kubelet has not reported Ready yet")
-            }
-            Some(_) => (LinkState::Broken, "the kubelet does not report Ready"),
-        };
-        Link { name: "Ready".to_owned(), state, text: text.to_owned(), log: self.kubelet_log() }
+        let first = |state| self.links.iter().find(|link| link.state == state);
+        [LinkState::Broken, LinkState::Waiting, LinkState::Unknown].into_iter().find_map(first)
     }
 }

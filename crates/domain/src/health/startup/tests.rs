@@ -38,7 +38,14 @@ fn blames_the_first_broken_link_and_no_link_that_is_starting() {
     let looping = UnitReading { restarts: 4, ..unit("kubelet", 0) };
     let cases = [
         (booted(10), None),
-        (booted(50), Some(("API server", "kubelet"))),
+        (booted(50), Some(("API server", "kube-apiserver"))),
+        (
+            StartupReading {
+                runtime: Some(UnitReading { changed_ago: seconds(900), ..queued.clone() }),
+                ..booted(900)
+            },
+            Some(("crio", "crio")),
+        ),
         (StartupReading { runtime: Some(stopped.clone()), ..booted(5) }, None),
         (StartupReading { runtime: Some(queued), ..booted(200) }, None),
         (
@@ -53,13 +60,7 @@ fn blames_the_first_broken_link_and_no_link_that_is_starting() {
         ),
         (StartupReading { etcd: None, api_server: None, ..booted(100) }, Some(("Ready", "kubelet"))),
     ];
-    let reports = NodeReports {
-        node: NodeRow::placeholder("cp-1".into()),
-        has_member: true,
-        is_member_healthy: None,
-        is_api_server_ready: None,
-        is_ready: Some(false),
-    };
+    let reports = NodeReports::of_row(&NodeRow::placeholder("cp-1".into()));
     for (reading, expected) in cases {
         let chain = StartupChain::new(&reading, &reports, Stamp(0));
         let broken =
@@ -87,9 +88,69 @@ fn finds_the_cause_among_other_lines() {
             "containerd: failed to load TOML\ncontainerd.service: Failed with result 'exit-code'.",
             "containerd: failed to load TOML",
         ),
-        ("I0101 03:00:12.0 1 a.go:1] no error\nStopped containerd.service", "Stopped containerd.service"),
     ];
     for (log, cause) in cases {
-        assert_eq!(error_lines(&log.lines().map(str::to_owned).collect::<Vec<_>>()), [cause]);
+        assert_eq!(
+            HostLogLines::reveal(&TimedLog::from_journal("unit", log, Stamp(0)).exit_errors()),
+            [cause]
+        );
+    }
+}
+
+/// Reads a log that was captured on the cluster of `tests/cluster`, as if its last line were new.
+fn captured(name: &str) -> TimedLog {
+    let text = std::fs::read_to_string(format!(
+        "{}/../../tests/cluster/logs/{name}.txt",
+        env!("CARGO_MANIFEST_DIR")
+    ))
+    .expect("a log");
+    let time = text.lines().next_back().and_then(|line| line.split(' ').next()).expect("a line");
+    match Stamp::parse(time) {
+        Some(clock) => TimedLog::from_container(name, &text, clock),
+        None => TimedLog::from_journal(name, &text, Stamp(time[..10].parse::<i64>().expect("a time") * 1000)),
+    }
+}
+
+#[test]
+fn quotes_the_cause_first_from_real_logs() {
+    for (quotes, cause) in [
+        (captured("manifest-tab").errors_about("kube-apiserver", None), "found a tab character"),
+        (captured("missing-image").errors_about("etcd", None), "etcd:9.9.9: not found"),
+        (captured("no-cni").current_errors(), "cni plugin not initialized"),
+        (captured("host-name").current_errors(), "rack4-db"),
+        (captured("no-api").current_errors(), "10.89.0.1:6443: connect: connection refused"),
+        (captured("blocked-peers").current_errors(), ":2380: i/o timeout"),
+        (captured("kubelet-config").exit_errors(), "maxPods"),
+        (captured("expired-certificate").exit_errors(), "is expired"),
+        (captured("runtime-config").exit_errors(), "failed to load TOML"),
+        (captured("port-in-use").exit_errors(), "address already in use"),
+        (captured("lost-data").exit_errors(), "member count is unequal"),
+    ] {
+        let lines = HostLogLines::reveal(&quotes);
+        assert!(
+            lines.first().is_some_and(|line| line.contains(cause) && line.contains(" ago")),
+            "{cause}: {lines:#?}"
+        );
+    }
+}
+
+#[test]
+fn quotes_nothing_that_is_over() {
+    // The manifest had a tab before the API server last ran.
+    assert!(captured("port-in-use-kubelet").errors_about("kube-apiserver", Some(seconds(20))).is_empty());
+
+    let log = "100.0 a kubelet[7]: E0101 0 7 a.go:1] \"command failed\" err=\"no socket\"\n110.0 a systemd[1]: Started kubelet.service";
+    assert!(TimedLog::from_journal("kubelet", log, Stamp(120_000)).current_errors().is_empty());
+    let log = "100.0 a kubelet[7]: E0101 0 7 a.go:1] failed once";
+    assert!(TimedLog::from_journal("kubelet", log, Stamp(640_000)).current_errors().is_empty());
+}
+
+#[test]
+fn unknown_health_gets_no_check_mark_and_a_member_without_a_leader_is_broken() {
+    let unknown = NodeReports::of_row(&NodeRow::placeholder("cp-1".into()));
+    let cut_off = NodeReports { is_member_healthy: Some(false), is_member_cut_off: true, ..unknown.clone() };
+    for (reports, state) in [(unknown, LinkState::Unknown), (cut_off, LinkState::Broken)] {
+        let chain = StartupChain::new(&booted(900), &reports, Stamp(0));
+        assert_eq!(chain.links.iter().find(|link| link.name == "etcd").map(|link| link.state), Some(state));
     }
 }

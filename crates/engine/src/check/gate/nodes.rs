@@ -4,7 +4,7 @@ use super::baseline::MAX_FLAPS;
 use super::input::unavailable;
 use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
-use pitstop_domain::base::text::{pluralize, short_boot_id};
+use pitstop_domain::base::text::{pluralize, prefixed, short_boot_id};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, Readiness, cmd};
@@ -19,7 +19,7 @@ const STABLE_AFTER: Duration = Duration::from_mins(2);
 /// Returns the node's problem, or `None` if it is Ready, has a network and has a recent heartbeat.
 pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let problem = match row.readiness {
-        Readiness::NotReady => "is not Ready",
+        Readiness::NotReady => &format!("is not Ready{}", prefixed(": ", row.ready_message.as_ref())),
         Readiness::Unknown => "is not reporting status (Ready is Unknown)",
         Readiness::Ready if row.pressure.iter().any(|kind| kind == "Network") => {
             return Some(unhealthy_node(row, input, "has no network (NetworkUnavailable)"));
@@ -71,23 +71,29 @@ fn unhealthy_node(row: &NodeRow, input: &GateInput, problem: &str) -> Offender {
 /// Returns the advice that fits the deepest known cause: the host, then etcd, then the kubelet.
 fn recovery_hint(row: &NodeRow, input: &GateInput) -> String {
     let name = &row.name;
-    let hint = if is_unreachable_target(name, input) {
-        format!("{name} is unreachable over SSH; check its power and network")
-    } else if let Some(etcd) = input.etcd_view()
-        && let Some(hint) = etcd.outdated_status_hint(name)
-    {
-        return hint;
-    } else {
-        format!(
-            "if {name} is reachable, check its kubelet with sudo journalctl -u kubelet -n 50, then run \
-             sudo systemctl restart kubelet"
-        )
-    };
-    if row.readiness != Readiness::Unknown {
+    let replace = cmd!("pitstop replace {}", name);
+    if is_unreachable_target(name, input) {
+        return format!(
+            "{name} is unreachable over SSH; check its power and network, and only if it is lost, run {replace}"
+        );
+    }
+    if let Some(hint) = input.etcd_view().and_then(|etcd| etcd.outdated_status_hint(name)) {
         return hint;
     }
-    let replace = cmd!("pitstop replace {}", name);
-    format!("power on the machine, or power it off permanently and run {replace}; {hint}")
+
+    // Nothing here shows which units the host has, or that it is off.
+    let has_responded = input.node.as_ref() == Some(name) && matches!(input.host, Some(Ok(_)));
+    match row.readiness {
+        Readiness::NotReady => {
+            format!("fix what the kubelet reports: {}", cmd!("kubectl describe node {}", name))
+        }
+        Readiness::Unknown if !has_responded => format!(
+            "check that {name} and its kubelet run and can reach the API server; only if it is lost, run {replace}"
+        ),
+        Readiness::Unknown | Readiness::Ready => {
+            format!("check that the kubelet on {name} runs and can reach the API server")
+        }
+    }
 }
 
 /// Only the target's host is queried, so no other node is ever known to be unreachable.
@@ -95,6 +101,7 @@ fn is_unreachable_target(node: &NodeName, input: &GateInput) -> bool {
     let Some(Err(failure)) = &input.host else { return false };
     input.node.as_ref() == Some(node)
         && matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout)
+        && failure.no_login != Some(pitstop_domain::LoginFailure::Refused)
 }
 
 /// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders anyway.

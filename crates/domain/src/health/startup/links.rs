@@ -1,0 +1,139 @@
+//! Judges each component of a node from what its host and the cluster report.
+
+use super::{HostLog, Link, LinkState, NodeReports, ServerReading, StartupReading, Symptom, UnitReading};
+use crate::base::text::prefixed;
+use crate::base::time::format_rounded;
+use crate::cluster::node::Readiness;
+use std::time::Duration;
+
+/// How long after the boot a unit may be inactive.
+const UNIT_GRACE: Duration = Duration::from_secs(20);
+/// How long systemd may take to start a unit. It waits without a limit for k3s and RKE2.
+const START_LIMIT: Duration = Duration::from_mins(3);
+/// A unit that has restarted counts as running once it has been active for this long.
+const STEADY_AFTER: Duration = Duration::from_secs(8);
+/// How long the kubelet may take to start a static pod.
+const POD_GRACE: Duration = Duration::from_secs(40);
+/// How long after the kubelet's start a running component may be unhealthy.
+const HEALTH_GRACE: Duration = Duration::from_secs(60);
+
+impl StartupReading {
+    /// Returns the links after the host's. Each is judged alone.
+    pub(super) fn links(&self, reports: &NodeReports) -> Vec<Link> {
+        let mut links: Vec<Link> =
+            self.runtime.iter().chain(&self.kubelet).map(|unit| self.unit_link(unit)).collect();
+
+        if let Some(etcd) = &self.etcd {
+            let mut link = self.server_link("etcd", etcd, reports.is_member_healthy);
+            if reports.is_member_cut_off && link.symptom == Some(Symptom::Unhealthy) {
+                link = link.fails(Symptom::CutOff, "runs, but has no leader and cannot serve");
+            }
+            links.push(link);
+        }
+        if let Some(server) = &self.api_server {
+            // A running API server cannot serve without its local member.
+            let lacks_etcd = self.etcd.is_some() && reports.is_member_healthy == Some(false);
+            let is_ready = self.is_api_server_ready.or(if lacks_etcd {
+                Some(false)
+            } else {
+                reports.is_api_server_ready
+            });
+            let link = self.server_link("API server", server, is_ready);
+            let is_consequence = !reports.has_quorum && link.state == LinkState::Broken;
+            links.push(if is_consequence {
+                link.with(LinkState::Waiting, "waits for etcd's quorum")
+            } else {
+                link
+            });
+        }
+        links.push(self.ready_link(reports));
+
+        let controllers = self.controllers.iter().map(|(name, server)| self.server_link(name, server, None));
+        if links.iter().all(|link| matches!(link.state, LinkState::Up | LinkState::Unknown)) {
+            links.extend(controllers.filter(|link| link.state == LinkState::Broken));
+        }
+        links
+    }
+
+    pub fn kubelet_log(&self) -> Option<HostLog> {
+        self.kubelet.as_ref().map(|unit| HostLog::Unit(unit.name.clone()))
+    }
+
+    fn kubelet_age(&self) -> Duration {
+        self.kubelet.as_ref().map_or(self.uptime, |unit| unit.active_for.unwrap_or_default())
+    }
+
+    fn unit_link(&self, unit: &UnitReading) -> Link {
+        let link = Link::new(&unit.name, Some(HostLog::Unit(unit.name.clone())));
+        let is_looping = unit.restarts >= 2;
+        let is_hung = unit.is_queued && !unit.has_failed && unit.changed_ago >= START_LIMIT;
+
+        match unit.active_for {
+            Some(age) if age >= STEADY_AFTER || !is_looping => link,
+            _ if unit.is_masked => link.fails(Symptom::Masked, "is stopped and masked"),
+            None if is_hung => link.fails(
+                Symptom::Hangs,
+                &format!("has been starting for {}", format_rounded(unit.changed_ago)),
+            ),
+            _ if is_looping && (unit.has_failed || unit.is_queued || unit.active_for.is_some()) => {
+                link.fails(Symptom::Exits, "fails to start")
+            }
+            _ if self.uptime < UNIT_GRACE => link.with(LinkState::Waiting, "is starting"),
+            _ if unit.has_failed => link.fails(Symptom::Exits, "fails to start"),
+            _ if unit.is_queued => link.with(LinkState::Waiting, "is starting"),
+            _ if unit.is_enabled => link.fails(Symptom::Stopped, "is stopped"),
+            _ => link.fails(Symptom::Disabled, "is stopped and disabled"),
+        }
+    }
+
+    fn server_link(&self, name: &str, server: &ServerReading, is_healthy: Option<bool>) -> Link {
+        let age = self.kubelet_age();
+        let link = match server {
+            ServerReading::Unit(unit) => Link { name: name.to_owned(), ..self.unit_link(unit) },
+            ServerReading::StaticPod { log, is_running, attempts } => {
+                let link = Link::new(name, Some(log.clone()));
+                match (is_running, attempts) {
+                    (Some(true), _) => link,
+                    (None, _) if is_healthy == Some(true) => link,
+                    (None, _) => link.with(LinkState::Unknown, "has an unknown state"),
+                    (_, Some(2..)) => link.fails(Symptom::Exits, "fails to start"),
+                    _ if age < POD_GRACE => link.with(LinkState::Waiting, "is starting"),
+                    (_, Some(0)) => link.not_started(),
+                    _ => link.fails(Symptom::Exits, "is not running"),
+                }
+            }
+        };
+
+        match is_healthy {
+            _ if link.state != LinkState::Up => link,
+            Some(true) => link,
+            None => link.with(LinkState::Unknown, "runs, but its health is unknown"),
+            Some(false) if age < HEALTH_GRACE => link.with(LinkState::Waiting, "is starting"),
+            Some(false) => link.fails(Symptom::Unhealthy, "is running but unhealthy"),
+        }
+    }
+
+    fn ready_link(&self, reports: &NodeReports) -> Link {
+        let node = &reports.node;
+        let is_this_boot = node.boot_id.is_empty() || node.boot_id == self.boot_id;
+        let is_reporting = is_this_boot && node.readiness == Readiness::NotReady;
+        let reason = prefixed(": ", node.ready_message.as_ref().filter(|_| is_reporting));
+
+        let (state, text) = match reports.is_ready {
+            None => (LinkState::Unknown, "the node's status is unknown".to_owned()),
+            Some(true) if is_this_boot => (LinkState::Up, "the node is Ready".to_owned()),
+            Some(_) if self.kubelet_age() < HEALTH_GRACE || !reports.has_quorum => {
+                (LinkState::Waiting, format!("the kubelet has not reported Ready yet{reason}"))
+            }
+            Some(_) if is_reporting => (LinkState::Broken, format!("the kubelet reports NotReady{reason}")),
+            Some(_) if self.kubelet.is_none() => {
+                (LinkState::Broken, "no kubelet reports, and none of its usual units exists".to_owned())
+            }
+            Some(_) => {
+                (LinkState::Broken, "the kubelet runs, but does not report to the API server".to_owned())
+            }
+        };
+        let symptom = (state == LinkState::Broken).then_some(Symptom::Unhealthy);
+        Link { state, text, symptom, ..Link::new("Ready", self.kubelet_log()) }
+    }
+}
