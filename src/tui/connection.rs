@@ -12,7 +12,6 @@ use crate::domain::run::access;
 use crate::domain::{
     Generation, LeftoverState, Liveness, NodeName, NodeRow, Observation, RunId, Source, Table, TableKind,
 };
-use crate::engine::gate::current_findings;
 use crate::engine::leftovers::verify;
 use crate::engine::node_cache::restore;
 use crate::engine::{Backends, change_status, journal, locate_etcd};
@@ -22,7 +21,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::AbortOnDropHandle;
 
 const ETCD_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ACCESS_POLL_INTERVAL: Duration = Duration::from_mins(5);
@@ -42,8 +40,7 @@ pub(super) struct ClusterConnection {
     cancel: CancellationToken,
     /// Whether a task is currently locating the etcd members.
     is_locating: Arc<AtomicBool>,
-    /// The most recent evaluation of the checks.
-    checks: Option<AbortOnDropHandle<()>>,
+    checks: super::checks::Checks,
     _cancel_guard: DropGuard,
 }
 
@@ -107,37 +104,25 @@ impl ClusterConnection {
             None
         };
         Self {
+            checks: super::checks::Checks::start(&backends),
             backends,
             alerts,
             probes,
             generation,
             is_locating: Arc::default(),
-            checks: None,
             cancel: cancel.clone(),
             _cancel_guard: cancel.drop_guard(),
         }
     }
 
-    /// Shares the watched pods with the API client, and evaluates the checks in the background so that keys do not wait
-    /// for them. The findings are sent only if they have changed.
+    /// Shares the watched pods with the API client, and evaluates the checks.
     pub(super) fn publish_state(&mut self, model: &Model, tx: &mpsc::Sender<Msg>) {
         let cluster = &model.known.cluster;
         if cluster.is_available(TableKind::Pods) {
             self.backends.cluster.set_watched_pods(cluster.pods().rows());
         }
-        if self.checks.as_ref().is_some_and(|task| !task.is_finished()) {
-            return;
-        }
-        let (cluster, previous, now) = (cluster.clone(), model.known.findings.clone(), model.now);
-        let (settings, generation, tx) = (self.backends.settings.clone(), self.generation, tx.clone());
         let alerts = self.alerts.lock().clone();
-        self.checks = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let mut findings = current_findings(&cluster, &settings, now);
-            findings.extend(alerts);
-            if findings != previous {
-                let _ = tx.send(Msg::Findings(generation, findings)).await;
-            }
-        })));
+        self.checks.evaluate(&self.backends, model, alerts, self.generation, tx.clone());
     }
 
     /// Reads the startup chain of a node in the background.

@@ -6,6 +6,7 @@
 mod alerts;
 pub mod app;
 mod background;
+mod checks;
 mod child;
 mod connection;
 pub mod control;

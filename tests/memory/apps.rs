@@ -119,7 +119,12 @@ async fn roll_stops_while_workload_is_under_replicated() {
     let (nodes, pods) =
         (cluster.list_nodes().await.expect("nodes"), cluster.list_pods().await.expect("pods"));
     let watched = ClusterState::from_rows(nodes, pods.all().cloned(), Vec::new());
-    let findings = current_findings(&watched, &env.backends.settings, input.clock);
+    let (findings, _) = current_findings(
+        &watched,
+        &pitstop::engine::gate::PolledChecks::default(),
+        &env.backends.settings,
+        input.clock,
+    );
     assert!(
         findings.iter().any(|item| item.offender.name == "orders"),
         "the console reports it too: {findings:?}"

@@ -27,6 +27,8 @@ pub(super) async fn assess_with_hosts(
         cluster: &input.cluster,
         sources: &[(Source::Api, Liveness::Live(input.clock)), (Source::Etcd, etcd)].into(),
         findings,
+        // The output lists them itself.
+        unchecked: &[],
         etcd_history: &EtcdHistory::default(),
         chains: &BTreeMap::new(),
         service: &|_| None,

@@ -410,6 +410,17 @@ impl Cluster {
         (listed, Ok(ready))
     }
 
+    /// Fails if the kubeconfig's server gives no response at all.
+    pub async fn probe_configured_server(&self) -> Result<()> {
+        let primary = self.inner.routes.state.read().all[0].clone();
+        // A load balancer may send one request to a server that has just failed.
+        if has_responded(&self.probe_route(&primary).await.1) {
+            return Ok(());
+        }
+        let (_, result) = self.probe_route(&primary).await;
+        if has_responded(&result) { Ok(()) } else { result.map(drop) }
+    }
+
     async fn probe_endpoints(&self, listed: &[String]) -> Vec<ServerReadiness> {
         let others = self.inner.routes.alternates();
         let mut results = join_all(others.iter().map(|route| self.probe_route(route))).await;

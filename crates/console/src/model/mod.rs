@@ -145,6 +145,8 @@ pub struct ClusterData {
     #[serde(default)]
     pub findings: Vec<Finding>,
     #[serde(default)]
+    pub unchecked: Vec<pitstop_domain::health::assessment::Unchecked>,
+    #[serde(default)]
     pub etcd_history: pitstop_domain::cluster::etcd::history::EtcdHistory,
     #[serde(default)]
     pub startups: crate::model::startup::Startups,

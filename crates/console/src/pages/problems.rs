@@ -20,7 +20,7 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
     let glyphs = model.glyphs();
     let problems = crate::status::alarm::problems(model);
     if problems.is_empty() {
-        out.line(Tone::Good, "No problems found");
+        out.line(Tone::Good, &format!("No problems found; {}", crate::status::alarm::not_covered(model)));
     }
     let mut explained = BTreeSet::new();
     for problem in &problems {
@@ -53,7 +53,7 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
             indented(out, "", Tone::Muted, detail);
         }
     }
-    if source_state(model, Source::Etcd) == SourceState::Absent {
+    if !problems.is_empty() && source_state(model, Source::Etcd) == SourceState::Absent {
         out.gap();
         out.line(Tone::Muted, "etcd is not checked");
     }

@@ -2,7 +2,9 @@
 
 use crate::dialogs::dead_node::is_dead;
 use crate::model::{Model, Pane};
-use pitstop_domain::health::assessment::{Observations, Problem, ProblemKind, Urgency, assess};
+use pitstop_domain::health::assessment::{
+    ENDPOINT_KIND, Observations, Problem, ProblemKind, Urgency, assess,
+};
 use pitstop_domain::{NodeName, Offender, PodKey, Text};
 
 /// The cluster's most serious problem, formatted for display.
@@ -22,6 +24,7 @@ pub fn with_observations<T>(model: &Model, read: impl FnOnce(&Observations<'_>) 
         cluster: &known.cluster,
         sources: &known.sources,
         findings: &known.findings,
+        unchecked: &known.unchecked,
         etcd_history: &known.etcd_history,
         chains: &known.startups.chains,
         service: &|node| crate::status::service::of(model, node),
@@ -30,6 +33,21 @@ pub fn with_observations<T>(model: &Model, read: impl FnOnce(&Observations<'_>) 
 
 pub fn problems(model: &Model) -> Vec<Problem> {
     with_observations(model, assess)
+}
+
+/// Names what an all-clear does not cover.
+pub fn not_covered(model: &Model) -> &'static str {
+    if model.known.cluster.etcd.is_some() {
+        "not checked: next boots, health checks"
+    } else {
+        "not checked: etcd, next boots, health checks"
+    }
+}
+
+/// Returns the kubeconfig's server, if only the failover keeps the console connected.
+pub fn dead_endpoint(model: &Model) -> Option<&str> {
+    let mut offenders = model.known.findings.iter().map(|finding| &finding.offender);
+    offenders.find(|offender| offender.kind == ENDPOINT_KIND).map(|offender| offender.name.as_str())
 }
 
 /// Returns the problem in the banner.
@@ -66,7 +84,9 @@ fn key_hints(model: &Model, problem: &Problem) -> Vec<&'static str> {
         return vec![DETAILS, "v log"];
     }
     let list = &model.lists.nodes;
-    if !is_down(model, node) || model.focus != Pane::Nodes || !list.marked.is_empty() {
+    // A kubelet that gives a reason is running, and a reboot rarely removes that reason.
+    let has_reason = model.known.cluster.nodes.get(node).is_some_and(|row| row.ready_message.is_some());
+    if !is_down(model, node) || has_reason || model.focus != Pane::Nodes || !list.marked.is_empty() {
         return vec![DETAILS];
     }
     if list.selected.as_ref() != Some(node) {

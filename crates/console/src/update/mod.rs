@@ -106,8 +106,11 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             model.known.history = history;
             Vec::new()
         }
-        Msg::Findings(generation, findings) => when_current(model, generation, |model| {
-            model.known.findings = findings;
+        Msg::Findings(generation, findings) => {
+            when_current(model, generation, |model| problems::store_findings(model, findings))
+        }
+        Msg::Unchecked(generation, checks) => when_current(model, generation, |model| {
+            model.known.unchecked = checks;
             Vec::new()
         }),
         msg @ (Msg::Log(_) | Msg::LogDropped(_)) => handle_log_msg(model, msg),

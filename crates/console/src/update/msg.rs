@@ -121,6 +121,8 @@ pub enum Msg {
     Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
     /// The cluster's problems, most serious first.
     Findings(Generation, Vec<Finding>),
+    /// The checks that have no result.
+    Unchecked(Generation, Vec<pitstop_domain::health::assessment::Unchecked>),
     #[serde(rename = "questions")]
     SshPrompts(Generation, Vec<SshPrompt>),
     /// A masked field was edited. Carries the number of mask characters, never the text.

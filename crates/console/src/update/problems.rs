@@ -10,16 +10,25 @@ use crate::pages::state::Subject;
 use crate::status::alarm;
 use pitstop_domain::{Kind, Level, NodeName};
 
+/// Stores the results of the checks, and logs a failover.
+pub(super) fn store_findings(
+    model: &mut Model,
+    findings: Vec<pitstop_domain::health::finding::Finding>,
+) -> Vec<Effect> {
+    let was_dead = alarm::dead_endpoint(model).is_some();
+    model.known.findings = findings;
+    if let Some(address) = alarm::dead_endpoint(model).filter(|_| !was_dead) {
+        let message = format!("API endpoint {address} does not respond; using the API servers directly");
+        super::feeds::push_log(model, Level::Warn, None, message);
+    }
+    Vec::new()
+}
+
 /// Lists the problems. If the first is that of a pod, opens the pod on top of the list.
 pub(super) fn open(model: &mut Model) -> Vec<Effect> {
     let problems = alarm::problems(model);
     let Some(first) = problems.first() else {
-        let has_etcd = model.known.cluster.etcd.is_some();
-        flash(
-            model,
-            Level::Info,
-            if has_etcd { "no problems found" } else { "no problems found; etcd is not checked" },
-        );
+        flash(model, Level::Info, format!("no problems found; {}", alarm::not_covered(model)));
         return Vec::new();
     };
     let pod = alarm::pod_of(model, first);

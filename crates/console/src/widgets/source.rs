@@ -35,6 +35,11 @@ pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>
             Tone::Unknown => (Tone::Unknown, glyphs.unknown),
             _ => (Tone::Good, glyphs.good),
         },
+        SourceState::Live(_)
+            if source == Source::Api && crate::status::alarm::dead_endpoint(model).is_some() =>
+        {
+            (Tone::Warn, glyphs.warn)
+        }
         SourceState::Live(_) => (Tone::Good, glyphs.good),
         SourceState::Delayed(_) => (Tone::Warn, glyphs.delayed),
         SourceState::Lost(_) => (Tone::Bad, glyphs.bad),

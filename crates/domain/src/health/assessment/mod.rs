@@ -17,7 +17,7 @@ use crate::cluster::etcd::space::ALARM_KIND;
 use crate::cluster::feed::{Liveness, Source, SourceState};
 use crate::cluster::sighting::Sighting;
 use crate::cluster::state::ClusterState;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,8 +27,18 @@ pub use sources::{is_isolated, quorum_loss};
 const MAX_FINDINGS: usize = 50;
 /// How long a pod that has just been created or moved may take to become Ready.
 const POD_GRACE: Duration = Duration::from_secs(30);
-const MAINTENANCE_ONLY_CHECKS: [GateId; 5] =
-    [GateId::Cordons, GateId::Budgets, GateId::Locks, GateId::EtcdBackup, GateId::Permissions];
+/// The same for an application's pod, which may also wait for a node.
+const APPLICATION_GRACE: Duration = Duration::from_mins(2);
+/// The kind of the offender that stands for the kubeconfig's server.
+pub const ENDPOINT_KIND: &str = "APIEndpoint";
+const MAINTENANCE_ONLY_CHECKS: [GateId; 6] = [
+    GateId::ControlPlanesAlike,
+    GateId::Cordons,
+    GateId::Budgets,
+    GateId::Locks,
+    GateId::EtcdBackup,
+    GateId::Permissions,
+];
 
 /// Work that interrupts a node on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +49,14 @@ pub enum Service {
     Overdue,
 }
 
+/// A check without a result.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unchecked {
+    pub check: GateId,
+    /// `None` if it has not run recently.
+    pub reason: Option<String>,
+}
+
 /// Everything that is known about a cluster at `now`.
 #[derive(Clone, Copy)]
 pub struct Observations<'a> {
@@ -47,6 +65,7 @@ pub struct Observations<'a> {
     pub sources: &'a BTreeMap<Source, Liveness>,
     /// The results of the checks on `cluster`.
     pub findings: &'a [Finding],
+    pub unchecked: &'a [Unchecked],
     pub etcd_history: &'a EtcdHistory,
     pub chains: &'a BTreeMap<NodeName, StartupChain>,
     /// Returns the work that interrupts a node, if any.
@@ -65,6 +84,8 @@ pub enum ProblemKind {
     ControlPlaneComponent,
     ApiUnavailable,
     ControlPlaneNode,
+    /// The kubeconfig's server does not respond, although API servers do.
+    ApiEndpoint,
     /// An etcd member cannot be queried, and nothing shows that it is down.
     Unobservable,
     Worker,
@@ -138,6 +159,7 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
     findings.sort_by_cached_key(|finding| {
         seen.node_of(finding).is_some_and(|node| seen.expected_activity(&node).is_some())
     });
+    let omitted = findings.len().saturating_sub(MAX_FINDINGS);
     findings.truncate(MAX_FINDINGS);
 
     let mut problems = sources::problems(seen);
@@ -151,6 +173,11 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
             None => problems.push(problem_of(seen, finding, node)),
         }
     }
+    if omitted > 0 {
+        let text = format!("{omitted} more findings; to list them, run {}", crate::cmd!("pitstop check"));
+        problems.push(Problem::new(ProblemKind::MissingData, Urgency::Pending, text));
+    }
+
     problems.sort_by_key(|problem| {
         (problem.urgency.max(Urgency::Warning), problem.kind, problem.urgency, !is_of_etcd_pod(problem))
     });
@@ -174,19 +201,29 @@ fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bo
         ProblemKind::Unobservable => {
             finding.offender.kind == "EtcdMember" && node.is_some_and(|node| problem.nodes.contains(node))
         }
-        ProblemKind::ApiUnavailable | ProblemKind::Other | ProblemKind::MissingData => false,
+        ProblemKind::ApiEndpoint
+        | ProblemKind::ApiUnavailable
+        | ProblemKind::Other
+        | ProblemKind::MissingData => false,
     }
 }
 
 fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>) -> Problem {
     let offender = &finding.offender;
-    let is_new = offender.since.is_some_and(|since| seen.now.since(since) < POD_GRACE);
+    let grace = if finding.gates.contains(&GateId::Applications) { APPLICATION_GRACE } else { POD_GRACE };
+    let is_new = offender.since.is_some_and(|since| seen.now.since(since) < grace);
+    let is_endpoint = offender.kind == ENDPOINT_KIND;
+    // A virtual IP or a lease takes a moment to move away from a node that is being serviced.
+    let is_of_control_plane =
+        finding.gates.iter().any(|gate| matches!(gate, GateId::Api | GateId::ApiEndpoints | GateId::Leaders));
     let is_static = finding.gates.contains(&GateId::StaticPods);
     let urgency = if node.as_ref().is_some_and(|node| seen.expected_activity(node).is_some()) {
         Urgency::Expected
-    } else if offender.kind == "EtcdCluster" {
+    } else if is_of_control_plane && node.is_none() && sources::serviced_control_plane(seen).is_some() {
+        Urgency::Pending
+    } else if offender.kind == "EtcdCluster" || is_endpoint {
         Urgency::Critical
-    } else if offender.kind == "Pod" && is_new && !is_static {
+    } else if (offender.kind == "Pod" || offender.pod.is_some()) && is_new && !is_static {
         Urgency::Pending
     } else {
         Urgency::Warning
@@ -197,13 +234,19 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
         details: offender.event.iter().chain(&offender.log).cloned().collect(),
         next_steps: offender.hint.iter().cloned().collect(),
         offender: Some(offender.clone()),
-        ..Problem::new(ProblemKind::Other, urgency, describe(offender) + &seen.duration_since(offender.since))
+        ..Problem::new(
+            if is_endpoint { ProblemKind::ApiEndpoint } else { ProblemKind::Other },
+            urgency,
+            describe(offender) + &seen.duration_since(offender.since),
+        )
     }
 }
 
 fn describe(offender: &Offender) -> String {
     match offender.kind.as_str() {
         "EtcdMember" => format!("etcd on {}", offender.describe()),
+        ENDPOINT_KIND => format!("API endpoint {}", offender.describe()),
+        "APIServer" => format!("API server {}", offender.describe()),
         "Node" | "EtcdCluster" | ALARM_KIND | "StaticPod" | "Pod" => offender.describe(),
         kind => format!("{kind} {}", offender.describe()),
     }
@@ -230,7 +273,7 @@ impl Observations<'_> {
     fn node_of(&self, finding: &Finding) -> Option<NodeName> {
         let offender = &finding.offender;
         match offender.kind.as_str() {
-            "Node" | "Lease" => Some(NodeName::from(offender.name.as_str()))
+            "Node" | "Lease" if offender.node.is_none() => Some(NodeName::from(offender.name.as_str()))
                 .filter(|name| self.cluster.nodes.contains_key(name)),
             "EtcdMember" => self
                 .cluster

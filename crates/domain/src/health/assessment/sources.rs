@@ -26,7 +26,18 @@ pub(super) fn problems(seen: &Observations<'_>) -> Vec<Problem> {
     }
     problems.extend(api_problem(seen).or_else(|| missing_table(seen)));
     problems.extend(missing_etcd(seen));
+    problems.extend(missing_checks(seen));
     problems
+}
+
+fn missing_checks(seen: &Observations<'_>) -> Option<Problem> {
+    if seen.unchecked.is_empty() || seen.state(Source::Api).is_lost() {
+        return None;
+    }
+    let text = format!("not checked: {}", join(seen.unchecked.iter().map(|it| &it.check), ", "));
+    let mut details: Vec<String> = seen.unchecked.iter().filter_map(|it| it.reason.clone()).collect();
+    details.dedup();
+    Some(Problem { details, ..Problem::new(ProblemKind::MissingData, Urgency::Pending, text) })
 }
 
 /// Returns the problem of an etcd cluster that has lost quorum.
@@ -78,7 +89,7 @@ fn with_failure(mut problem: Problem, failure: Option<&Failure>) -> Problem {
 }
 
 /// Returns a node whose planned outage takes the API with it.
-fn serviced_control_plane<'a>(seen: &Observations<'a>) -> Option<&'a NodeName> {
+pub(super) fn serviced_control_plane<'a>(seen: &Observations<'a>) -> Option<&'a NodeName> {
     seen.cluster.control_planes().map(|row| &row.name).find(|node| seen.expected_activity(node).is_some())
 }
 

@@ -77,6 +77,7 @@ fn ranks_causes_first_and_expects_only_the_serviced_node() {
                 .map(|source| (source, liveness(source)))
                 .into(),
             findings: &[],
+            unchecked: &[],
             etcd_history: &EtcdHistory::default(),
             chains: &BTreeMap::new(),
             service: &|node| service.filter(|_| node.as_str() == "cp-2"),

@@ -4,7 +4,7 @@ use super::pods::is_critical;
 use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
-use pitstop_domain::{Offender, PodRow};
+use pitstop_domain::{Offender, PodRow, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,17 +28,21 @@ pub(super) fn check_applications(input: &GateInput) -> RuleResult {
     pass_if_empty(offenders, pluralize(total, "application"))
 }
 
+/// Returns whether a pod that is not Ready is past starting.
+pub(super) fn is_stuck(pod: &PodRow, clock: Stamp) -> bool {
+    let is_starting = pod.awaits_readiness_gate()
+        || matches!(pod.waiting.as_deref(), None | Some("ContainerCreating" | "PodInitializing"));
+    !is_starting || unready_since(pod).is_some_and(|since| clock.since(since) > STARTUP_GRACE)
+}
+
 fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Option<Offender> {
     let size = input.sizes.iter().find(|size| size.app == *app);
     let existing = pods.ready.len() + pods.unready.len();
     let desired = size.map_or(existing, |size| size.desired);
     let failure = size.and_then(|size| size.failure.as_deref());
-    let is_stuck = |pod: &&PodRow| {
-        let is_starting = pod.awaits_readiness_gate()
-            || matches!(pod.waiting.as_deref(), None | Some("ContainerCreating" | "PodInitializing"));
-        !is_starting || unready_since(pod).is_some_and(|since| input.clock.since(since) > STARTUP_GRACE)
-    };
     let is_under_replicated = pods.ready.len() < desired
-        && (failure.is_some() || pods.unready.is_empty() || pods.unready.iter().any(is_stuck));
+        && (failure.is_some()
+            || pods.unready.is_empty()
+            || pods.unready.iter().any(|pod| is_stuck(pod, input.clock)));
     is_under_replicated.then(|| under_replicated(app, pods, desired, failure))
 }

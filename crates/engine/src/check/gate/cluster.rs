@@ -18,6 +18,7 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     let endpoints = input.endpoints.as_ref().map_err(Clone::clone)?;
     let listed = input.service_addresses.as_deref().unwrap_or_default();
     let ApiServers { ready, mut offenders, mut unreachable } = ApiServers::classify(input, endpoints, listed);
+    offenders.extend(dead_endpoint_offender(input));
     excuse_own(input, &GateId::Api, &mut offenders);
     excuse_own(input, &GateId::Api, &mut unreachable);
     let unreachable: Vec<String> = unreachable.into_iter().map(|server| server.name).collect();
@@ -58,6 +59,26 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
         bail!(Local, "{subject} unreachable and not reported Ready by a kubelet; {evidence}");
     }
     pass_if_empty(offenders, evidence)
+}
+
+/// Reports the kubeconfig's server if only the failover keeps pitstop connected.
+fn dead_endpoint_offender(input: &GateInput) -> Option<Offender> {
+    let (address, failure) = input.dead_endpoint.as_ref()?;
+    let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+    let node = input.cluster.node_of_host(host).map(|row| &row.name);
+    let hint = match node {
+        Some(node) => format!("repair the API server on {node}, or use another server in the kubeconfig"),
+        None => format!("the API servers are up, so check the load balancer or virtual IP at {address}"),
+    };
+    let problem = format!(
+        "does not respond, so pitstop uses the API servers directly: {}",
+        failure.causes.last().unwrap_or(&failure.message)
+    );
+    Some(
+        Offender::new(pitstop_domain::health::assessment::ENDPOINT_KIND, address, problem)
+            .hint(hint)
+            .on_node(node),
+    )
 }
 
 /// The API servers, grouped by the result of their probe.

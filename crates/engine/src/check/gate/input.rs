@@ -134,6 +134,8 @@ pub struct GateInput {
     /// checked.
     pub cluster: ClusterState,
     pub endpoints: Result<Vec<Endpoint>, Failure>,
+    /// The kubeconfig's server and its error, if it does not respond although an API server does.
+    pub dead_endpoint: Option<(String, Failure)>,
     /// The addresses of the `kubernetes` Service.
     pub service_addresses: Result<Vec<String>, Failure>,
     pub leaders: Result<Vec<Leader>, Failure>,
@@ -195,6 +197,7 @@ impl GateInput {
             settings: settings.clone(),
             cluster,
             endpoints: Err(not_watched()),
+            dead_endpoint: None,
             service_addresses: Err(not_watched()),
             leaders: Err(not_watched()),
             daemons: Err(not_watched()),
@@ -350,7 +353,7 @@ impl GateInput {
                 backends.read_etcd_returns().await;
             }
         };
-        let ((), pods, (addresses, servers), lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
+        let ((), pods, servers, lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
             returns.boxed(),
             pods.boxed(),
             cluster.probe_api_servers().boxed(),
@@ -367,8 +370,7 @@ impl GateInput {
         input.readiness = readiness;
         input.permissions = permissions;
         input.loss = loss;
-        input.endpoints = to_endpoints(servers);
-        input.service_addresses = addresses.map_err(Failure::from);
+        input.store_api_servers(backends, servers).boxed().await;
         if let Some(pods) = pods {
             input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
         }
@@ -378,6 +380,32 @@ impl GateInput {
         input.other_store = backends.datastore().other().map(str::to_owned);
         input.at = now();
         input
+    }
+
+    /// Stores the probes of the API servers, and probes the kubeconfig's server if that is something else.
+    pub(super) async fn store_api_servers(
+        &mut self,
+        backends: &Backends,
+        (addresses, servers): (Result<Vec<String>, Error>, Result<Vec<ServerReadiness>, Error>),
+    ) {
+        self.endpoints = to_endpoints(servers);
+        self.service_addresses = addresses.map_err(Failure::from);
+
+        // It must hold the next node, and never keep a serviced one out.
+        let holds_next = matches!(self.purpose, CheckPurpose::Check | CheckPurpose::Before { .. });
+        let configured = backends.cluster.configured_server();
+        let probed = self.endpoints.as_deref().unwrap_or_default();
+        if holds_next
+            && probed.iter().any(|(_, result)| result.is_ok())
+            && probed.iter().all(|(address, _)| *address != configured)
+        {
+            self.dead_endpoint = backends
+                .cluster
+                .probe_configured_server()
+                .await
+                .err()
+                .map(|error| (configured, error.into()));
+        }
     }
 
     /// Adds the facts about etcd that depend on the pods and on the samples, which match members to their nodes.

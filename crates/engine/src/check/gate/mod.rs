@@ -29,6 +29,7 @@ mod nospace;
 pub(crate) mod patch_access;
 mod peers;
 mod pods;
+mod polled;
 mod repair;
 mod table;
 mod watched;
@@ -47,6 +48,7 @@ pub use loss::{HostPresence, LossEvidence, verify_still_lost};
 pub use next_boot::NextBoots;
 pub use node_state::node_regressions;
 pub use pods::manifest_hashes;
+pub use polled::PolledChecks;
 pub use table::{GatePhase, evaluate_checks, gate_names, is_misconfigured, preexisting_problems};
 pub use watched::current_findings;
 

@@ -99,10 +99,15 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
     let mut offenders = Vec::new();
     if *ready == 0 {
         let problem = format!("(cluster DNS) has 0 of {total} endpoints ready");
-        let restart = cmd!(
-            "kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"
-        );
-        let hint = format!("restart CoreDNS and check its logs: {restart}");
+        let pods = cmd!("kubectl -n kube-system get deployment,pods -l k8s-app=kube-dns");
+        let hint = if *total == 0 {
+            format!("no running pod backs the Service; check its replicas and its selector: {pods}")
+        } else {
+            format!(
+                "see why its pods are not Ready: {pods}; {}",
+                cmd!("kubectl -n kube-system logs -l k8s-app=kube-dns")
+            )
+        };
         offenders.push(Offender::new("Service", "kube-dns", problem).hint(hint));
     }
     if let Some(node) = &input.node {

@@ -117,12 +117,16 @@ fn evaluate_gate((name, description, _, rule): &GateRow, input: &GateInput) -> G
     Gate::new(name, description, verdict, evidence, input.at)
 }
 
+pub(super) fn evaluate_named(input: &GateInput, names: &[GateId]) -> Vec<Gate> {
+    let rows = COMMON_GATES.iter().filter(|(name, ..)| names.contains(name));
+    rows.map(|row| evaluate_gate(row, input)).collect()
+}
+
 /// Evaluates the checks of other nodes and system pods before anything is changed, reporting problems as `pitstop
 /// check` does.
 pub fn preexisting_problems(input: &GateInput) -> Vec<Gate> {
     let names = [GateId::Workers, GateId::Steady, GateId::NodeConditions, GateId::CriticalPods];
-    let rows = COMMON_GATES.iter().filter(|(name, ..)| names.contains(name));
-    let mut gates: Vec<Gate> = rows.map(|row| evaluate_gate(row, input)).collect();
+    let mut gates = evaluate_named(input, &names);
     if let Some(lost) = input.lost_node() {
         // Everything on the lost node went down with it.
         for gate in &mut gates {
