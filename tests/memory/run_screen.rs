@@ -175,8 +175,14 @@ fn worst_news_comes_first() {
     let mut model = runs::failed();
     let offender = Offender::new("Deployment", "shards", "has 3 of 4 pods Ready");
     let gates = vec!["applications".into()];
-    model.known.findings =
-        vec![Finding { gates, weight: Severity::Stops, offender, age_ms: None, consequences: Vec::new() }];
+    model.known.findings = vec![Finding {
+        gates,
+        weight: Severity::Stops,
+        offender,
+        age_ms: None,
+        consequences: Vec::new(),
+        nodes: Vec::new(),
+    }];
     let failed = screen(&model);
     assert_eq!(["T retry", "3 of 4 pods"].map(|text| line_of(&failed, text)), [1, 2], "{failed}");
     let mut model = rolling_update::stuck();

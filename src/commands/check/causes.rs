@@ -1,7 +1,7 @@
 //! Assesses the cluster for `pitstop check` as the console does, including the hosts of unhealthy nodes.
 
 use crate::domain::cluster::etcd::history::EtcdHistory;
-use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess};
+use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess, group_findings};
 use crate::domain::health::finding::Finding;
 use crate::domain::health::startup::{HostLogLines, NodeReports, StartupChain};
 use crate::domain::{Failure, Liveness, NodeName, Source};
@@ -26,7 +26,7 @@ pub(super) async fn assess_with_hosts(
         now: input.clock,
         cluster: &input.cluster,
         sources: &[(Source::Api, Liveness::Live(input.clock)), (Source::Etcd, etcd)].into(),
-        findings,
+        findings: &group_findings(findings.to_vec(), &input.cluster, input.clock, 2),
         // The output lists them itself.
         unchecked: &[],
         etcd_history: &EtcdHistory::default(),
@@ -42,7 +42,7 @@ pub(super) async fn assess_with_hosts(
         for offender in findings.iter_mut().map(|finding| &mut finding.offender) {
             let is_own = matches!(offender.kind.as_str(), "Node" | "EtcdMember")
                 && problem.nodes.iter().any(|node| node.as_str() == offender.name);
-            if is_own && chain.broken().is_some() {
+            if is_own && problem.nodes.len() == 1 && chain.broken().is_some() {
                 offender.hint = problem.next_steps.first().cloned();
             }
         }

@@ -80,7 +80,7 @@ fn merge_run(
         .since(Some(since))
         .hint(recovery_hint(view));
     let age_ms = u64::try_from(now.since(since).as_millis()).ok();
-    findings.insert(0, Finding { gates, weight, offender, age_ms, consequences });
+    findings.insert(0, Finding { gates, weight, offender, age_ms, consequences, nodes: Vec::new() });
 }
 
 fn describe(record: &Record, view: &RunView) -> String {

@@ -14,7 +14,7 @@ mod interrupted;
 use super::connect;
 use crate::cli::{GlobalFlags, Output};
 use crate::domain::base::text::pluralize;
-use crate::domain::health::assessment::Problem;
+use crate::domain::health::assessment::{Problem, group_findings};
 use crate::domain::health::finding::{Finding, collect_findings};
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{ClusterState, Exit, Failure, Gate, GateId, Stamp, Verdict};
@@ -26,6 +26,9 @@ use crate::output::{Format, print_json, print_line, print_notice};
 use crate::setup::Environment;
 use serde::Serialize;
 use std::time::Duration;
+
+/// Fewer related findings than this keep a line each.
+const MIN_GROUP_SIZE: usize = 4;
 
 /// The JSON output of `pitstop check`. Field names are stable.
 #[derive(Debug, Serialize)]
@@ -145,7 +148,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             for line in causes::describe(&problems) {
                 print_notice(&line);
             }
-            for finding in &all_findings {
+            for finding in group_findings(all_findings.clone(), &input.cluster, input.clock, MIN_GROUP_SIZE) {
                 print_line(&finding.line(input.clock))?;
             }
             for message in format_unknown_checks(&gates) {

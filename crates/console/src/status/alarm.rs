@@ -134,7 +134,14 @@ mod tests {
 
     fn finding(gate: &str, offender: Offender) -> Finding {
         let gates = vec![gate.into()];
-        Finding { gates, weight: Severity::Stops, offender, age_ms: None, consequences: Vec::new() }
+        Finding {
+            gates,
+            weight: Severity::Stops,
+            offender,
+            age_ms: None,
+            consequences: Vec::new(),
+            nodes: Vec::new(),
+        }
     }
 
     #[test]

@@ -39,6 +39,9 @@ pub struct Finding {
     pub age_ms: Option<u64>,
     /// The objects affected as a result, such as the pods on a node that is down.
     pub consequences: Vec<String>,
+    /// The nodes that have failed together, in order, if the finding stands for them all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<crate::base::ids::NodeName>,
 }
 
 impl Finding {
@@ -57,13 +60,14 @@ impl Finding {
 pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let failed = || gates.iter().filter(|gate| gate.verdict == Verdict::Failed);
     let offenders = || failed().flat_map(|gate| gate.offenders.iter().map(move |offender| (gate, offender)));
-    let is_down = |node: &str| {
-        offenders().any(|(gate, existing)| {
+    let down: BTreeSet<&str> = offenders()
+        .filter(|(gate, offender)| {
             matches!(gate.name, GateId::ControlPlanes | GateId::Workers | GateId::Node)
-                && existing.kind == "Node"
-                && existing.name == node
+                && offender.kind == "Node"
         })
-    };
+        .map(|(_, offender)| offender.name.as_str())
+        .collect();
+    let mut positions = BTreeMap::new();
     let mut merged: Vec<Finding> = Vec::new();
     let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let is_full = nospace_alarm(gates).is_some();
@@ -71,7 +75,7 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     for (gate, offender) in offenders() {
         // A missing member or leader affects the whole cluster, so it remains a finding of its own.
         let is_local = !matches!(gate.name, GateId::EtcdHealthy | GateId::Leaders);
-        if let Some(node) = offender.node.as_ref().filter(|node| is_local && is_down(node.as_str())) {
+        if let Some(node) = offender.node.as_ref().filter(|node| is_local && down.contains(node.as_str())) {
             let title = format!("{} {}", offender.kind, offender.title());
             let existing = by_node.entry(node.0.clone().into()).or_default();
             if !existing.contains(&title) {
@@ -83,12 +87,9 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             symptoms.entry(symptom).or_default().insert(&offender.name);
             continue;
         }
-        let is_same = |Finding { offender: other, .. }: &&mut Finding| {
-            other.kind == offender.kind
-                && other.namespace == offender.namespace
-                && other.name == offender.name
-        };
-        match merged.iter_mut().find(is_same) {
+        let position =
+            *positions.entry((&offender.kind, &offender.namespace, &offender.name)).or_insert(merged.len());
+        match merged.get_mut(position) {
             Some(existing) => existing.merge(&gate.name, offender, now),
             None => merged.push(Finding {
                 gates: vec![gate.name.clone()],
@@ -96,6 +97,7 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
                 offender: offender.clone(),
                 age_ms: offender.since.map(|since| elapsed_millis(now, since)),
                 consequences: Vec::new(),
+                nodes: Vec::new(),
             }),
         }
     }

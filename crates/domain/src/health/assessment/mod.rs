@@ -1,5 +1,6 @@
 //! The one assessment of a cluster's health. Every front end displays it, and none adds a rule of its own.
 
+mod groups;
 mod members;
 mod nodes;
 mod sources;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use groups::group_findings;
 pub use sources::{is_isolated, quorum_loss};
 
 /// An assessment is made for every frame, so it lists no more findings than this.
@@ -63,7 +65,7 @@ pub struct Observations<'a> {
     pub now: Stamp,
     pub cluster: &'a ClusterState,
     pub sources: &'a BTreeMap<Source, Liveness>,
-    /// The results of the checks on `cluster`.
+    /// The results of the checks on `cluster`, after [`group_findings`].
     pub findings: &'a [Finding],
     pub unchecked: &'a [Unchecked],
     pub etcd_history: &'a EtcdHistory,
@@ -165,7 +167,7 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
     let mut problems = sources::problems(seen);
     problems.extend(nodes::problems(seen, &findings));
     problems.extend(members::unobservable(seen, &problems));
-    for finding in findings {
+    for finding in findings.into_iter().filter(|finding| finding.nodes.is_empty()) {
         let node = seen.node_of(finding);
         match problems.iter_mut().find(|problem| explains(problem, finding, node.as_ref())) {
             Some(cause) if cause.offender.as_ref() == Some(&finding.offender) => {}

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A node that has just joined is not Ready yet.
-pub(in crate::health) const NEW_NODE_GRACE: Duration = Duration::from_mins(3);
+pub(super) const NEW_NODE_GRACE: Duration = Duration::from_mins(3);
 
 pub(super) fn problems(seen: &Observations<'_>, findings: &[&Finding]) -> Vec<Problem> {
     let mut nodes: BTreeSet<NodeName> = findings.iter().filter_map(|finding| seen.node_of(finding)).collect();
@@ -23,7 +23,38 @@ pub(super) fn problems(seen: &Observations<'_>, findings: &[&Finding]) -> Vec<Pr
         .extend(seen.cluster.nodes.values().filter(|row| row.is_control_plane()).map(|row| row.name.clone()));
     nodes.extend(members::all(seen).filter_map(|member| member.node.clone()));
 
-    nodes.iter().filter_map(|node| problem_of(seen, node, findings)).collect()
+    let groups: Vec<Problem> = findings
+        .iter()
+        .filter(|it| !it.nodes.is_empty())
+        .map(|group| problem_of_group(seen, group))
+        .collect();
+    nodes.retain(|node| {
+        groups.iter().all(|group| group.nodes.binary_search(node).is_err())
+            || members::outage(seen, node).is_some()
+    });
+    groups.into_iter().chain(nodes.iter().filter_map(|node| problem_of(seen, node, findings))).collect()
+}
+
+fn problem_of_group(seen: &Observations<'_>, group: &Finding) -> Problem {
+    let is_expected = group.nodes.iter().all(|node| seen.expected_activity(node).is_some());
+    let urgency = if is_expected { Urgency::Expected } else { Urgency::Critical };
+    let mut problem = Problem::new(ProblemKind::Worker, urgency, group.offender.describe());
+
+    let own_chains =
+        seen.chains.iter().filter(|(node, chain)| group.nodes.contains(node) && chain.broken().is_some());
+    problem.next_steps = own_chains.filter_map(|(node, chain)| chain.next_step(node)).collect();
+    if problem.next_steps.len() < group.nodes.len() {
+        problem.next_steps.splice(0..0, group.offender.hint.clone());
+    }
+
+    problem.details.extend(consequences(group));
+    problem.details.push(format!(
+        "{}{}",
+        abbreviate(&group.nodes, 5),
+        seen.duration_since(group.offender.since)
+    ));
+    let sighting = Sighting { presence: Presence::Down, source: Source::Api, last_up: group.offender.since };
+    Problem { nodes: group.nodes.clone(), sighting: Some(sighting), ..problem }
 }
 
 fn problem_of(seen: &Observations<'_>, node: &NodeName, findings: &[&Finding]) -> Option<Problem> {

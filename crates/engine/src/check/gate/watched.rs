@@ -6,7 +6,7 @@ use super::input::{CheckPurpose, GateInput, Samples};
 use super::pods::is_critical;
 use super::polled::{FREQUENT, OCCASIONAL, PolledChecks};
 use crate::setup::settings::Settings;
-use pitstop_domain::health::assessment::Unchecked;
+use pitstop_domain::health::assessment::{Unchecked, group_findings};
 use pitstop_domain::health::finding::{Finding, collect_findings};
 use pitstop_domain::{ClusterState, PodRow, Shared, Stamp, TableKind, Text, Verdict};
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ pub fn current_findings(
         }
     }
 
-    let found = collect_findings(&gates, now);
+    let found = group_findings(collect_findings(&gates, now), cluster, now, 2);
     // Drop the age, which changes every second and can be derived from the timestamp.
     (found.into_iter().map(|finding| Finding { age_ms: None, ..finding }).collect(), unchecked)
 }
