@@ -61,7 +61,8 @@ async fn finds_removed_flag_in_kubelet_drop_in() {
     );
     let host = StubHost::new(&[("ls", "echo /usr/bin/apt-get"), ("dpkg-query", "exit 1"), ("grep", &grep)]);
     let software = host.server.hosts().fetch_software(&test_node()).await.expect("software");
-    assert_eq!(software.old_flags, ["/etc/systemd/system/kubelet.service.d/20-pause.conf"]);
+    let files: Vec<&str> = software.kubelet_flags.iter().map(|flag| flag.file.as_str()).collect();
+    assert_eq!(files, ["/etc/systemd/system/kubelet.service.d/20-pause.conf"]);
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use super::{CommandOutput, HostTarget, Hosts};
 use crate::{Error, Result};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
+use pitstop_domain::health::upgrade::removed_flags::{KUBEADM_FLAGS_FILE, KubeletFlag};
 use pitstop_domain::health::upgrade::{
     HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile,
 };
@@ -12,7 +13,10 @@ use pitstop_domain::{FailureKind, NodeRow, Version};
 const REPOSITORY_PATHS: [&str; 4] =
     ["/etc/apt/sources.list", "/etc/apt/sources.list.d", "/etc/yum.repos.d", "/etc/zypp/repos.d"];
 /// The locations where kubelet flags may be set.
-const KUBELET_FLAG_PATHS: [&str; 5] = [
+const KUBELET_FLAG_PATHS: [&str; 8] = [
+    KUBEADM_FLAGS_FILE,
+    "/etc/kubernetes/kubelet.env",
+    "/usr/lib/systemd/system/kubelet.service",
     "/etc/default/kubelet",
     "/etc/sysconfig/kubelet",
     "/etc/systemd/system/kubelet.service",
@@ -48,8 +52,8 @@ impl Hosts {
         self.require_root(&target).await?;
         let query = manager.query_command();
         let sources = [&["grep", "-rsE", r"/v1\.[0-9]+/(deb|rpm)"], &REPOSITORY_PATHS[..]].concat();
-        let flags =
-            [&["grep", "-rlsE", "^[^#]*--pod-infra-container-image"], &KUBELET_FLAG_PATHS[..]].concat();
+        let flags = [&["grep", "-rHsE", "^[^#]*--[a-z]"], &KUBELET_FLAG_PATHS[..]].concat();
+        let flags = self.as_root(&target, &flags).await?;
         let etcd = self.as_root(&target, &["du", "-sk", "/var/lib/etcd"]).await?;
         let socket =
             [&["grep", "-hoisE", "container-?runtime-?endpoint[=:] *[^ ]+"], &RUNTIME_CONFIG_FILES[..]]
@@ -65,7 +69,10 @@ impl Hosts {
             self.run_in_c_locale(&target, &flags),
         )?;
         let (packages, held) = PackageManager::parse_packages(&packages.stdout);
-        let lines = |text: &str| text.lines().map(sanitize).filter(|line| !line.is_empty()).collect();
+        let flags = flags.stdout.lines().filter_map(|line| line.split_once(':'));
+        // systemd ignores a backup among the drop-ins.
+        let flags =
+            flags.filter(|(file, _)| !file.contains(".d/") || file.rsplit('.').next() == Some("conf"));
         Ok(HostSoftware {
             manager,
             packages,
@@ -75,7 +82,9 @@ impl Hosts {
             etcd: etcd.stdout.split_whitespace().next().and_then(|size| size.parse().ok()),
             socket: socket.stdout.lines().filter_map(parse_runtime_endpoint).next_back(),
             cgroup: sanitize(cgroup.stdout.trim()),
-            old_flags: lines(&flags.stdout),
+            kubelet_flags: flags
+                .flat_map(|(file, line)| KubeletFlag::find_all(&sanitize(file), &sanitize(line)))
+                .collect(),
         })
     }
 

@@ -3,6 +3,7 @@
 //! Based on <https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/kubeadm-upgrade/>, its sibling page
 //! `change-package-repository`, and the manuals of apt-get, dnf, yum and zypper.
 
+use super::removed_flags::KubeletFlag;
 use crate::base::shell;
 use crate::base::text::format_bytes;
 use crate::base::version::Version;
@@ -90,8 +91,7 @@ pub struct HostSoftware {
     pub socket: Option<String>,
     /// The file system type of `/sys/fs/cgroup`.
     pub cgroup: String,
-    /// The files that contain a flag that newer kubelets reject.
-    pub old_flags: Vec<String>,
+    pub kubelet_flags: Vec<KubeletFlag>,
 }
 
 impl PackageManager {
@@ -264,12 +264,8 @@ impl HostSoftware {
                 format_bytes(needed * 1024)
             ));
         }
-        if to.minor >= CGROUP_V2_MIN_MINOR {
-            blockers.extend(self.old_flags.iter().map(|file| {
-                format!("{file} sets --pod-infra-container-image, which prevents kubelet 1.{CGROUP_V2_MIN_MINOR} or \
-                     later from starting")
-            }));
-        }
+        blockers
+            .extend(self.kubelet_flags.iter().filter_map(|flag| flag.obstacle(self.version("kubelet"), to)));
         blockers
     }
 }
@@ -293,7 +289,7 @@ mod tests {
             etcd: Some(1 << 20),
             socket: None,
             cgroup: "cgroup2fs".into(),
-            old_flags: Vec::new(),
+            kubelet_flags: Vec::new(),
         }
     }
 
@@ -379,7 +375,7 @@ mod tests {
             packages: Vec::new(),
             free: Some(2048),
             cgroup: "tmpfs".into(),
-            old_flags: vec!["/etc/default/kubelet".into()],
+            kubelet_flags: KubeletFlag::find_all("/etc/default/kubelet", "--pod-infra-container-image"),
             ..software(PackageManager::Apt)
         };
         assert_eq!(broken.upgrade_blockers(to, false).len(), 5, "{:?}", broken.upgrade_blockers(to, false));

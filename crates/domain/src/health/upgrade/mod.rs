@@ -5,6 +5,7 @@ mod downgrade;
 mod failures;
 mod history;
 mod host;
+pub mod removed_flags;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ use pitstop_domain::base::text::{pluralize, sanitize};
 use pitstop_domain::base::version::parse_version;
 use pitstop_domain::health::drift::differences;
 use pitstop_domain::health::gate::GateGroup;
+use pitstop_domain::health::upgrade::removed_flags::etcd_that_rejects;
 use pitstop_domain::health::upgrade::{
     EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
     version_changes,
@@ -59,6 +60,35 @@ pub(super) async fn fetch_bundled_images(
     Ok(images)
 }
 
+/// Reports the extra flags that the target's etcd rejects. kubeadm writes the manifest anew, with these flags.
+async fn removed_etcd_flags(backends: &Backends, target: Version) -> Result<Vec<Offender>, Error> {
+    let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await?;
+    let config = config.and_then(|mut map| map.remove("ClusterConfiguration")).unwrap_or_default();
+    let flags: Vec<String> = match yaml_field(&config, "/etcd/local/extraArgs") {
+        Some(Value::Object(map)) => map.keys().map(|name| sanitize(name)).collect(),
+        Some(Value::Array(list)) => {
+            list.iter().filter_map(|flag| flag["name"].as_str()).map(sanitize).collect()
+        }
+        _ => Vec::new(),
+    };
+    let pinned = yaml_field(&config, "/etcd/local/imageTag")
+        .and_then(|tag| parse_version(tag.as_str()?.trim_start_matches('v')));
+
+    let mut offenders = Vec::new();
+    for flag in flags {
+        let Some(etcd) = etcd_that_rejects(&flag, target) else { continue };
+        if pinned.is_none() || pinned >= parse_version(&format!("{etcd}.0")) {
+            let problem = format!("passes --{flag} to etcd, which prevents etcd {etcd} from starting");
+            offenders.push(
+                Offender::new("ConfigMap", "kubeadm-config", problem)
+                    .in_namespace("kube-system")
+                    .hint("remove or replace the flag in etcd.local.extraArgs"),
+            );
+        }
+    }
+    Ok(offenders)
+}
+
 /// Returns the value at a JSON pointer in a YAML document.
 fn yaml_field(document: &str, pointer: &str) -> Option<Value> {
     serde_saphyr::from_str::<Value>(document).ok()?.pointer(pointer).cloned()
@@ -77,7 +107,13 @@ pub async fn plan_upgrade(
         Ok(images) => versions.images = images,
         Err(warning) => warnings.push(warning),
     }
-    let gates = evaluate_rules(&versions, nodes, target, now());
+    let mut gates = evaluate_rules(&versions, nodes, target, now());
+    let mut removed = removed_etcd_flags(backends, target).await?;
+    if let Some(gate) = gates.iter_mut().find(|gate| gate.name == GateId::EtcdUpgrade && !removed.is_empty())
+    {
+        removed.append(&mut gate.offenders);
+        *gate = GateId::EtcdUpgrade.failed(removed, gate.at);
+    }
     let skipped =
         gates.iter().find(|gate| gate.name == GateId::RemovedApis && versions.are_metrics_forbidden);
     warnings.extend(skipped.map(|gate| format!("check {} {}", gate.name, gate.evidence)));
