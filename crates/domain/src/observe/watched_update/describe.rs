@@ -48,7 +48,10 @@ impl WatchedUpdate {
     fn describe_crashes(&self) -> Option<String> {
         let now = self.seen.unwrap_or_default();
         let is_recent = |track: &&NodeTracker| track.done_at.is_some_and(|at| now.since(at) < FORGET_AFTER);
-        let crashed = self.tracks.values().filter(|track| track.updates > 0 && track.has_crashed());
+        let crashed = self
+            .tracks
+            .values()
+            .filter(|track| track.updates > 0 && track.has_crashed() && !track.is_unwitnessed);
         let number = crashed.filter(is_recent).count();
         (number > 1).then(|| format!("{} recently rebooted unexpectedly", pluralize(number, "node")))
     }

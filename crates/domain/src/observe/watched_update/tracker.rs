@@ -85,6 +85,9 @@ pub struct NodeTracker {
     #[serde(default)]
     pub is_single: bool,
     pub(super) had_cordon: bool,
+    /// Whether its last change was found after a gap in the observations, which may have hidden a cordon.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unwitnessed: bool,
     pub(super) has_drained: bool,
     #[serde(rename = "is_block_told")]
     pub(super) is_block_reported: bool,
@@ -230,6 +233,9 @@ impl NodeTracker {
         if next != self.phase {
             self.transition(next, stamp, row, entries);
         } else if !next.is_unfinished() {
+            if self.baseline.differs_from(&self.now) {
+                self.is_unwitnessed = ctx.gaps.has_just_ended(now);
+            }
             self.observe_idle(row, now, ctx.is_rolling);
         }
         let run = row.and_then(|row| row.cordon.as_ref()?.run.as_ref());
