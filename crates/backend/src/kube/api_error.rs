@@ -74,6 +74,8 @@ pub(super) struct ClientIdentity {
     pub credentials: &'static str,
     /// The user impersonated with `--as`.
     pub impersonating: Option<String>,
+    /// When the client certificate expires, if the user has one.
+    pub expires: Option<pitstop_domain::Stamp>,
 }
 
 /// Converts an HTTP error response into an `Error`. For an eviction or deletion, also classifies the refusal.
@@ -146,6 +148,14 @@ fn describe_unauthorized(mut error: Error, identity: &ClientIdentity) -> Error {
     let credentials = if identity.credentials.is_empty() { "credentials" } else { identity.credentials };
     let user = affix(" of user \"", &identity.user, "\"");
     error.message = format!("the server rejected the {credentials}{user} (401)");
+    let now = crate::clock::now();
+    if let Some(expired) = identity.expires.filter(|expires| *expires < now) {
+        let age = pitstop_domain::base::time::format_rounded(now.since(expired));
+        error.message = format!("the client certificate{user} expired {age} ago (401)");
+        return error.hint(
+            "get a new certificate; with kubeadm, run kubeadm kubeconfig user on a control-plane host",
+        );
+    }
     error.hint(format!("log in again for context {}, then retry", identity.context))
 }
 

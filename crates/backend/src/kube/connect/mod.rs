@@ -162,6 +162,7 @@ fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
         user: "service account".into(),
         context: name.unwrap_or_else(|| UNNAMED_CONTEXT.into()),
         credentials: "token",
+        expires: None,
         impersonating: options.as_user.clone(),
     };
     Ok((config, identity))
@@ -214,6 +215,10 @@ fn resolve_config(
         user: user_name,
         context: context_name,
         credentials: describe_credentials(&user),
+        expires: user
+            .client_certificate_data
+            .as_deref()
+            .and_then(|data| Some(crate::certificate::Certificate::parse_base64(data).first()?.expires)),
         impersonating: user.impersonate.clone(),
     };
     config.auth_info = user;
