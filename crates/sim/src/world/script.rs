@@ -17,6 +17,7 @@ use crate::{Action, JsonExt, NodeSpec, Object, Scenario, Span};
 
 /// An entry in the script's schedule.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a script has few entries")]
 enum Task {
     Action(Action),
     ApiUp,

@@ -124,7 +124,7 @@ fn advise_from_host(seen: &Observations<'_>, node: &NodeName, chain: &StartupCha
     {
         Some(step) => *steps = vec![step],
         None if has_responded => {
-            *steps = vec![format!("wait a moment: {node} responds, and none of its components has failed")]
+            *steps = vec![format!("wait a moment: {node} responds, and none of its components has failed")];
         }
         None => {}
     }

@@ -15,7 +15,7 @@ const STEADY_AFTER: Duration = Duration::from_secs(8);
 /// How long the kubelet may take to start a static pod.
 const POD_GRACE: Duration = Duration::from_secs(40);
 /// How long after the kubelet's start a running component may be unhealthy.
-const HEALTH_GRACE: Duration = Duration::from_secs(60);
+const HEALTH_GRACE: Duration = Duration::from_mins(1);
 
 impl StartupReading {
     /// Returns the links after the host's. Each is judged alone.

@@ -80,7 +80,11 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
             }
             let reason =
                 format!("{} would have no quorum ({})", cluster.label(), quorum.describe_removal(member));
-            return denied(&reason, &RESTORE_HINT.to_string());
+            let mut others = cluster.members.iter().filter(|other| other.id != member.id);
+            let hint = others
+                .find_map(|other| other.remedy())
+                .unwrap_or_else(|| "recover the other members first".to_owned());
+            return denied(&reason, &hint);
         }
     }
     deny_if_other_control_plane_down("replacing", node, input).map_err(|failure| {
