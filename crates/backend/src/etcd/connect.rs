@@ -186,6 +186,9 @@ impl Etcd {
         let mut failed = Vec::new();
         let mut opened = None;
         while let Some((route, result)) = attempts.next().await {
+            if route == EtcdRoute::Ssh || result.is_ok() {
+                *slot.ssh_error.lock() = result.as_ref().err().cloned();
+            }
             match result {
                 Ok(connection) => {
                     opened = Some(connection);
@@ -332,6 +335,14 @@ pub(super) fn staggered<F: Future>(
 /// Returns the error for a member that could not be connected to in time.
 pub(super) fn connect_timeout_error(slot: &MemberSlot, time_limit: Duration) -> Error {
     Error::timeout("connect to", &slot.label, "no connection", time_limit)
+}
+
+/// Returns the error for a member whose connection attempt is still in progress.
+pub(super) fn pending_error(slot: &MemberSlot, waited: Duration) -> Error {
+    match slot.ssh_error.lock().clone() {
+        Some(error) => all_routes_failed(slot, vec![(EtcdRoute::Ssh, error)]),
+        None => connect_timeout_error(slot, waited),
+    }
 }
 
 /// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.

@@ -87,6 +87,8 @@ struct MemberSlot {
     pending: Mutex<Option<PendingConnection>>,
     /// Descriptions of the routes that failed in the last connection attempt.
     failed_attempts: Mutex<Vec<String>>,
+    /// Why the last attempt over SSH failed, if it did. That is known long before a slower route gives up.
+    ssh_error: Mutex<Option<crate::Error>>,
 }
 
 impl MemberSlot {
@@ -266,6 +268,7 @@ impl Etcd {
                     connection: Mutex::default(),
                     pending: Mutex::default(),
                     failed_attempts: Mutex::default(),
+                    ssh_error: Mutex::default(),
                 })
             });
             slots.insert(name, slot);

@@ -1,6 +1,6 @@
 //! Fetches the status of all etcd members concurrently, with a separate timeout for each request.
 
-use super::connect::{MemberConnection, connect_timeout_error};
+use super::connect::{MemberConnection, pending_error};
 use super::options::EtcdRoute;
 use super::view::{MemberReply, MemberResponse};
 use super::{Etcd, MemberSlot};
@@ -147,13 +147,7 @@ pub(super) async fn query_all<'a, T, F: Future<Output = Result<T>>>(
     slots: &'a [Arc<MemberSlot>],
     query: impl Fn(&'a Arc<MemberSlot>) -> F,
 ) -> Vec<MemberReply<T>> {
-    let no_reply = |slot: &Arc<MemberSlot>| MemberReply {
-        node: slot.node.clone(),
-        row: slot.row.clone(),
-        address: slot.address().to_owned(),
-        response: Err(connect_timeout_error(slot, STRAGGLER_TIMEOUT)),
-    };
-    let mut replies: Vec<_> = slots.iter().map(no_reply).collect();
+    let mut responses: Vec<Option<Result<T>>> = slots.iter().map(|_| None).collect();
     let queries = slots.iter().map(&query).enumerate();
     let mut pending: FuturesUnordered<_> =
         queries.map(|(index, query)| query.map(move |response| (index, response))).collect();
@@ -165,9 +159,16 @@ pub(super) async fn query_all<'a, T, F: Future<Output = Result<T>>>(
         if response.is_ok() {
             deadline.get_or_insert_with(|| Instant::now() + STRAGGLER_TIMEOUT);
         }
-        replies[index].response = response;
+        responses[index] = Some(response);
     }
-    replies
+
+    let reply = |(slot, response): (&Arc<MemberSlot>, Option<Result<T>>)| MemberReply {
+        node: slot.node.clone(),
+        row: slot.row.clone(),
+        address: slot.address().to_owned(),
+        response: response.unwrap_or_else(|| Err(pending_error(slot, STRAGGLER_TIMEOUT))),
+    };
+    slots.iter().zip(responses).map(reply).collect()
 }
 
 /// Returns the routes in use and the failed connection attempts, for display.
