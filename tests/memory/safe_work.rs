@@ -141,3 +141,22 @@ async fn unreadable_control_plane_endpoint_is_reported() {
         assert_eq!(prepared.warnings.iter().any(|text| text.contains("controlPlaneEndpoint")), is_reported);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_certain_fault_of_the_next_boot_stops_a_run_until_it_is_accepted() {
+    let deleted = "deleted_file = '/etc/kubernetes/kubelet.conf'";
+    for (host, request, reboots) in [
+        (deleted, reboot("worker-1"), 0),
+        (deleted, accepting(&GateId::NextBoot, reboot("worker-1")), 1),
+        ("edited_file = '/usr/lib/systemd/system/kubelet.service'", reboot("worker-1"), 1),
+        ("sudo = 'reboot-only'", reboot("worker-1"), 1),
+    ] {
+        let env = TestEnv::new(&format!(
+            "size = {{ control_planes = 1, workers = 2 }}\nnode = [{{ name = 'worker-1', host = {{ {host} }} }}]"
+        ));
+        let mut driver = User::new(&env.backends).begin_despite_refusals(&request).await;
+        driver.abandon();
+        driver.finish().await;
+        assert_eq!(env.reboots("worker-1"), reboots, "{host}");
+    }
+}

@@ -119,3 +119,33 @@ fn shows_and_opens_the_failed_run_of_a_colleague() {
         .await;
     });
 }
+
+#[test]
+fn a_lost_zone_is_one_problem() {
+    let lost =
+        [3, 6, 9, 12].map(|number| format!("[[node]]\nname = 'worker-{number}'\nlost = '2m'\n")).concat();
+    with_console(
+        &format!("size = {{ control_planes = 1, workers = 12, zones = 3 }}\n{lost}"),
+        async |console, _| {
+            expect_within(console, 20, "4 of 12 workers are down, all of zone-c").await;
+            console.hang_up();
+        },
+    );
+}
+
+#[test]
+fn the_dialog_shows_what_waits_for_the_reboot() {
+    let host = "{ deleted_file = '/etc/kubernetes/kubelet.conf', edited_file = '/usr/lib/systemd/system/containerd.service' }";
+    with_console_sized(
+        (80, 24),
+        &format!("[[node]]\nname = 'worker-1'\nhost = {host}"),
+        async |console, _| {
+            console.wait_for("can lose 1").await;
+            console.type_line(":reboot worker-1").await;
+            assert!(
+                expect_within(console, 20, "kubelet.conf is missing").await.contains("containerd.service")
+            );
+            console.hang_up();
+        },
+    );
+}

@@ -5,7 +5,7 @@ use super::commands::{Caller, Output, join_lines};
 
 const UNITS: [&str; 3] = ["kubelet", "containerd", "ssh"];
 const UNIT_DIRECTORY: &str = "/usr/lib/systemd/system/";
-const KUBELET_COMMAND: &str = "/usr/bin/kubelet --kubeconfig=/etc/kubernetes/kubelet.conf";
+const KUBELET_COMMAND: &str = "/usr/bin/kubelet --kubeconfig=/etc/kubernetes/kubelet.conf --pod-manifest-path=/etc/kubernetes/manifests";
 const NOT_FOUND: &str = "No such file or directory";
 
 impl Host {

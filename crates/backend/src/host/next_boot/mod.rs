@@ -15,6 +15,8 @@ mod reading;
 mod runtime;
 mod space;
 mod static_pods;
+#[cfg(test)]
+mod tests;
 mod unit_file;
 mod units;
 

@@ -106,3 +106,14 @@ fn stopped_update_reports_marked_nodes_as_remaining() {
         sim.rolling_update.describe_outcome()
     );
 }
+
+#[test]
+fn reboots_while_nothing_was_watching_are_not_called_unexpected() {
+    let mut sim = Simulation::new(0, 4);
+    sim.advance(1);
+    sim.now = sim.now.plus(Duration::from_mins(5));
+    sim.change_boot_id("worker-1");
+    sim.change_boot_id("worker-2");
+    sim.advance(5);
+    assert_eq!(sim.rolling_update.headline(sim.now), None);
+}
