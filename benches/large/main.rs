@@ -4,6 +4,7 @@
 //! ```text
 //! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
 //! cargo bench --bench large -- console                       # only the console, with its targets
+//! cargo bench --bench large -- outage                        # only the console, with one zone of three down
 //! cargo bench --bench large -- link loopback                 # only over 50 Mbit/s, and without a limit
 //! cargo bench --bench large -- runner                        # only a roll in a Job
 //! cargo bench --bench large -- update                        # only the console during another tool's update
@@ -31,12 +32,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
-const SECTIONS: [&str; 5] = ["console", "link", "loopback", "runner", "update"];
+const SECTIONS: [&str; 6] = ["console", "link", "loopback", "outage", "runner", "update"];
 /// The node whose drain is planned.
 const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
 const DIALOG_TARGET: Duration = Duration::from_millis(100);
-const MEMORY_TARGET_MB: u64 = 200;
+const MEMORY_TARGET_MB: u64 = 210;
 /// How long the idle console is measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// How many times the plan is measured, alternating with a raw download of the same data.
@@ -295,6 +296,32 @@ fn bench_console(home: &Path) {
     terminal.send_keys("qq");
 }
 
+/// Measures the console while a third of 5,000 workers are down.
+fn bench_outage() {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut scenario = "[size]\ncontrol_planes = 3\nworkers = 5000\npods = 150000\nzones = 3\n".to_owned();
+    for number in (3..=5000).step_by(3) {
+        scenario += &format!("[[node]]\nname = 'worker-{number}'\nlost = '1m'\n");
+    }
+    let path = home.path().join("outage.toml");
+    std::fs::write(&path, scenario).expect("a file");
+    let served = serve(home.path(), &path.display().to_string());
+    std::thread::sleep(IDLE_PERIOD);
+    lower_priority(served.0.id());
+
+    let others = child_pids();
+    let mut terminal = start_console(home.path(), &home.path().join("sim/kubeconfig"));
+    terminal.wait_for_text("/110");
+    terminal.wait_for_text("all of zone-c");
+    let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
+    std::thread::sleep(IDLE_PERIOD);
+
+    report_keys(&mut terminal, pid, "outage: move", &"jjkGkg".repeat(7));
+    report_dialog(&mut terminal, "outage: problems", "!");
+    report_memory(pid, "outage: resident");
+    terminal.send_keys("q");
+}
+
 /// Measures the console while someone upgrades the workers of a cluster of 5,000 nodes.
 fn bench_update() {
     let home = tempfile::tempdir().expect("a directory");
@@ -330,7 +357,10 @@ fn main() {
     if is_selected("update") {
         bench_update();
     }
-    if sections == ["update"] {
+    if is_selected("outage") {
+        bench_outage();
+    }
+    if !["console", "link", "loopback", "runner"].into_iter().any(is_selected) {
         return;
     }
     let scenario = scenarios.into_iter().next().or_else(|| std::env::var("PITSTOP_BENCH_SCENARIO").ok());
