@@ -81,6 +81,26 @@ pub(super) fn compare_inputs(out: &mut Comparison<'_>, component: &Component) {
     }
 }
 
+/// Reports the inputs that are on the host, but that no mount brings into the container.
+pub(super) fn compare_mounts(out: &mut Comparison<'_>, component: &Component, manifest: &str) {
+    let running = Component::running(out.host, &component.name);
+    let mounts = component.volumes.iter().flatten().map(|(inside, _)| inside.as_str());
+    // The image can have files of its own in these.
+    let visible: Vec<&str> = mounts.chain(["/etc/ssl", "/usr", "/dev", "/proc"]).collect();
+
+    for (flag, path) in
+        component.flags().filter(|(flag, path)| format_of(flag).is_some() && path.starts_with('/'))
+    {
+        if running.flag(flag) == Some(path) || visible.iter().any(|it| below(path, it).is_some()) {
+            continue;
+        }
+        if out.host.stat(path).found().is_some() {
+            let text = format!("does not mount {path}, which --{flag} names");
+            out.stop(Topic::File, manifest, &text, "add a hostPath volume and a volumeMount for that file");
+        }
+    }
+}
+
 /// Returns a file that the component needs, or reports that it is missing or empty.
 pub(super) fn require<'a>(
     out: &mut Comparison<'_>,
@@ -131,12 +151,12 @@ pub(super) fn require<'a>(
 pub(super) fn note_change(out: &mut Comparison<'_>, component: &Component, path: &str, file: File<'_>) {
     let Some(started) = component.started.filter(|_| component.predates(file)) else { return };
     let text = format!(
-        "changed {} ago; {} started {} ago",
+        "was written {} ago; {} started {} ago",
         format_rounded(out.host.age(file.modified)),
         component.name,
         format_rounded(out.host.age(started))
     );
-    out.warn(Topic::Change, path, &text, "review the change, which the boot will apply");
+    out.warn(Topic::Change, path, &text, "if its content has changed, the boot will apply that");
 }
 
 /// Parses a YAML file, and reports a syntax error that the component has yet to meet.
@@ -234,9 +254,13 @@ fn compare_server(
     }
     let problem = if status == NO_CONNECTION[0] { "resolve" } else { "reach" };
     let text = format!("points {} to {address}, which the host cannot {problem}", component.name);
-    let hint = format!(
-        "check that {address} is the right address and is up, and the host's firewall, routes and DNS"
-    );
+    let path_there =
+        if status == NO_CONNECTION[0] { "DNS settings and /etc/hosts" } else { "firewall and routes" };
+    let hint = if is_changed {
+        format!("check that {address} is the right address, and the host's {path_there}")
+    } else {
+        format!("check the host's {path_there}, and that {address} is up")
+    };
     // The node's own server may only be down until the reboot.
     let is_own_down = is_own && url.port_u16() == Some(6443);
     out.report(

@@ -2,16 +2,20 @@
 
 use super::comparison::{Comparison, Data};
 use super::component::Component;
-use super::files::{compare_inputs, parse, require};
-use super::reading::{file_name, items, parse_yaml};
+use super::files::{compare_inputs, compare_mounts, parse, require};
+use super::reading::{File, file_name, items, parse_yaml};
 use super::runtime::compare_image;
 use super::unit_file::UnitFile;
+use pitstop_domain::base::time::format_rounded;
 use pitstop_domain::cluster::next_boot::Topic;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub(super) const CONTROL_PLANE: [&str; 4] =
     ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+/// For this long, an edit of its manifest is the likely reason that a pod does not run.
+const RECENT_EDIT: Duration = Duration::from_mins(15);
 const KUBEADM_MANIFESTS: &str = "/etc/kubernetes/manifests";
 
 pub(super) fn compare(out: &mut Comparison<'_>) {
@@ -55,7 +59,8 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
             out.warn(Topic::Manifest, path, &text, "move the copy out of that directory");
         } else {
             defined.insert(key, path);
-            compare_pod(out, name, &pod);
+            compare_pod(out, name, &pod, path);
+            note_recent_edit(out, name, path, file);
         }
     }
 
@@ -103,7 +108,25 @@ fn compare_completeness(out: &mut Comparison<'_>, directory: &str, paths: &[Stri
     }
 }
 
-fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value) {
+fn note_recent_edit(out: &mut Comparison<'_>, name: &str, path: &str, file: File<'_>) {
+    let age = out.host.age(file.modified);
+    let is_in_this_boot = file.modified > out.host.booted();
+    if CONTROL_PLANE.contains(&name)
+        && is_in_this_boot
+        && age < RECENT_EDIT
+        && Component::running(out.host, name).started.is_none()
+    {
+        let text = format!("was written {} ago, and {name} does not run", format_rounded(age));
+        out.warn(
+            Topic::Manifest,
+            path,
+            &text,
+            "review the edit of that manifest; the kubelet can take a minute to apply one",
+        );
+    }
+}
+
+fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str) {
     let spec = &pod["spec"];
     for image in items(&spec["containers"]).filter_map(|container| container["image"].as_str()) {
         compare_image(out, image, name);
@@ -134,6 +157,7 @@ fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value) {
             require(out, &server, path, out.host.stat(path));
         }
     }
+    compare_mounts(out, &server, manifest);
     // An init container can create the files.
     if spec["initContainers"].is_null() {
         compare_server(out, &server);

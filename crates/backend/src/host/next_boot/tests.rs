@@ -169,6 +169,11 @@ fn what_keeps_the_node_down_is_fatal() {
             (Topic::Certificate, "apiserver.crt", |host| {
                 host.copy("/etc/kubernetes/pki/etcd/peer.crt", SERVER_CERTIFICATE)
             }),
+            (Topic::File, "kube-apiserver.yaml", |host| {
+                let flag = "- --audit-policy-file=/etc/kubernetes/audit.yaml\n    - --allow-privileged";
+                host.write("/etc/kubernetes/audit.yaml", "kind: Policy\n");
+                host.edit("/etc/kubernetes/manifests/kube-apiserver.yaml", "- --allow-privileged", flag)
+            }),
             (Topic::File, "sa.key", |host| host.delete("/etc/kubernetes/pki/sa.key")),
             (Topic::File, "/var/lib/etcd", |host| host.delete("/var/lib/etcd/member/wal")),
             (Topic::File, "config.toml", |host| {
