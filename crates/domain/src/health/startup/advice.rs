@@ -63,9 +63,7 @@ impl StartupChain {
             Symptom::Stopped => format!("run sudo systemctl start {unit}, unless it was stopped on purpose"),
             Symptom::Disabled => format!("run sudo systemctl enable --now {unit}"),
             Symptom::Masked => format!("run sudo systemctl unmask {unit}, and start it"),
-            _ if !self.faults.is_empty() => {
-                format!("repair {}: {}", self.faults[0].subject, self.faults[0].hint)
-            }
+            _ if !self.faults.is_empty() => for_fault(&self.faults[0]),
             Symptom::CutOff => {
                 "check the connection to the other members: port 2380, firewall and peer certificates"
                     .to_owned()
@@ -87,6 +85,11 @@ impl StartupChain {
         };
         Some(format!("on {node}, {step}"))
     }
+}
+
+/// Only a fatal fault shows that its subject is what needs the repair.
+fn for_fault(fault: &Difference) -> String {
+    if fault.is_fatal { format!("repair {}: {}", fault.subject, fault.hint) } else { fault.hint.clone() }
 }
 
 fn for_unread_host(node: &NodeName, failure: &Failure) -> Option<String> {
