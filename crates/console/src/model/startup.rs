@@ -107,6 +107,17 @@ fn suspects(model: &Model) -> Vec<NodeName> {
 pub fn refresh(model: &mut Model) -> Vec<Effect> {
     let mut nodes = suspects(model);
     nodes.retain(|node| has_ssh(model, node));
+
+    // A chain is a few seconds old, and the Ready condition lags behind the heartbeats.
+    for node in &nodes {
+        let row = model.known.cluster.nodes.get(node);
+        if row.is_some_and(|row| crate::status::phase::node_phase(model, row).is_down())
+            && let Some(chain) = model.known.startups.chains.get_mut(node)
+        {
+            chain.doubt_readiness();
+        }
+    }
+
     let Startups { chains, due } = &mut model.known.startups;
     chains.retain(|node, _| nodes.contains(node));
     due.retain(|node, _| nodes.contains(node));

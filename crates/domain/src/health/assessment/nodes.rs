@@ -124,7 +124,15 @@ fn advise_from_host(seen: &Observations<'_>, node: &NodeName, chain: &StartupCha
     {
         Some(step) => *steps = vec![step],
         None if has_responded => {
-            *steps = vec![format!("wait a moment: {node} responds, and none of its components has failed")];
+            let is_starting =
+                chain.focus().is_some_and(|link| link.state == crate::health::startup::LinkState::Waiting);
+            *steps = vec![if is_starting {
+                format!("wait a moment: {node} responds, and none of its components has failed")
+            } else {
+                format!(
+                    "{node} responds, and shows no failed component; check its connection to the control plane"
+                )
+            }];
         }
         None => {}
     }

@@ -134,6 +134,6 @@ impl StartupReading {
             }
         };
         let symptom = (state == LinkState::Broken).then_some(Symptom::Unhealthy);
-        Link { state, text, symptom, ..Link::new("Ready", self.kubelet_log()) }
+        Link { state, text, symptom, ..Link::new(super::READY_LINK, self.kubelet_log()) }
     }
 }

@@ -65,6 +65,8 @@ pub struct UnitReading {
     pub restarts: u32,
 }
 
+const READY_LINK: &str = "Ready";
+
 /// How etcd or the API server runs on a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerReading {
@@ -311,6 +313,16 @@ impl StartupChain {
             (Some(log), Some(Symptom::Hangs | Symptom::Unhealthy | Symptom::CutOff)) => log.current_errors(),
             _ => HostLogLines::default(),
         };
+    }
+
+    /// Withdraws the check mark of the Ready condition, for a node that has since been seen down.
+    pub fn doubt_readiness(&mut self) {
+        if let Some(link) =
+            self.links.iter_mut().find(|link| link.name == READY_LINK && link.state == LinkState::Up)
+        {
+            link.state = LinkState::Unknown;
+            "the kubelet no longer reports Ready".clone_into(&mut link.text);
+        }
     }
 
     pub fn broken(&self) -> Option<&Link> {
