@@ -91,7 +91,7 @@ async fn check_does_not_advise_replacing_a_node_that_cannot_store_its_status() {
 #[tokio::test(start_paused = true)]
 async fn check_advises_recovering_a_node_whose_member_is_down_during_the_alarm() {
     let line = finding_of(&full_after_losing("cp-1").await, "cp-1").await;
-    assert!(line.contains("power on the machine"), "{line}");
+    assert!(line.contains("pitstop replace cp-1") && !line.contains("pitstop defrag"), "{line}");
 }
 
 #[tokio::test(start_paused = true)]

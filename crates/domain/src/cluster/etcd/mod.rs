@@ -164,7 +164,8 @@ impl MemberRow {
         alarm.or_else(|| match &self.health {
             _ if needs_defrag => Some(format!("reclaim unused space with {}", crate::cmd!("pitstop defrag"))),
             MemberHealth::Unstarted => {
-                Some(format!("start it, or remove it with etcdctl member remove {id:x}"))
+                let place = crate::base::text::prefixed(" at ", self.peer_urls.first());
+                Some(format!("start the new member{place}, or remove it with etcdctl member remove {id:x}"))
             }
             MemberHealth::Stopped(_) => {
                 Some(format!("read etcd's log on {} to see why it has stopped", self.node.as_ref()?))

@@ -68,8 +68,8 @@ pub(super) fn recovery_hint(node: &NodeName, input: GuardInput<'_>) -> String {
         return hint;
     }
     format!(
-        "recover {node} first (power it on, then run sudo systemctl restart kubelet on it); if it is permanently \
-         lost, run {}",
+        "recover {node} first; {} looks for the cause. Only if it is permanently lost, run {}",
+        crate::cmd!("pitstop check"),
         crate::cmd!("pitstop replace {}", node)
     )
 }
@@ -120,8 +120,12 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
             quorum.needed()
         ),
     );
-    let learner = etcd.members.iter().filter(|row| row.learner).find_map(MemberRow::remedy);
-    Err(if let Some(remedy) = learner {
+    let joining = etcd
+        .members
+        .iter()
+        .filter(|row| row.learner || row.health == crate::cluster::etcd::MemberHealth::Unstarted)
+        .find_map(MemberRow::remedy);
+    Err(if let Some(remedy) = joining {
         failure.with_hint(remedy)
     } else if is_outage_unavoidable(quorum) {
         failure.with_hint(format!(

@@ -82,7 +82,9 @@ fn recovery_hint(row: &NodeRow, input: &GateInput) -> String {
     }
 
     // Nothing here shows which units the host has, or that it is off.
-    let has_responded = input.node.as_ref() == Some(name) && matches!(input.host, Some(Ok(_)));
+    let member = input.etcd_view().and_then(|etcd| etcd.member_on(name));
+    let has_responded = (input.node.as_ref() == Some(name) && matches!(input.host, Some(Ok(_))))
+        || member.is_some_and(pitstop_domain::cluster::etcd::MemberRow::is_responsive);
     match row.readiness {
         Readiness::NotReady => {
             format!("fix what the kubelet reports: {}", cmd!("kubectl describe node {}", name))
