@@ -5,6 +5,8 @@ use crate::domain::{ClusterState, GateId, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
 use crate::engine::{Backends, Caller, prepare};
 
+const STOPS_BEFORE_CHANGE: &str = "The run stops before any change. You can then override this with a reason";
+
 /// Prepares `request` and reduces the result to what the dialog shows.
 pub(super) async fn run(
     backends: Backends,
@@ -39,7 +41,7 @@ pub(super) async fn run(
                         format!("{} ({})", fault.describe(), fault.hint.as_deref().unwrap_or_default())
                     })
                     .collect(),
-                warnings: prepared.warnings,
+                warnings: [vec![STOPS_BEFORE_CHANGE.to_owned()], prepared.warnings].concat(),
             }
         }
         Some(report) => PreflightResult::Refused(report),
