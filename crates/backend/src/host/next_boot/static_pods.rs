@@ -157,7 +157,10 @@ fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str
             require(out, &server, path, out.host.stat(path));
         }
     }
-    compare_mounts(out, &server, manifest);
+    let is_proven = out.host.read(manifest).found().is_some_and(|file| server.has_accepted(file));
+    if !is_proven && items(&container["volumeMounts"]).next().is_some() {
+        compare_mounts(out, &server, manifest);
+    }
     // An init container can create the files.
     if spec["initContainers"].is_null() {
         compare_server(out, &server);
@@ -197,7 +200,8 @@ fn compare_server(out: &mut Comparison<'_>, server: &Component) {
     let missing =
         needed.iter().filter(|path| out.host.stat(&format!("{directory}/member/{path}")).is_missing());
     if missing.count() > 0 {
-        let hint = "put the data back, or rebuild the member as pitstop explain etcd-member describes";
+        let guide = crate::cmd!("pitstop explain etcd-member");
+        let hint = &format!("put the data back, or rebuild the member as {guide} describes");
         out.stop(Topic::File, &directory, "no longer holds etcd's data, so the member cannot start", hint);
     }
     out.data.insert(directory, Data::Etcd);
