@@ -243,7 +243,9 @@ fn compare_server(
         && (out.node.matches_host(host) || matches!(host, "127.0.0.1" | "localhost" | "[::1]"));
     let is_changed = component.predates(file);
     let has_proxy = out.kubelet.as_ref().is_some_and(|kubelet| kubelet.unit.has_proxy());
-    if !is_changed && (is_own || has_proxy || component.volumes.is_some()) {
+    // The node's own server may only be down until the reboot.
+    let is_own_server = is_own && url.port_u16() == Some(6443);
+    if !is_changed && (is_own_server || has_proxy || (!is_own && component.volumes.is_some())) {
         return true;
     }
 
@@ -256,15 +258,14 @@ fn compare_server(
     let text = format!("points {} to {address}, which the host cannot {problem}", component.name);
     let path_there =
         if status == NO_CONNECTION[0] { "DNS settings and /etc/hosts" } else { "firewall and routes" };
-    let hint = if is_changed {
+    let hint = if is_changed || is_own {
         format!("check that {address} is the right address, and the host's {path_there}")
     } else {
         format!("check the host's {path_there}, and that {address} is up")
     };
-    // The node's own server may only be down until the reboot.
-    let is_own_down = is_own && url.port_u16() == Some(6443);
     out.report(
-        Difference::new(Topic::Server, path, &text, &hint).fatal_if(is_changed && !has_proxy && !is_own_down),
+        Difference::new(Topic::Server, path, &text, &hint)
+            .fatal_if(is_changed && !has_proxy && !is_own_server),
     );
     false
 }

@@ -84,6 +84,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     let next = &kubelet.next;
     out.data.extend(next.flag("root-dir").map(|path| (path.to_owned(), Data::Identity)));
     compare_command(out, &kubelet);
+    compare_feature_gates(out, &kubelet);
     kubelet.unit.compare(out, next);
     compare_inputs(out, next);
 
@@ -226,6 +227,44 @@ fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet) {
     }
 }
 
+/// The kubelet checks its gates after `--version`, but before it loads its configuration. A configuration that
+/// cannot exist therefore makes it judge them and exit.
+fn compare_feature_gates(out: &mut Comparison<'_>, kubelet: &Kubelet) {
+    let Kubelet { running, command, .. } = kubelet;
+    if kubelet.unit.command().as_ref() != Some(&command.argv) {
+        return;
+    }
+    let Some(program) = command.argv.first() else { return };
+    let is_new = |path: &str| out.host.stat(path).found().is_some_and(|file| !running.has_accepted(file));
+
+    let mut is_changed = is_new(program) || running.flag("feature-gates") != command.flag("feature-gates");
+    let mut gates = Vec::new();
+    for path in config_files(out.host, command) {
+        let Some(file) = out.host.read(&path).found() else { continue };
+        is_changed |= !running.has_accepted(file);
+        let config = file.text.and_then(|text| parse_yaml(text).ok()).unwrap_or_default();
+        let set = config["featureGates"].as_object().into_iter().flatten();
+        gates.extend(set.filter_map(|(name, value)| Some(format!("{name}={}", value.as_bool()?))));
+    }
+    gates.extend(
+        command.flag("feature-gates").into_iter().flat_map(|list| list.split(',')).map(str::to_owned),
+    );
+    if gates.is_empty() || !is_changed {
+        return;
+    }
+
+    let flag = format!("--feature-gates={}", gates.join(","));
+    let line = shell::join([program.as_str(), "--config=/dev/null/none", &flag]);
+    let answer = out.host.get("kubelet", &line).unwrap_or_default();
+    let is_named = |name: &&str| answer.split(|it: char| !it.is_alphanumeric()).any(|word| word == *name);
+    let rejected: BTreeSet<&str> =
+        gates.iter().filter_map(|gate| Some(gate.split_once('=')?.0)).filter(is_named).collect();
+    if !rejected.is_empty() {
+        let text = format!("rejects the feature gate {}, and will not start", abbreviate(&rejected, 3));
+        out.stop(Topic::Unit, "kubelet", &text, "remove it from featureGates or --feature-gates");
+    }
+}
+
 pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
     let host = out.host;
     out.record("the host name", host.host_name());
@@ -257,6 +296,17 @@ pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
     };
     let is_edited = lookup.found().is_some_and(|file| file.modified > host.booted());
     let is_in_effect = name.eq_ignore_ascii_case(host.host_name());
+    let current = host.host_name();
+    if name == node && !is_in_effect && out.kubelet.as_ref().is_some_and(|kubelet| kubelet.is_known) {
+        let text = format!("is now {current}, but the kubelet must register as {node}");
+        out.warn(
+            Topic::HostName,
+            "the host name",
+            &text,
+            &format!("change the host name back to {node}, and restart the kubelet"),
+        );
+    }
+
     // If the file was the same at the last boot, DHCP or cloud-init has completed or replaced the name.
     let is_overridden =
         !is_edited && !is_in_effect && (name.starts_with("localhost") || node.starts_with(&name));

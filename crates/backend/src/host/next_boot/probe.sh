@@ -43,7 +43,7 @@ answer() {
   images) $limit ctr -n k8s.io images ls -q | grep -v "^sha256:" ;;
   containerd) { eval "$limit $2 config dump"; echo "status $?"; } |
     grep -E "^status |^ *(root|disabled_plugins|SystemdCgroup|BinaryName|bin_dir|conf_dir|sandbox|sandbox_image) =" ;;
-  kubelet) { eval "$limit $2" 2>&1; echo "status $?"; } | grep -E "^(Kubernetes|status) |failed to parse kubelet flag|unknown command" ;;
+  kubelet) { eval "$limit $2" 2>&1; echo "status $?"; } | grep -E "^(Kubernetes|status) |failed to parse kubelet flag|unknown command|failed to set feature gates" ;;
   esac
 }
 

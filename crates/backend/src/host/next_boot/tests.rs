@@ -52,6 +52,10 @@ impl Host {
         self
     }
 
+    fn refuse_swap(&mut self) -> &mut Self {
+        self.replace(&format!("read:{CONFIG}"), "failSwapOn: false", "failSwapOn: true")
+    }
+
     fn content(&self, path: &str) -> String {
         self.answers[&format!("read:{path}")].split_once("readable\n").expect("content").1.to_owned()
     }
@@ -190,7 +194,11 @@ fn what_keeps_the_node_down_is_fatal() {
             }),
             (Topic::Unit, "ssh", |host| host.replace("links:", "ssh.service", "")),
             (Topic::Swap, "swap", |host| {
-                host.set("text:/etc/fstab", SWAP).set("text:/proc/swaps", "Filename\n/swap.img")
+                host.refuse_swap().set("text:/etc/fstab", SWAP).set("text:/proc/swaps", "Filename\n/swap.img")
+            }),
+            (Topic::Unit, "kubelet", |host| {
+                host.edit(CONFIG, "kind:", "featureGates: {Old: true}\nkind:")
+                    .set("kubelet:", "failed to set feature gates: unrecognized feature gate: Old")
             }),
             (Topic::Mount, "/data", |host| host.set("text:/etc/fstab", "UUID=1 /data ext4 defaults 0 2")),
             (Topic::Mount, "/var/lib/etcd", |host| {
@@ -222,7 +230,14 @@ fn a_mere_difference_is_a_warning() {
             (Topic::Unit, "firewalld", |host| {
                 host.replace("units:*", "\n\n", "\n\nId=firewalld.service\nUnitFileState=enabled\n\n")
             }),
-            (Topic::Swap, "swap", |host| host.set("text:/etc/fstab", SWAP).set("swapoff:", "/etc/rc.local")),
+            (Topic::Swap, "swap", |host| {
+                host.refuse_swap().set("text:/etc/fstab", SWAP).set("swapoff:", "/etc/rc.local")
+            }),
+            (Topic::HostName, "host name", |host| host.replace("host:", "cp-3", "ip-10-89-0-13")),
+            (Topic::Server, "controller-manager.conf", |host| {
+                host.replace("read:/etc/kubernetes/controller-manager.conf", ":6443", ":8443")
+                    .set("url:", "status 7")
+            }),
             (Topic::Mount, "containerd", |host| {
                 host.replace("units:/var/lib/containerd", "/proc/self/mountinfo", "/etc/fstab")
             }),

@@ -276,7 +276,7 @@ pub(super) fn compare_sshd(out: &mut Comparison<'_>) {
                 Topic::File,
                 path,
                 "changed, and sshd rejects its configuration",
-                "see why with sshd -t",
+                "see why with sudo sshd -t",
             )
             .fatal_if(is_fatal),
         );
