@@ -73,7 +73,7 @@ mod tests {
         let log = HostLogLines::new("kubelet", &text);
 
         let line = &log.lines[0];
-        assert!(line.starts_with("start") && line.ends_with("ErrImagePull"), "{line}");
+        assert!(line.starts_with("E0101") && line.ends_with("ErrImagePull"), "{line}");
         assert!(line.chars().count() < 1100 && !format!("{log:?}").contains("ErrImagePull"));
     }
 }

@@ -50,13 +50,28 @@ fn cluster_state(nodes: &Table<NodeRow>, etcd: &EtcdView) -> ClusterState {
 
 fn member(id: u64, node: &str, is_healthy: bool, learner: bool) -> MemberRow {
     let health = if is_healthy { MemberHealth::Healthy } else { MemberHealth::Unstarted };
+    let status = crate::cluster::etcd::MemberStatus {
+        at: crate::Stamp(0),
+        latency: std::time::Duration::ZERO,
+        version: "3.5.21".into(),
+        leader: 2,
+        term: 1,
+        index: 1,
+        applied: 1,
+        db_size: 1,
+        db_in_use: 1,
+        quota: None,
+        revision: 1,
+        errors: Vec::new(),
+        downgrading: false,
+    };
     MemberRow {
         id,
         name: node.into(),
         node: Some(node.into()),
         learner,
         health,
-        status: None,
+        status: is_healthy.then_some(status),
         lag: None,
         peer_urls: Vec::new(),
     }
@@ -66,7 +81,12 @@ fn cluster(ready: [bool; 3]) -> (Table<NodeRow>, EtcdView) {
     let names = ["cp-1", "cp-2", "cp-3"];
     let rows = names.iter().zip(ready).map(|(name, up)| node(name, true, up));
     let members = names.iter().zip(ready).zip(1..).map(|((name, up), id)| member(id, name, up, false));
-    let view = EtcdView { members: members.collect(), ..EtcdView::default() };
+    let mut view = EtcdView { members: members.collect(), ..EtcdView::default() };
+    let leader =
+        view.members.iter().filter(|member| member.is_responsive()).nth(1).map_or(0, |member| member.id);
+    for status in view.members.iter_mut().filter_map(|member| member.status.as_mut()) {
+        status.leader = leader;
+    }
     (nodes(rows.chain([node("worker-1", false, true)])), view)
 }
 
