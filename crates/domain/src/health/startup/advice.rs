@@ -64,6 +64,9 @@ impl StartupChain {
             Symptom::Disabled => format!("run sudo systemctl enable --now {unit}"),
             Symptom::Masked => format!("run sudo systemctl unmask {unit}, and start it"),
             _ if !self.faults.is_empty() => for_fault(&self.faults[0]),
+            Symptom::Unresponsive => {
+                format!("read sudo journalctl -u {unit} -n 50, then run sudo systemctl restart {unit}")
+            }
             Symptom::CutOff => {
                 "check the connection to the other members: port 2380, firewall and peer certificates"
                     .to_owned()

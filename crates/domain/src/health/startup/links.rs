@@ -20,8 +20,8 @@ const HEALTH_GRACE: Duration = Duration::from_mins(1);
 impl StartupReading {
     /// Returns the links after the host's. Each is judged alone.
     pub(super) fn links(&self, reports: &NodeReports) -> Vec<Link> {
-        let mut links: Vec<Link> =
-            self.runtime.iter().chain(&self.kubelet).map(|unit| self.unit_link(unit)).collect();
+        let mut links: Vec<Link> = self.runtime.iter().map(|unit| self.runtime_link(unit, reports)).collect();
+        links.extend(self.kubelet.iter().map(|unit| self.unit_link(unit)));
 
         if let Some(etcd) = &self.etcd {
             let mut link = self.server_link("etcd", etcd, reports.is_member_healthy);
@@ -61,6 +61,23 @@ impl StartupReading {
 
     fn kubelet_age(&self) -> Duration {
         self.kubelet.as_ref().map_or(self.uptime, |unit| unit.active_for.unwrap_or_default())
+    }
+
+    /// An active unit can hang. Only the kubelet's Ready condition shows that.
+    fn runtime_link(&self, unit: &UnitReading, reports: &NodeReports) -> Link {
+        let link = self.unit_link(unit);
+        let message = reports.node.ready_message.as_deref().unwrap_or_default();
+        let is_blamed =
+            reports.node.readiness == Readiness::NotReady && message.contains("container runtime is down");
+        let is_settled = unit.active_for.unwrap_or_default().min(self.kubelet_age()) >= HEALTH_GRACE;
+
+        if is_blamed && is_settled && reports.is_ready == Some(false) {
+            return link.fails(
+                Symptom::Unresponsive,
+                "runs, but the kubelet reports that the container runtime is down",
+            );
+        }
+        link
     }
 
     fn unit_link(&self, unit: &UnitReading) -> Link {

@@ -183,6 +183,8 @@ pub enum Symptom {
     /// The kubelet does not get as far as running the static pod.
     NotStarted,
     Unhealthy,
+    /// The runtime's process exists, but the kubelet gets no response from it.
+    Unresponsive,
     /// An etcd member cannot talk to the others.
     CutOff,
 }
@@ -310,7 +312,10 @@ impl StartupChain {
 
         self.errors = match (own, link.symptom) {
             (Some(log), Some(Symptom::Exits)) => log.exit_errors(),
-            (Some(log), Some(Symptom::Hangs | Symptom::Unhealthy | Symptom::CutOff)) => log.current_errors(),
+            (
+                Some(log),
+                Some(Symptom::Hangs | Symptom::Unhealthy | Symptom::Unresponsive | Symptom::CutOff),
+            ) => log.current_errors(),
             _ => HostLogLines::default(),
         };
     }

@@ -70,6 +70,22 @@ fn blames_the_first_broken_link_and_no_link_that_is_starting() {
 }
 
 #[test]
+fn blames_an_active_runtime_that_the_kubelet_reports_as_down() {
+    let node = NodeRow {
+        readiness: crate::cluster::node::Readiness::NotReady,
+        ready_message: Some("container runtime is down".into()),
+        ..NodeRow::placeholder("worker-1".into())
+    };
+    let symptom = |runtime_age| {
+        let reading = StartupReading { runtime: Some(unit("crio", runtime_age)), ..booted(900) };
+        StartupChain::new(&reading, &NodeReports::of_row(&node), Stamp(0)).links[1].symptom
+    };
+
+    assert_eq!(symptom(900), Some(Symptom::Unresponsive));
+    assert_eq!(symptom(5), None, "the report is older than the restart");
+}
+
+#[test]
 fn finds_the_cause_among_other_lines() {
     let cases = [
         (
