@@ -111,8 +111,9 @@ pub fn refresh(model: &mut Model) -> Vec<Effect> {
     // A chain is a few seconds old, and the Ready condition lags behind the heartbeats.
     for node in &nodes {
         let row = model.known.cluster.nodes.get(node);
-        if row.is_some_and(|row| crate::status::phase::node_phase(model, row).is_down())
-            && let Some(chain) = model.known.startups.chains.get_mut(node)
+        if row.is_some_and(|row| {
+            !row.is_ready() || crate::status::phase::overdue_heartbeat_age(model, row).is_some()
+        }) && let Some(chain) = model.known.startups.chains.get_mut(node)
         {
             chain.doubt_readiness();
         }
