@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const MAX_HOSTS: usize = 4;
 /// Longer than the default timeout of an SSH connection, so that a silent host is reported as such.
-const HOST_TIMEOUT: Duration = Duration::from_secs(15);
+const HOST_TIMEOUT: Duration = Duration::from_secs(25);
 const MAX_CAUSES: usize = 3;
 
 /// Returns the cluster's problems, and gives the findings of each node that was read the advice of its problem.
