@@ -123,16 +123,16 @@ impl Reading {
 
     /// Looks up a file with its content.
     pub(super) fn read(&self, path: &str) -> Lookup<'_> {
-        self.look_up("read", path)
+        self.find_file("read", path)
     }
 
     /// Looks up a file whose content is not needed.
     pub(super) fn stat(&self, path: &str) -> Lookup<'_> {
         let was_read = self.answers.contains_key(&format!("read:{path}"));
-        self.look_up(if was_read { "read" } else { "stat" }, path)
+        self.find_file(if was_read { "read" } else { "stat" }, path)
     }
 
-    fn look_up(&self, verb: &str, path: &str) -> Lookup<'_> {
+    fn find_file(&self, verb: &str, path: &str) -> Lookup<'_> {
         let Some(answer) = self.get(verb, path) else { return Lookup::Unknown };
         match File::parse(answer) {
             Some(file) => Lookup::Found(file),
