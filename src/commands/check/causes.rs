@@ -3,7 +3,7 @@
 use crate::domain::cluster::etcd::history::EtcdHistory;
 use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess, group_findings};
 use crate::domain::health::finding::Finding;
-use crate::domain::health::startup::{HostLogLines, NodeReports, StartupChain};
+use crate::domain::health::startup::{HostLogLines, NodeReports, StartupChain, Symptom};
 use crate::domain::{Failure, Liveness, NodeName, Source};
 use crate::engine::{Backends, GateInput};
 use std::collections::BTreeMap;
@@ -73,7 +73,12 @@ async fn trace(
 
 fn evidence(chain: &StartupChain) -> Vec<String> {
     let mut lines = HostLogLines::reveal_labeled(&chain.errors);
-    lines.extend(chain.describe_host());
+    // A certain fault explains more than the log of a component that still runs. The text shows only one line.
+    let is_running = chain.broken().is_some_and(|link| link.symptom == Some(Symptom::Unhealthy));
+    let is_certain = chain.faults.first().is_some_and(|fault| fault.is_fatal);
+    let position = if is_running && is_certain { 0 } else { lines.len() };
+    lines.splice(position..position, chain.describe_host());
+
     if chain.is_unexplained() {
         lines.push("no recent line of its log explains this".to_owned());
     }
