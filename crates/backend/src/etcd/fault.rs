@@ -73,7 +73,7 @@ fn from_certificate_error(label: &str, server_name: &str, cert_error: &Certifica
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             fail("its certificate has expired".to_owned())
-                .hint("renew it, for example with kubeadm certs renew")
+                .hint("renew etcd's expired certificate, for example with kubeadm certs renew")
         }
         other => fail(format!("its certificate is invalid: {other}")),
     }

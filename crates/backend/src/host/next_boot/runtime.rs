@@ -137,7 +137,7 @@ pub(super) fn compare_image(out: &mut Comparison<'_>, image: &str, user: &str) {
             Topic::Image,
             image,
             &format!("is not on the host, and must be pulled before {user} can start"),
-            "pull it now, to see that this works",
+            "check the image's name, and pull it by hand",
         );
     }
 }

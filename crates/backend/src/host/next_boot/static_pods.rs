@@ -121,7 +121,7 @@ fn note_recent_edit(out: &mut Comparison<'_>, name: &str, path: &str, file: File
             Topic::Manifest,
             path,
             &text,
-            "review the edit of that manifest; the kubelet can take a minute to apply one",
+            "fix the error in its log, if any; otherwise allow the kubelet a minute, then review the edit",
         );
     }
 }
