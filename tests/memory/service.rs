@@ -179,7 +179,7 @@ async fn skips_reboot_of_externally_rebooted_host() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reports_kubelet_log_when_node_stays_not_ready() {
+async fn quotes_no_log_of_a_healthy_kubelet_while_the_api_is_unreachable() {
     let env = TestEnv::new(SMALL_CLUSTER);
     let machine = env.sim.machine("worker-1").expect("the machine");
     let view = run_reboot(&env, "worker-1", |event| {
@@ -197,7 +197,7 @@ async fn reports_kubelet_log_when_node_stays_not_ready() {
         "{message}"
     );
     let mut logs = view.steps.iter().filter_map(|step| step.progress.as_ref()?.host_log.as_ref());
-    assert!(logs.any(|log| !log.is_empty()));
+    assert!(logs.all(|log| log.is_empty()));
 }
 
 #[tokio::test]
