@@ -19,7 +19,7 @@ pub(super) fn outage(seen: &Observations<'_>, node: &NodeName) -> Option<Problem
         let sighting = member.sighting(seen.cluster);
         let span = seen.duration_since(sighting.last_up);
         let text = match sighting.presence {
-            Presence::Up if !member.is_serving() && etcd.quorum_presence() == Presence::Up => {
+            Presence::Up if etcd.shows_no_leader_for(member) && etcd.quorum_presence() == Presence::Up => {
                 format!("etcd on {node} has no leader, while other members have one")
             }
             Presence::Down => format!("etcd on {node} is down{span}"),

@@ -160,8 +160,7 @@ impl NodeReports {
         };
 
         // A member that lacks a leader because most others are down is not at fault.
-        self.is_member_cut_off =
-            member.is_responsive() && !member.is_serving() && etcd.has_responding_majority();
+        self.is_member_cut_off = etcd.shows_no_leader_for(member) && etcd.has_responding_majority();
         if member.is_serving() || !member.is_responsive() || self.is_member_cut_off {
             self.is_member_healthy = Some(member.is_serving());
         }
