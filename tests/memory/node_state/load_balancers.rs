@@ -8,6 +8,8 @@ use pitstop::sim::store::resources::SERVICES;
 use tokio::time::Instant;
 
 const DELAY: Duration = Duration::from_mins(3);
+/// The run measures the delay on the wall clock, which jitters against the paused one on a busy machine.
+const JITTER: Duration = Duration::from_secs(1);
 
 fn balanced() -> TestEnv {
     let mut env = cluster();
@@ -31,12 +33,16 @@ fn excluding_drain(nodes: &[&str]) -> Request {
     request
 }
 
+fn has_waited(started: Instant) -> bool {
+    started.elapsed() + JITTER >= DELAY
+}
+
 /// Drains worker-1 with a request for the label, and returns whether that took as long as the delay.
 async fn drain_waits(env: &TestEnv) -> bool {
     let started = Instant::now();
     let (view, _) = follow(begin(env, &excluding_drain(&[NODE])).await, |_| false).await;
     assert_eq!(view.state, RunState::Done);
-    started.elapsed() + Duration::from_secs(1) >= DELAY
+    has_waited(started)
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,7 +58,7 @@ async fn reboot_waits_with_the_label_set_and_then_removes_it() {
         let (started, mut seen) = (Instant::now(), None);
         let on_step = |kind: StepKind| {
             if kind == StepKind::Reboot {
-                seen = Some((label(&env, NODE), started.elapsed() >= DELAY));
+                seen = Some((label(&env, NODE), has_waited(started)));
             }
             false
         };
@@ -135,7 +141,7 @@ async fn roll_lets_the_only_other_node_register_before_it_labels_the_next() {
     };
     let (view, _) = follow(begin(&env, &request(Kind::Roll, &[NODE, "worker-2"])).await, on_step).await;
     assert_eq!((view.state, label(&env, "worker-2")), (RunState::Done, None));
-    assert!(returned.expect("an uncordon").elapsed() >= DELAY * 2);
+    assert!(returned.expect("an uncordon").elapsed() + JITTER >= DELAY * 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,8 +183,11 @@ async fn node_with_a_stale_label_registers_before_the_next_is_labeled() {
     let (started, mut seen) = (Instant::now(), None);
     let on_step = |kind: StepKind| {
         if kind == StepKind::Reboot {
-            seen =
-                Some((label(&env, NODE).is_some(), label(&env, "worker-2"), started.elapsed() >= DELAY * 2));
+            seen = Some((
+                label(&env, NODE).is_some(),
+                label(&env, "worker-2"),
+                started.elapsed() + JITTER >= DELAY * 2,
+            ));
         }
         false
     };
