@@ -6,6 +6,7 @@
 use super::shared::Shared;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::HashSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -149,6 +150,28 @@ impl<R: Row> Table<R> {
         self.len -= 1;
         self.key_set = KeySetId::new();
         Some(row)
+    }
+
+    /// Returns the old and the new version of each row that was added, replaced or removed since `earlier`.
+    ///
+    /// If `earlier` is a clone of this table, only the leaves that they no longer share are compared.
+    pub fn changes_since<'t>(&'t self, earlier: &'t Self) -> Vec<(Option<&'t R>, Option<&'t R>)> {
+        let mut changes = Vec::new();
+        for old in earlier.rows_not_shared_with(self) {
+            let new = self.get_shared(old.key());
+            if new.is_none_or(|new| !Shared::ptr_eq(old, new)) {
+                changes.push((Some(&**old), new.map(|new| &**new)));
+            }
+        }
+
+        let added = self.rows_not_shared_with(earlier).filter(|new| !earlier.contains_key(new.key()));
+        changes.extend(added.map(|new| (None, Some(&**new))));
+        changes
+    }
+
+    fn rows_not_shared_with<'t>(&'t self, other: &Self) -> impl Iterator<Item = &'t Shared<R>> + use<'t, R> {
+        let shared: HashSet<_> = other.leaves.iter().map(|leaf| leaf.as_ptr()).collect();
+        self.leaves.iter().filter(move |leaf| !shared.contains(&leaf.as_ptr())).flat_map(|leaf| leaf.iter())
     }
 
     /// Keeps only the rows for which `predicate` returns true.
