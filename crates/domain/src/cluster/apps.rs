@@ -28,6 +28,11 @@ impl Application {
         };
         Some(Self { namespace: pod.key.namespace.clone(), kind, name: name.into() })
     }
+
+    /// Returns `namespace/name`.
+    pub fn path(&self) -> String {
+        format!("{}/{}", self.namespace, self.name)
+    }
 }
 
 impl_display!(Application, |app| "{} {}/{}", app.kind, app.namespace, app.name);
@@ -35,6 +40,20 @@ impl_display!(Application, |app| "{} {}/{}", app.kind, app.namespace, app.name);
 /// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed to have
 /// been Ready before, and is not measured.
 pub const MAX_STARTUP_TIME: Duration = Duration::from_mins(15);
+
+/// Returns how many Ready pods an application needs to count as recovered: as many as it had, unless it has
+/// been scaled down since. If its size is unknown, the earlier count applies.
+pub fn required_ready<N: Ord>(before: N, desired: Option<N>) -> N {
+    match desired {
+        Some(desired) => before.min(desired),
+        None => before,
+    }
+}
+
+/// Returns how long an application gets to recover if its pods usually need `startup_time`.
+pub fn recovery_timeout(startup_time: Duration) -> Duration {
+    Duration::from_mins(2) + startup_time * 3
+}
 
 /// The desired replica count of an application.
 #[derive(Debug, Clone, PartialEq, Eq)]

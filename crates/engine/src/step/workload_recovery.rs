@@ -10,7 +10,8 @@ use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::apps::{
-    AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, under_replicated,
+    AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, recovery_timeout, required_ready,
+    under_replicated,
 };
 use pitstop_domain::{
     Failure, Gate, GateId, Kind, NodeName, Offender, Outcome, PodRow, Progress, SkipReason, Step, StepKind,
@@ -20,18 +21,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum time that any application gets to recover, regardless of its usual startup time.
-pub(crate) const BASE_TIMEOUT: Duration = Duration::from_mins(2);
-/// Multiple of an application's usual startup time that is added to the timeout.
-const STARTUP_FACTOR: u32 = 3;
-
 /// Plans the workload recovery step for `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
     let what = format!("wait for the applications that ran on {node} to regain their Ready pod count");
     let command = cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A");
     Step {
         // Leave enough time for the step's internal timeout to expire first.
-        timeout: BASE_TIMEOUT + MAX_STARTUP_TIME * (STARTUP_FACTOR + 1),
+        timeout: recovery_timeout(MAX_STARTUP_TIME) + MAX_STARTUP_TIME,
         may_skip: true,
         ..Step::for_node(StepKind::WorkloadRecovery, node, what, command)
     }
@@ -125,8 +121,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         }
         let lagging = before.iter().filter(|entry| is_offender(entry, &offenders));
         let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
-        let base_timeout =
-            if is_accepted { Duration::ZERO } else { BASE_TIMEOUT + startup_time * STARTUP_FACTOR };
+        let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
         let timeout = base_timeout + ctx.extra_time();
         let gate = finding(ctx, offenders, &mut details).await;
         if started.elapsed() >= timeout {
@@ -201,12 +196,11 @@ async fn find_shortfalls(
         let candidates = in_namespace.map(|entry| (entry, apps.get(&entry.app).unwrap_or(&empty)));
         let candidates: Vec<_> =
             candidates.filter(|(entry, pods)| pods.ready.len() < required(entry)).collect();
-        // An application may have been scaled down or deleted since. If its size is unknown, use the earlier count.
         let mut is_scaled_down = false;
         for (entry, pods) in candidates {
             let fetched = cluster.fetch_app_size(&entry.app, entry.api_version.as_deref()).await;
             let size = fetched.as_ref().ok().and_then(Option::as_ref);
-            let needed = size.map_or(usize::MAX, |size| size.desired).min(required(entry));
+            let needed = required_ready(required(entry), size.map(|size| size.desired));
             is_scaled_down |= needed < required(entry);
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();

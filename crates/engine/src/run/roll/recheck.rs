@@ -137,7 +137,8 @@ impl Roll<'_> {
         else {
             return ControlFlow::Break(None);
         };
-        let is_overdue = since.elapsed() >= workload_recovery::BASE_TIMEOUT;
+        let is_overdue =
+            since.elapsed() >= pitstop_domain::cluster::apps::recovery_timeout(std::time::Duration::ZERO);
         let is_accepted = self.shared.accepted.contains(&gate.name, ctx.step.kind);
         if gate.verdict.allows_progress() || is_accepted || is_overdue && self.keeps_going() {
             self.runs.recheck = ResumeCheck::NotNeeded;

@@ -5,6 +5,7 @@ use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::prefixed;
+use pitstop_domain::cluster::apps::required_ready;
 use pitstop_domain::forecast::drain::{Health, predict_health};
 use pitstop_domain::remedy::BudgetFacts;
 use pitstop_domain::{
@@ -96,7 +97,18 @@ impl Census {
                 reading.count(pod, resolution);
             }
         }
-        reading.needed = reading.needed_pods(healthy_before(resolution));
+
+        // Fewer pods than before may be a scale-down, which a PDB with a fixed minimum does not show.
+        let before = healthy_before(resolution);
+        let mut desired = None;
+        if before.is_some_and(|before| reading.total < before) {
+            desired = fetch_facts(ctx)
+                .await
+                .ok()
+                .and_then(|facts| count_replicas(&facts))
+                .filter(|count| *count > 0);
+        }
+        reading.needed = reading.needed_pods(before, desired);
         Ok(reading)
     }
 
@@ -117,16 +129,14 @@ impl Census {
     }
 
     /// Returns how many pods must be Ready for the workload to count as recovered.
-    fn needed_pods(&self, healthy_before: Option<i32>) -> i32 {
+    fn needed_pods(&self, healthy_before: Option<i32>, desired: Option<i32>) -> i32 {
         let budget = &self.budget;
         // With other limits, the expected count is that of the existing pods, or zero.
         let counts_replicas = budget.has_valid_status()
             && budget.expected > 0
             && !matches!(budget.demand, BudgetConstraint::MinAvailable(Amount::Pods(_)));
         match healthy_before {
-            // The workload may have been scaled down since.
-            Some(before) if counts_replicas => before.min(budget.expected),
-            Some(before) => before,
+            Some(before) => required_ready(before, counts_replicas.then_some(budget.expected).or(desired)),
             None if budget.has_valid_status() => budget.expected.max(budget.desired).max(1),
             None => self.total.max(1),
         }
@@ -204,11 +214,11 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
 async fn count_desired(ctx: &StepContext) -> Option<i32> {
     let facts = fetch_facts(ctx).await.ok()?;
     let existing = facts.pods.iter().filter(|pod| pod.row.is_active()).count();
-    let replicas = facts
-        .workloads
-        .ok()
-        .and_then(|all| all.iter().map(|workload| workload.replicas).sum::<Option<i32>>());
-    replicas.or(i32::try_from(existing).ok())
+    count_replicas(&facts).or(i32::try_from(existing).ok())
+}
+
+fn count_replicas(facts: &BudgetFacts) -> Option<i32> {
+    facts.workloads.as_ref().ok()?.iter().map(|workload| workload.replicas).sum()
 }
 
 /// How many pods were healthy when the remedy was chosen. The pods of a dead node were not, but must become so.
