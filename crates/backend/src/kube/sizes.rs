@@ -8,6 +8,7 @@ use super::shapes::{KubeObject, ObjectStatus};
 use crate::Result;
 use pitstop_domain::cluster::apps::{AppSize, Application};
 use pitstop_domain::cluster::pod::TEMPLATE_HASH_LABELS;
+use pitstop_domain::observe::impact::{AppQuery, AppReading};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -109,6 +110,24 @@ impl Cluster {
             // The name was inferred from the pods, whose ReplicaSets may have another owner or none.
             None if app.kind == "Deployment" => self.fetch_size_of_replica_sets(app).await.map(Some),
             object => Ok(Some(total_size(app.clone(), object.as_slice()))),
+        }
+    }
+
+    /// Reads what the record of impact needs to know about an application. What cannot be read is left out.
+    pub async fn read_app(&self, query: AppQuery) -> AppReading {
+        let event = async {
+            let pod = query.pod.as_ref()?;
+            self.fetch_last_event("Pod", &pod.namespace, &pod.name).await.ok()?
+        };
+        let (size, event) =
+            futures::join!(self.fetch_app_size(&query.app, query.api_version.as_deref()), event);
+
+        let size = size.ok().flatten();
+        AppReading {
+            query,
+            desired: size.as_ref().map(|size| size.desired),
+            failure: size.and_then(|size| size.failure),
+            event,
         }
     }
 

@@ -94,3 +94,29 @@ impl<R: Row> Row for Shared<R> {
         (**self).key()
     }
 }
+
+/// Working state inside a stored value. Comparisons ignore it, because a value that was read back lacks it.
+#[derive(Debug, Clone, Default)]
+pub struct Unstored<T>(pub T);
+
+impl<T> PartialEq for Unstored<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Unstored<T> {}
+
+impl<T> Deref for Unstored<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T> DerefMut for Unstored<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.0
+    }
+}

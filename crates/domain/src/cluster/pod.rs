@@ -85,6 +85,9 @@ pub struct PodRow {
     /// Whether `spec.restartPolicy` is `Never` or `OnFailure`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_exit: bool,
+    /// Whether the scheduler is removing the pod in favor of one with a higher priority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_preempted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub do_not_disrupt: Option<DisruptionMarker>,
     /// The number of earlier failures of the pod's index, if its Job has a `backoffLimitPerIndex`.

@@ -73,6 +73,8 @@ pub struct RunContext {
     pub(crate) stored_step: Mutex<Option<usize>>,
     pub(crate) selection: Mutex<crate::context::run_state::SelectionState>,
     checkpoint: Mutex<Checkpoint>,
+    /// Held while a checkpoint is journaled, so that one task cannot write its older copy after another.
+    saving: Mutex<()>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
     /// Describes the process to which this one has left the run, without having held its lock.
@@ -113,6 +115,7 @@ impl RunContext {
             stored_step: Mutex::default(),
             selection: Mutex::default(),
             checkpoint: Mutex::default(),
+            saving: Mutex::default(),
             renewer: Mutex::default(),
             copier: OnceLock::new(),
             new_owner: OnceLock::new(),
@@ -249,6 +252,7 @@ impl RunContext {
 
     /// Applies `change` to the checkpoint and writes the result durably to the journal.
     pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
+        let _in_order = self.saving.lock();
         let changes = self.events.with_view(RunView::changes).unwrap_or_default();
         let checkpoint = {
             let mut checkpoint = self.checkpoint.lock();

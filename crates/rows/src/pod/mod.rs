@@ -223,6 +223,10 @@ impl Wire for PodWire {
             deleting: metadata.deletion_timestamp,
             owner: owner.map(|wire| convert_owner(wire).into()),
             may_exit: matches!(spec.restart_policy.as_deref(), Some("Never" | "OnFailure")),
+            is_preempted: status
+                .conditions
+                .iter()
+                .any(|condition| condition.reason == "PreemptionByScheduler"),
             do_not_disrupt: metadata.annotations.disruption_marker(),
             index_failures: metadata.annotations.index_failures.and_then(|count| count.parse().ok()),
             mirror: metadata.annotations.mirror.is_some(),

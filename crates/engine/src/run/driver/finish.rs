@@ -144,7 +144,7 @@ impl Driver {
         };
         let leftovers = remaining::leftovers(&run, &observed, &unanswered);
         record_final_states(shared, &observed.nodes);
-        self.impact.save(shared);
+        self.impact.finish(shared).await;
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         shared.events.emit(RunChange::Finished { state: end, left, open }).await;

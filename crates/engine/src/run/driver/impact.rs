@@ -1,11 +1,11 @@
-//! Watches the pods of a run's nodes and their applications, for the run's report. It decides nothing.
+//! Watches the pods of a run's nodes and their applications, for the run's record of impact.
 
 use crate::context::RunContext;
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::observe::impact::{Impact, ImpactTracker};
-use pitstop_domain::{Delta, StepKind, Text};
+use pitstop_domain::observe::impact::{AppOutage, Impact, Prospect, RunImpactTracker};
+use pitstop_domain::{Delta, Stamp, StepKind, Text};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,11 @@ const MAX_WATCHED_PODS: usize = 5_000;
 /// How long a step waits for the first list of pods.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
+const TICK: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 pub(super) struct ImpactWatch {
-    tracker: Arc<Mutex<ImpactTracker>>,
+    tracker: Arc<Mutex<RunImpactTracker>>,
     task: Option<AbortOnDropHandle<()>>,
     journaled: Impact,
 }
@@ -34,7 +36,9 @@ impl ImpactWatch {
             let has_begun = shared
                 .events
                 .with_view(|view| view.steps.iter().any(|it| affects_pods(it.step.kind) && it.attempts > 0));
-            let tracker = shared.with_impact(|impact| ImpactTracker::new(shared.plan.nodes.clone(), impact));
+            let is_remedy = shared.plan.resolve.is_some();
+            let tracker = shared
+                .with_impact(|impact| RunImpactTracker::new(shared.plan.nodes.clone(), is_remedy, impact));
             *self.tracker.lock() = tracker;
             let listed = CancellationToken::new();
             self.task = Some(AbortOnDropHandle::new(tokio::spawn(follow(
@@ -46,21 +50,31 @@ impl ImpactWatch {
                 || tokio::time::timeout(START_TIMEOUT, listed.cancelled()).await.is_err();
             shared.with_impact(|impact| impact.has_gap |= is_late);
         }
+
+        if matches!(steps[index].kind, StepKind::Reboot | StepKind::Command) {
+            self.tracker.lock().begin_service(now());
+        }
         // On a retry, the pods may have restarted already.
         let is_first_wait = shared
             .events
             .with_view(|view| view.steps[index].attempts == 0 && view.has_completed(StepKind::Down));
         if steps[index].kind == StepKind::Back && is_first_wait == Some(true) {
-            shared.with_impact(|impact| self.tracker.lock().node_went_down(now(), impact));
+            self.tracker.lock().node_went_down(now());
         }
     }
 
-    /// Journals what has been observed, if that has changed. The watch's own task never does, because its checkpoint could
-    /// overtake a newer one of a step.
-    pub(super) fn save(&mut self, shared: &RunContext) {
-        if self.task.is_some() {
-            shared.with_impact(|impact| impact.extend_outages(now()));
+    /// Stops watching, so that no checkpoint follows the end of the run, and journals the result.
+    pub(super) async fn finish(&mut self, shared: &RunContext) {
+        if let Some(task) = self.task.take() {
+            task.abort();
+            drop(task.await);
+            shared.with_impact(|impact| impact.apps.extend(now()));
         }
+        self.save(shared);
+    }
+
+    /// Journals what has been observed, if that has changed.
+    pub(super) fn save(&mut self, shared: &RunContext) {
         let current = shared.with_impact(|impact| impact.clone());
         if current != self.journaled && shared.save(|_| {}).is_ok() {
             self.journaled = current;
@@ -80,7 +94,12 @@ async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_b
         return Ok([None].into());
     }
     let mut namespaces: BTreeSet<Option<Text>> = shared.with_impact(|impact| {
-        impact.outages.iter().map(|outage| Some(outage.app.namespace.clone())).collect()
+        impact
+            .apps
+            .caused()
+            .chain(&impact.apps.unrelated)
+            .map(|outage| Some(outage.app.namespace.clone()))
+            .collect()
     });
     for node in &shared.plan.nodes {
         let pods = cluster.list_pods_on_node(node).await?;
@@ -90,7 +109,7 @@ async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_b
     Ok(namespaces)
 }
 
-async fn follow(shared: Arc<RunContext>, tracker: Arc<Mutex<ImpactTracker>>, listed: CancellationToken) {
+async fn follow(shared: Arc<RunContext>, tracker: Arc<Mutex<RunImpactTracker>>, listed: CancellationToken) {
     let _release_step = listed.clone().drop_guard();
     let Ok(mut unlisted) = scopes(&shared).await else {
         return shared.with_impact(|impact| impact.has_gap = true);
@@ -101,16 +120,47 @@ async fn follow(shared: Arc<RunContext>, tracker: Arc<Mutex<ImpactTracker>>, lis
             shared.backends.cluster.observe_pods(scope.as_deref()).map(move |event| (scope.clone(), event)),
         );
     }
-    while let Some((scope, event)) = events.next().await {
-        if matches!(event, Ok(Delta::Reset(_)) | Err(_)) {
-            unlisted.remove(&scope);
+
+    let mut readings = futures::stream::FuturesUnordered::new();
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut journaled = Vec::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(reading) = readings.next() => tracker.lock().apply_reading(&reading),
+            _ = tick.tick() => {
+                let queries = tracker.lock().take_queries(now());
+                readings.extend(queries.into_iter().map(|query| shared.backends.cluster.read_app(query).boxed()));
+                save_if_notable(&shared, &mut journaled);
+            }
+            event = events.next() => {
+                let Some((scope, event)) = event else { return };
+                if matches!(event, Ok(Delta::Reset(_)) | Err(_)) {
+                    unlisted.remove(&scope);
+                }
+                shared.with_impact(|impact| match event {
+                    Ok(delta) => tracker.lock().apply(scope.as_ref(), delta, impact),
+                    Err(_) => impact.has_gap = true,
+                });
+            }
         }
-        shared.with_impact(|impact| match event {
-            Ok(delta) => tracker.lock().observe(scope.as_ref(), delta, now(), impact),
-            Err(_) => impact.has_gap = true,
-        });
+
         if unlisted.is_empty() {
+            shared.with_impact(|impact| tracker.lock().evaluate(now(), impact));
             listed.cancel();
         }
+    }
+}
+
+/// Journals the start and the end of an outage at once, so that the report of a run in progress is current.
+fn save_if_notable(shared: &RunContext, journaled: &mut Vec<(Stamp, Prospect)>) {
+    let current: Vec<_> = shared.with_impact(|impact| {
+        let periods = impact.apps.current().into_iter().chain(impact.apps.current_unrelated());
+        let is_news = |outage: &&AppOutage| outage.is_notable() && !outage.is_earlier;
+        periods.filter(is_news).map(|outage| (outage.from, outage.prospect)).collect()
+    });
+    if current != *journaled && shared.save(|_| {}).is_ok() {
+        *journaled = current;
     }
 }

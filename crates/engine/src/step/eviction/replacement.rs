@@ -23,6 +23,8 @@ pub(super) struct Replacements {
     drained: Vec<NodeName>,
     /// The initial pod list, or `None` if only the drained nodes' pods are watched.
     initial_pods: Option<Table<PodRow>>,
+    /// The removed pods that need no replacement, according to the run's record of impact.
+    pub(super) surplus: BTreeSet<PodKey>,
 }
 
 /// Describes one removed pod and its replacement.
@@ -36,7 +38,7 @@ pub(super) struct ReplacementLine {
 
 impl Replacements {
     pub(super) fn new(drained: Vec<NodeName>) -> Self {
-        Self { drained, initial_pods: None }
+        Self { drained, ..Self::default() }
     }
 
     /// Applies an event from the cluster-wide pod watch.
@@ -101,6 +103,10 @@ impl Replacements {
         if removed.is_permanent || self.initial_pods.is_none() {
             return make_line(String::new(), true);
         }
+        if self.surplus.contains(&removed.key) {
+            return make_line("; no replacement is needed".to_owned(), true);
+        }
+
         let match_by_name = owner.kind == "StatefulSet";
         let position = new_pods.iter().position(|row| {
             let has_same_owner = row.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid);

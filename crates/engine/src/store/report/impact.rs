@@ -3,8 +3,7 @@
 use super::RemedyReport;
 use crate::store::journal::Record;
 use pitstop_domain::base::text::{join, pluralize};
-use pitstop_domain::base::time::format_duration;
-use pitstop_domain::observe::impact::{AppOutage, FinalNodeState};
+use pitstop_domain::observe::impact::{AppOutage, AppRecord, FinalNodeState, whole_seconds};
 use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy, RunChange, Stamp, StepKind};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -47,8 +46,9 @@ struct Absence {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ObservedImpact {
     pub pods: Vec<PodDeparture>,
-    /// Longest first.
-    pub outages: Vec<AppOutage>,
+    /// Each list has the longest first.
+    #[serde(flatten)]
+    pub apps: AppRecord,
     /// Whether the pods were not observed for a part of the run.
     pub has_gap: bool,
     /// The state of each node at the end of its run.
@@ -61,7 +61,7 @@ impl ObservedImpact {
     pub(super) fn new(record: &Record, node_runs: &[Record], remedies: &[RemedyReport]) -> Self {
         let mut observed = Self::default();
         let mut counted = std::collections::BTreeSet::new();
-        let mut outages: Vec<AppOutage> = remedies.iter().flat_map(|remedy| remedy.outages.clone()).collect();
+        let mut records: Vec<AppRecord> = remedies.iter().map(|remedy| remedy.apps.clone()).collect();
         let remedies: Vec<RemedyReport> = remedies.iter().cloned().chain(RemedyReport::new(record)).collect();
         let postponed = crate::store::journal::read_postponed_runs(record);
         for run in std::iter::once(record).chain(&postponed).chain(node_runs) {
@@ -72,18 +72,18 @@ impl ObservedImpact {
                 impact.has_gap || !pods.is_empty() && (impact.is_empty() || run.is_unfinished());
             // A roll can continue after a node's run has failed, and nothing then observes the end of its outages.
             let is_outlasted = record.last_activity().since(run.last_activity()) > Duration::from_secs(1);
-            observed.has_gap |= is_outlasted && impact.outages.iter().any(|outage| !outage.is_over);
+            observed.has_gap |= is_outlasted && impact.apps.outages.iter().any(|outage| !outage.is_over);
             // A pod that one attempt has evicted may still be leaving during the next.
             for (pod, how) in pods {
                 if counted.insert(pod.clone()) {
                     observed.pods.push(PodDeparture { pod, how });
                 }
             }
-            outages.extend(impact.outages.iter().cloned());
+            records.push(impact.apps.clone());
             observed.nodes.extend(impact.nodes.clone());
             observed.absences.extend(run.header.nodes.first().cloned().zip(absence(run)));
         }
-        Self { outages: merge(outages), ..observed }
+        Self { apps: merge_records(records), ..observed }
     }
 
     /// Returns one statement per fact, with the worst news about nodes first.
@@ -93,10 +93,7 @@ impl ObservedImpact {
             statements.push(format!("{node} was not back after {}", whole_seconds(absence.duration)));
         }
         statements.extend(self.describe_pods());
-        for outage in &self.outages {
-            let end = if outage.is_over { "" } else { ", and was still down when last observed" };
-            statements.push(format!("{} was down for {}{end}", outage.app, whole_seconds(outage.duration())));
-        }
+        statements.extend(self.apps.statements());
         if self.has_gap {
             statements.push("applications were not observed for a part of the run".to_owned());
         }
@@ -146,10 +143,6 @@ impl ObservedImpact {
             })
             .collect()
     }
-}
-
-fn whole_seconds(duration: Duration) -> String {
-    format_duration(Duration::from_secs(duration.as_secs().max(1)))
 }
 
 fn departures(run: &Record, remedies: &[RemedyReport]) -> BTreeMap<PodKey, Departure> {
@@ -205,15 +198,56 @@ fn absence(run: &Record) -> Option<Absence> {
     Some(Absence { duration: until.since(from?), is_over: false })
 }
 
+/// Joins the records of a run, its node runs and its remedies.
+fn merge_records(records: Vec<AppRecord>) -> AppRecord {
+    let mut all = AppRecord::default();
+    for mut record in records {
+        for (list, part) in all.lists_mut().into_iter().zip(record.lists_mut()) {
+            list.append(part);
+        }
+        all.unmanaged.append(&mut record.unmanaged);
+    }
+    all.unmanaged.sort();
+    all.unmanaged.dedup();
+
+    // What one run takes for unrelated may be the work of another.
+    for outage in std::mem::take(&mut all.unrelated) {
+        let is_continued = |caused: &AppOutage| {
+            let overlaps = caused.from < outage.until && (outage.from < caused.until || !caused.is_over);
+            caused.app == outage.app && caused.is_down() == outage.is_down() && overlaps
+        };
+        if !all.caused().any(is_continued) {
+            all.unrelated.push(outage);
+        } else if outage.is_down() {
+            all.outages.push(outage);
+        } else {
+            all.degraded.push(outage);
+        }
+    }
+
+    for list in all.lists_mut() {
+        *list = merge(std::mem::take(list));
+    }
+    all
+}
+
 /// Joins the outages that several runs have observed, as a drain and its remedy do.
 fn merge(mut outages: Vec<AppOutage>) -> Vec<AppOutage> {
-    outages.sort_by_key(|outage| (outage.app.clone(), outage.from));
+    outages.sort_by_key(|outage| (outage.app.clone(), outage.is_down(), outage.from));
     let mut merged: Vec<AppOutage> = Vec::new();
     for outage in outages {
-        match merged.last_mut().filter(|last| last.app == outage.app && outage.from <= last.until) {
+        match merged.last_mut().filter(|last| {
+            last.app == outage.app && last.is_down() == outage.is_down() && outage.from <= last.until
+        }) {
             Some(last) => {
-                last.until = last.until.max(outage.until);
-                last.is_over |= outage.is_over;
+                let node = last.node.take().or(outage.node.clone());
+                let is_overdue = last.is_overdue || outage.is_overdue;
+                let later = if (outage.until, outage.is_over) > (last.until, last.is_over) {
+                    outage
+                } else {
+                    last.clone()
+                };
+                *last = AppOutage { from: last.from, node, is_overdue, ..later };
             }
             None => merged.push(outage),
         }

@@ -22,7 +22,7 @@ pub struct RemedyReport {
     /// The changes that the remedy has left in place.
     pub left: Vec<String>,
     #[serde(skip)]
-    pub(super) outages: Vec<pitstop_domain::observe::impact::AppOutage>,
+    pub(super) apps: pitstop_domain::observe::impact::AppRecord,
 }
 
 impl RemedyReport {
@@ -39,7 +39,7 @@ impl RemedyReport {
             state: record.state(),
             pods: resolution.targets.iter().map(|target| target.pod.clone()).collect(),
             left: record.describe_leftovers(),
-            outages: record.checkpoint.impact.outages.clone(),
+            apps: record.checkpoint.impact.apps.clone(),
         })
     }
 

@@ -423,6 +423,7 @@ impl<'a> Drain<'a> {
             nodes: (self.nodes.len() > 1).then(|| (ended.count(), self.nodes.len())),
             is_listing: !self.is_synced(),
         };
+        self.replacements.surplus = self.ctx.shared.with_impact(|impact| impact.apps.surplus.0.clone());
         let mut progress = build_progress(&self.drains, &self.ledger, &self.replacements, &summary, now);
         let moved = self.ctx.checkpoint().moved.get(&self.ctx.index).map_or(0, BTreeSet::len);
         progress.moved = u64::try_from(moved).ok();

@@ -1,0 +1,286 @@
+//! The periods in which applications were down or degraded.
+
+use crate::base::ids::{NodeName, PodKey};
+use crate::base::shared::Unstored;
+use crate::base::text::{abbreviate, pluralize, prefixed};
+use crate::base::time::{Stamp, format_duration};
+use crate::cluster::apps::Application;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Beyond this many periods in a list, the shortest finished one is dropped.
+const CAPACITY: usize = 1_000;
+/// A drain moves replicas, so fewer Ready pods are normal for this long.
+const USUAL_MOVE: Duration = Duration::from_mins(1);
+/// The same if a replacement is failing. The scheduler or an image pull often succeeds on the second attempt.
+const USUAL_FAILURE: Duration = Duration::from_secs(10);
+const MAX_LISTED: usize = 5;
+
+/// Whether an application is likely to recover by itself, from best to worst.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Prospect {
+    #[default]
+    Starting,
+    Failing,
+    /// A pod needs a node that no longer exists.
+    Stranded,
+}
+
+/// A period in which an application had no Ready pod, or fewer than it should.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppOutage {
+    pub app: Application,
+    pub from: Stamp,
+    /// The end of the outage or, unless it `is_over`, of its observation.
+    pub until: Stamp,
+    pub is_over: bool,
+    /// The Ready pods at the last observation within the period.
+    #[serde(default)]
+    pub ready: usize,
+    #[serde(default)]
+    pub desired: usize,
+    /// How many of the missing pods are due to the maintenance.
+    #[serde(default)]
+    pub displaced: usize,
+    /// The node whose maintenance caused it. Older releases did not record that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
+    /// Whether the pods were not Ready when the observation began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_earlier: bool,
+    /// Whether it has lasted longer than moving a pod normally takes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overdue: bool,
+    #[serde(default)]
+    pub prospect: Prospect,
+    /// Why the application has not recovered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// The pod that shows the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<PodKey>,
+}
+
+impl AppOutage {
+    pub fn duration(&self) -> Duration {
+        self.until.since(self.from)
+    }
+
+    pub fn is_down(&self) -> bool {
+        self.ready == 0
+    }
+
+    /// Returns whether this is more than the ordinary effect of a drain.
+    pub fn is_notable(&self) -> bool {
+        self.is_down() || self.is_overdue
+    }
+
+    pub fn state(&self) -> &'static str {
+        if self.is_down() { "down" } else { "degraded" }
+    }
+
+    /// Describes a current outage, such as `0/1 Ready for 3m: CrashLoopBackOff`.
+    pub fn status(&self) -> String {
+        let counts = format!("{}/{} Ready", self.ready, self.desired);
+        if !self.is_notable() && self.prospect == Prospect::Starting {
+            return format!("{counts}, recovering");
+        }
+        format!("{counts} for {}{}", whole_seconds(self.duration()), prefixed(": ", self.why.as_ref()))
+    }
+
+    /// Describes the period for a report, such as `Deployment shop/web was down for 12s`.
+    pub fn statement(&self) -> String {
+        let state = self.state();
+        let mut text = format!("{} was {state} for {}", self.app, whole_seconds(self.duration()));
+        if let Some(node) = &self.node {
+            text += &format!(" (maintenance of {node})");
+        }
+        if self.is_over {
+            return text;
+        }
+
+        text += &format!(", and was still {state} when last observed");
+        if !self.is_down() {
+            text += &format!(" ({}/{} Ready)", self.ready, self.desired);
+        }
+        text + &prefixed(": ", self.why.as_ref())
+    }
+
+    /// Sorts the worst first.
+    fn rank(&self) -> impl Ord + use<> {
+        (self.is_over, !self.is_down(), Reverse(self.prospect), Reverse(self.duration()))
+    }
+}
+
+/// Rounds down, but never to zero.
+pub fn whole_seconds(duration: Duration) -> String {
+    format_duration(Duration::from_secs(duration.as_secs().max(1)))
+}
+
+/// When applications were affected. An application has at most one current period.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AppRecord {
+    /// The periods without a Ready pod that the maintenance caused.
+    pub outages: Vec<AppOutage>,
+    /// The periods with too few that it caused.
+    pub degraded: Vec<AppOutage>,
+    /// What was broken before, or broke in a pod that the maintenance did not touch.
+    pub unrelated: Vec<AppOutage>,
+    /// The pods without a controller that the maintenance has removed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged: Vec<PodKey>,
+    /// The removed pods whose application turned out not to need a replacement.
+    #[serde(skip)]
+    pub surplus: Unstored<BTreeSet<PodKey>>,
+}
+
+impl AppRecord {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the periods that the maintenance caused.
+    pub fn caused(&self) -> impl Iterator<Item = &AppOutage> {
+        self.outages.iter().chain(&self.degraded)
+    }
+
+    /// Returns what the maintenance has caused and has not recovered, worst first.
+    pub fn current(&self) -> Vec<&AppOutage> {
+        worst_first(self.caused().filter(|outage| !outage.is_over))
+    }
+
+    /// Returns what is broken for another reason, worst first.
+    pub fn current_unrelated(&self) -> Vec<&AppOutage> {
+        worst_first(self.unrelated.iter().filter(|outage| !outage.is_over && outage.is_notable()))
+    }
+
+    /// Returns the periods that a summary has to mention, worst first.
+    pub fn notable(&self) -> Vec<&AppOutage> {
+        worst_first(self.caused().filter(|outage| outage.is_notable()))
+    }
+
+    /// Returns one statement per notable period, worst first. Many short ones of an application become one.
+    pub fn statements(&self) -> Vec<String> {
+        let mut statements = condense(&self.notable());
+        if !self.unmanaged.is_empty() {
+            let pods = abbreviate(&self.unmanaged, MAX_LISTED);
+            statements.push(format!("removed without a controller to recreate it: {pods}"));
+        }
+        statements
+    }
+
+    /// Describes what the maintenance did not cause.
+    pub fn unrelated_statements(&self) -> Vec<String> {
+        let notable = worst_first(self.unrelated.iter().filter(|outage| outage.is_notable()));
+        let (earlier, later): (Vec<_>, Vec<_>) = notable.into_iter().partition(|outage| outage.is_earlier);
+        let earlier: BTreeSet<String> = earlier.iter().map(|outage| outage.app.path()).collect();
+
+        let mut statements = condense(&later);
+        if !earlier.is_empty() {
+            statements
+                .push(format!("already unhealthy when first observed: {}", abbreviate(earlier, MAX_LISTED)));
+        }
+        statements
+    }
+
+    pub fn lists_mut(&mut self) -> [&mut Vec<AppOutage>; 3] {
+        [&mut self.outages, &mut self.degraded, &mut self.unrelated]
+    }
+
+    /// Records that the current periods have lasted until `now`.
+    pub fn extend(&mut self, now: Stamp) {
+        for outage in self.lists_mut().into_iter().flatten().filter(|outage| !outage.is_over) {
+            outage.until = now.max(outage.from);
+            let usual = if outage.prospect == Prospect::Starting { USUAL_MOVE } else { USUAL_FAILURE };
+            outage.is_overdue |= outage.duration() >= usual;
+        }
+    }
+
+    /// Makes `state` the current period of `app`. If that differs from the previous one, it began at `at`.
+    pub(super) fn set(&mut self, app: &Application, mut state: Option<AppOutage>, at: Stamp) {
+        for list in self.lists_mut() {
+            let Some(index) = list.iter().rposition(|outage| !outage.is_over && outage.app == *app) else {
+                continue;
+            };
+            let open = &mut list[index];
+            if let Some(new) = state.take_if(|new| continues(open, new)) {
+                *open =
+                    AppOutage { from: open.from, node: open.node.take(), is_overdue: open.is_overdue, ..new };
+                return;
+            }
+
+            if let Some(new) = &mut state {
+                new.from = at.max(open.from);
+            }
+            *open = AppOutage {
+                until: at,
+                is_over: true,
+                why: None,
+                pod: None,
+                prospect: Prospect::Starting,
+                ..open.clone()
+            };
+            if at <= open.from {
+                list.remove(index);
+            }
+        }
+
+        let Some(new) = state else { return };
+        let list = match &new.node {
+            Some(_) if new.is_down() => &mut self.outages,
+            Some(_) => &mut self.degraded,
+            None => &mut self.unrelated,
+        };
+        list.push(new);
+
+        if list.len() > CAPACITY {
+            let finished = list.iter().enumerate().filter(|(_, outage)| outage.is_over);
+            if let Some((shortest, _)) = finished.min_by_key(|(_, outage)| outage.duration()) {
+                list.remove(shortest);
+            }
+        }
+    }
+}
+
+/// An application that is down stays in one period, even if its unready pod is evicted again.
+fn continues(open: &AppOutage, new: &AppOutage) -> bool {
+    let has_same_cause =
+        if new.is_down() { open.node.is_some() == new.node.is_some() } else { open.node == new.node };
+    open.is_down() == new.is_down() && has_same_cause
+}
+
+fn worst_first<'a>(outages: impl Iterator<Item = &'a AppOutage>) -> Vec<&'a AppOutage> {
+    let mut outages: Vec<&AppOutage> = outages.collect();
+    outages.sort_by_key(|outage| outage.rank());
+    outages
+}
+
+fn condense(outages: &[&AppOutage]) -> Vec<String> {
+    let mut finished: BTreeMap<(&Application, &str), Vec<&AppOutage>> = BTreeMap::new();
+    for outage in outages.iter().filter(|outage| outage.is_over) {
+        finished.entry((&outage.app, outage.state())).or_default().push(outage);
+    }
+
+    let mut statements = Vec::new();
+    for outage in outages {
+        match finished.get(&(&outage.app, outage.state())) {
+            Some(all) if outage.is_over && all.len() > 3 => {
+                if all[0].from == outage.from {
+                    let total = whole_seconds(all.iter().map(|it| it.duration()).sum());
+                    let periods = pluralize(all.len(), "period");
+                    statements.push(format!(
+                        "{} was {} for {total} in {periods}",
+                        outage.app,
+                        outage.state()
+                    ));
+                }
+            }
+            _ => statements.push(outage.statement()),
+        }
+    }
+    statements
+}

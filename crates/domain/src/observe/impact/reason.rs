@@ -1,0 +1,91 @@
+//! Explains why the pod of a lost replica is not Ready.
+
+use super::Prospect;
+use crate::cluster::pod::{PodPhase, PodRow};
+use crate::cluster::scheduling::NodeTerm;
+use crate::cluster::state::ClusterState;
+
+const HOST_KEYS: [&str; 2] = ["kubernetes.io/hostname", "metadata.name"];
+
+/// `event` is the pod's latest Event, which is read only once its start is overdue.
+pub(super) fn explain(
+    pod: &PodRow,
+    cluster: Option<&ClusterState>,
+    event: Option<&str>,
+) -> (Prospect, String) {
+    if let Some(message) = pod.unschedulable_reason() {
+        let known =
+            cluster.and_then(|cluster| explain_volume(pod, cluster).or_else(|| explain_pin(pod, cluster)));
+        return known.unwrap_or_else(|| (Prospect::Failing, message.trim_end_matches(['.', ' ']).to_owned()));
+    }
+
+    let Some(node) = &pod.node else {
+        return (Prospect::Starting, pod.waiting.clone().unwrap_or_else(|| "not scheduled yet".to_owned()));
+    };
+    if cluster.is_some_and(|cluster| cluster.nodes.get(node).is_none_or(|row| !row.is_ready())) {
+        return (Prospect::Failing, format!("its node {node} is not Ready"));
+    }
+
+    let (prospect, state) = match pod.container_error() {
+        Some(error) => (Prospect::Failing, error),
+        None if pod.phase == PodPhase::Pending => (Prospect::Starting, "starting"),
+        None => (Prospect::Starting, pod.waiting.as_deref().unwrap_or("not Ready")),
+    };
+    let event = event.map(|event| format!(" ({event})")).unwrap_or_default();
+    (prospect, format!("{state} on {node}{event}"))
+}
+
+/// Describes a volume that no schedulable node can reach.
+fn explain_volume(pod: &PodRow, cluster: &ClusterState) -> Option<(Prospect, String)> {
+    if pod.claims.is_empty() {
+        return None;
+    }
+
+    let mut bound =
+        cluster.volumes.values().filter(|volume| !volume.terms.is_empty() && volume.is_claimed_by(pod));
+    bound.find_map(|volume| {
+        let host = pinned_host(&volume.terms);
+        let mut nodes = cluster.nodes.values().filter(|row| volume.is_accessible_from(row));
+        match (nodes.next(), nodes.next(), host) {
+            (None, _, Some(host)) => {
+                Some((Prospect::Stranded, format!("its volume was on {host}, which is gone")))
+            }
+            (None, _, None) => {
+                let place = volume.terms.first()?.expressions.first()?.values.join(" or ");
+                Some((Prospect::Failing, format!("its volume is in {place}, which has no node")))
+            }
+            (Some(row), None, _) if row.cordoned || !row.is_ready() => {
+                let state = if row.is_ready() { "cordoned" } else { "not Ready" };
+                Some((Prospect::Failing, format!("its volume needs {}, which is {state}", row.name)))
+            }
+            (Some(_), ..) => None,
+        }
+    })
+}
+
+/// Describes a node selector that no node in service matches.
+fn explain_pin(pod: &PodRow, cluster: &ClusterState) -> Option<(Prospect, String)> {
+    pod.node_selector.iter().find_map(|(key, value)| {
+        let mut nodes = cluster.nodes.values().filter(|row| row.labels.get(key) == Some(value));
+        match (nodes.next(), nodes.next()) {
+            (None, _) => Some((Prospect::Failing, format!("no node has the label {key}={value}"))),
+            (Some(row), None) if row.cordoned || !row.is_ready() => {
+                let state = if row.is_ready() { "cordoned" } else { "not Ready" };
+                Some((Prospect::Failing, format!("it can only run on {}, which is {state}", row.name)))
+            }
+            (Some(_), _) => None,
+        }
+    })
+}
+
+/// Returns the one host that the terms name. Drivers of local storage have their own keys for that.
+pub(crate) fn pinned_host(terms: &[NodeTerm]) -> Option<&str> {
+    let [term] = terms else { return None };
+    term.expressions.iter().chain(&term.fields).find_map(|requirement| {
+        let key = requirement.key.as_str();
+        let is_host = HOST_KEYS.contains(&key)
+            || ["/node", "/nodename", "/nodeid"].iter().any(|end| key.ends_with(end));
+        let [value] = requirement.values.as_slice() else { return None };
+        is_host.then_some(value.as_str())
+    })
+}

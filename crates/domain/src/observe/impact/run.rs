@@ -1,0 +1,144 @@
+//! Follows the applications that have a pod on the nodes of a run.
+
+use super::{AppQuery, AppReading, Impact, ImpactTracker, Loss, Maintenance};
+use crate::base::ids::{NodeName, PodKey, Text};
+use crate::base::table::Table;
+use crate::base::time::Stamp;
+use crate::cluster::apps::Application;
+use crate::cluster::feed::Delta;
+use crate::cluster::pod::PodRow;
+use std::collections::BTreeSet;
+
+#[derive(Debug, Default)]
+struct RunWork {
+    nodes: Vec<NodeName>,
+    apps: BTreeSet<Application>,
+    /// Whether the run is a remedy, which may restart an application.
+    is_remedy: bool,
+    /// When the run began to reboot its nodes or to run a command for them.
+    serviced_since: Option<Stamp>,
+}
+
+impl Maintenance for RunWork {
+    fn follows(&self, app: &Application) -> bool {
+        self.apps.contains(app)
+    }
+
+    fn explains(&self, node: &NodeName, loss: Loss, at: Stamp) -> bool {
+        match loss {
+            Loss::Removed => self.nodes.contains(node),
+            Loss::Superseded => self.is_remedy,
+            Loss::Failed => self.nodes.contains(node) && self.serviced_since.is_some_and(|since| at >= since),
+            Loss::Preempted => false,
+        }
+    }
+}
+
+/// Keeps the [`Impact`] of a run up to date.
+#[derive(Debug, Default)]
+pub struct RunImpactTracker {
+    work: RunWork,
+    pods: Table<PodRow>,
+    /// The pods that went down with their node. The API server reports them as Ready until the kubelet is back.
+    stopped: BTreeSet<PodKey>,
+    tracker: ImpactTracker,
+}
+
+impl RunImpactTracker {
+    /// Creates a tracker that continues `earlier`.
+    pub fn new(nodes: Vec<NodeName>, is_remedy: bool, earlier: &mut Impact) -> Self {
+        // Older releases did not record the cause.
+        for outage in earlier.apps.outages.iter_mut().filter(|outage| outage.node.is_none()) {
+            outage.node = nodes.first().cloned();
+        }
+
+        let apps =
+            earlier.apps.caused().chain(&earlier.apps.unrelated).map(|outage| outage.app.clone()).collect();
+        Self { work: RunWork { nodes, apps, is_remedy, serviced_since: None }, ..Self::default() }
+    }
+
+    fn is_on_own_node(&self, pod: &PodRow) -> bool {
+        pod.node.as_ref().is_some_and(|node| self.work.nodes.contains(node)) && pod.needs_eviction()
+    }
+
+    /// Applies a change of the pods in `namespace`, or of all pods if that is `None`.
+    pub fn apply(&mut self, namespace: Option<&Text>, delta: Delta<PodRow>, impact: &mut Impact) {
+        match delta {
+            Delta::Upsert(pod) => self.upsert(pod),
+            Delta::Remove(pod) => self.remove(&pod.key, impact),
+            Delta::Reset(pods) => self.reset(namespace, pods, impact),
+        }
+    }
+
+    /// Records the state of the applications. Call this only after all pods have been listed.
+    pub fn evaluate(&mut self, now: Stamp, impact: &mut Impact) {
+        self.tracker.observe(&self.pods, now, &self.work, &mut impact.apps);
+    }
+
+    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
+        self.tracker.take_queries(now)
+    }
+
+    pub fn apply_reading(&mut self, reading: &AppReading) {
+        self.tracker.apply_reading(reading);
+    }
+
+    /// From now on, a pod that fails on the run's nodes does so because of the run.
+    pub fn begin_service(&mut self, now: Stamp) {
+        self.work.serviced_since.get_or_insert(now);
+    }
+
+    pub fn node_went_down(&mut self, now: Stamp) {
+        self.begin_service(now);
+        self.stopped =
+            self.pods.values().filter(|pod| self.is_on_own_node(pod)).map(|pod| pod.key.clone()).collect();
+        for key in &self.stopped {
+            if let Some(pod) = self.pods.get_mut(key) {
+                pod.ready = false;
+                pod.ready_changed = Some(now);
+            }
+        }
+    }
+
+    fn reset(&mut self, namespace: Option<&Text>, pods: Vec<PodRow>, impact: &mut Impact) {
+        let in_scope = |key: &&PodKey| namespace.is_none_or(|namespace| key.namespace == *namespace);
+        let mut gone: BTreeSet<PodKey> = self.pods.keys().filter(in_scope).cloned().collect();
+        for pod in &pods {
+            gone.remove(&pod.key);
+            if self.is_on_own_node(pod) {
+                self.work.apps.extend(Application::from_pod(pod));
+            }
+        }
+
+        for key in gone {
+            self.remove(&key, impact);
+        }
+        for pod in pods {
+            self.upsert(pod);
+        }
+    }
+
+    fn upsert(&mut self, mut pod: PodRow) {
+        if let Some(known) = self.pods.get(&pod.key) {
+            if known.started != pod.started || !pod.ready {
+                self.stopped.remove(&pod.key);
+            }
+            pod.ready &= !self.stopped.contains(&pod.key);
+            // A terminating pod gets a final phase just before it disappears, but has not finished its work.
+            if pod.deleting.is_some() {
+                pod.phase = known.phase;
+            }
+        } else if !self.is_on_own_node(&pod)
+            && !Application::from_pod(&pod).is_some_and(|app| self.work.follows(&app))
+        {
+            return;
+        }
+        self.pods.insert(pod);
+    }
+
+    fn remove(&mut self, key: &PodKey, impact: &mut Impact) {
+        if self.pods.remove(key).is_some_and(|pod| self.is_on_own_node(&pod)) {
+            impact.left.insert(key.clone());
+        }
+    }
+}

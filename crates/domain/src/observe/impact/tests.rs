@@ -1,0 +1,182 @@
+//! Tests of what counts as impact, and of whose fault it is. The maintenance is that of worker-1.
+
+use super::*;
+use crate::cluster::feed::Delta;
+use crate::cluster::pod::sample_of;
+
+struct Case {
+    tracker: RunImpactTracker,
+    impact: Impact,
+    seconds: i64,
+    desired: usize,
+}
+
+fn pod(name: &str, node: &str) -> PodRow {
+    let app = name.split('-').next().unwrap();
+    PodRow { node: Some(node.into()), ..sample_of("shop", app, name) }
+}
+
+fn unready(name: &str) -> PodRow {
+    PodRow { ready: false, ..pod(name, "worker-2") }
+}
+
+/// Returns each period as its start and, if it is over, its end.
+fn spans(outages: &[AppOutage]) -> Vec<(i64, Option<i64>)> {
+    outages.iter().map(|it| (it.from.0 / 1000, it.is_over.then_some(it.until.0 / 1000))).collect()
+}
+
+impl Case {
+    fn new(pods: &[PodRow]) -> Self {
+        Self::resume(Impact::default(), 0, pods)
+    }
+
+    fn resume(mut impact: Impact, seconds: i64, pods: &[PodRow]) -> Self {
+        let tracker = RunImpactTracker::new(vec!["worker-1".into()], false, &mut impact);
+        let mut case = Self { tracker, impact, seconds, desired: pods.len() };
+        case.apply(Delta::Reset(pods.to_vec()));
+        case.wait(10);
+        case
+    }
+
+    fn now(&self) -> Stamp {
+        Stamp(self.seconds * 1000)
+    }
+
+    fn apply(&mut self, delta: Delta<PodRow>) {
+        self.tracker.apply(None, delta, &mut self.impact);
+        self.tracker.evaluate(self.now(), &mut self.impact);
+    }
+
+    fn wait(&mut self, seconds: i64) {
+        for _ in 0..seconds {
+            self.seconds += 1;
+            for query in self.tracker.take_queries(self.now()) {
+                self.tracker.apply_reading(&AppReading {
+                    query,
+                    desired: Some(self.desired),
+                    failure: None,
+                    event: None,
+                });
+            }
+            self.tracker.evaluate(self.now(), &mut self.impact);
+        }
+    }
+
+    /// Replaces the pod `old` with `new`, and waits 10s.
+    fn replace(&mut self, old: &str, new: PodRow) {
+        self.apply(Delta::Remove(unready(old)));
+        self.set(new);
+    }
+
+    fn set(&mut self, pod: PodRow) {
+        self.apply(Delta::Upsert(pod));
+        self.wait(10);
+    }
+}
+
+#[test]
+fn outage_lasts_from_the_last_ready_pod_to_the_next() {
+    let mut case = Case::new(&[pod("web-1", "worker-1"), pod("web-2", "worker-1")]);
+    case.replace("web-1", unready("web-3"));
+    case.replace("web-2", unready("web-4"));
+    case.set(pod("web-3", "worker-2"));
+    case.set(pod("web-4", "worker-2"));
+
+    assert_eq!(spans(&case.impact.apps.outages), [(20, Some(30))]);
+    assert_eq!(spans(&case.impact.apps.degraded), [(10, Some(20)), (30, Some(40))]);
+    assert_eq!(case.impact.left.len(), 2);
+}
+
+#[test]
+fn pod_that_stays_on_its_node_is_down_until_it_restarts() {
+    let till = pod("till-1", "worker-1");
+    let mut case = Case::new(std::slice::from_ref(&till));
+    case.tracker.node_went_down(case.now());
+    case.set(till.clone());
+    case.set(PodRow { started: Some(case.now()), ..till });
+
+    assert_eq!(spans(&case.impact.apps.outages), [(10, Some(20))]);
+}
+
+#[test]
+fn scale_down_is_no_outage_but_a_missing_replacement_is() {
+    for (desired, expected) in [(0, vec![]), (1, vec![(10, None)])] {
+        let mut case = Case::new(&[pod("web-1", "worker-1")]);
+        case.desired = desired;
+        case.apply(Delta::Remove(unready("web-1")));
+        case.wait(30);
+
+        assert_eq!(spans(&case.impact.apps.outages), expected);
+        assert_eq!(case.impact.apps.surplus.len(), 1 - desired);
+    }
+}
+
+#[test]
+fn failure_elsewhere_neither_counts_nor_hides_a_stranded_pod() {
+    let mut case = Case::new(&[pod("web-1", "worker-1"), pod("web-2", "worker-2"), pod("web-3", "worker-2")]);
+    case.set(unready("web-2"));
+    case.replace("web-1", unready("web-4"));
+    case.set(pod("web-2", "worker-2"));
+
+    assert_eq!(spans(&case.impact.apps.unrelated), [(10, Some(20))]);
+    assert_eq!(spans(&case.impact.apps.degraded), [(20, None)]);
+}
+
+#[test]
+fn application_that_is_as_broken_as_before_has_recovered() {
+    let mut case = Case::new(&[pod("web-1", "worker-1"), unready("web-2")]);
+    case.replace("web-1", unready("web-3"));
+    case.set(pod("web-2", "worker-1"));
+
+    assert!(case.impact.apps.current().is_empty());
+    assert!(case.impact.apps.unrelated.iter().all(|outage| outage.is_earlier));
+}
+
+#[test]
+fn successor_that_fails_is_blamed_on_the_move_only_at_first() {
+    for (healthy_for, caused) in [(0, 1), (60, 0)] {
+        let mut case = Case::new(&[pod("web-1", "worker-1")]);
+        case.replace("web-1", pod("web-2", "worker-2"));
+        case.wait(healthy_for);
+        case.set(unready("web-2"));
+
+        assert_eq!(case.impact.apps.current().len(), caused);
+        assert_eq!(case.impact.apps.current_unrelated().len(), 1 - caused);
+    }
+}
+
+#[test]
+fn bad_rollout_is_not_blamed_on_the_node() {
+    let mut case = Case::new(&[pod("web-1", "worker-1")]);
+    let mut next = unready("web-2");
+    next.labels.insert("pod-template-hash".into(), "new".into());
+    case.replace("web-1", next);
+
+    assert_eq!(
+        (spans(&case.impact.apps.outages), spans(&case.impact.apps.unrelated)),
+        (vec![], vec![(10, None)])
+    );
+}
+
+#[test]
+fn victim_of_a_displaced_pod_counts() {
+    let urgent = pod("api-1", "worker-1").with_spec(|spec| spec.priority = 100);
+    let mut case = Case::new(&[urgent, pod("web-1", "worker-1"), pod("web-2", "worker-2")]);
+    case.replace("api-1", unready("api-2"));
+    case.set(PodRow { is_preempted: true, deleting: Some(case.now()), ..pod("web-2", "worker-2") });
+
+    assert_eq!(case.impact.apps.degraded[0].node, Some("worker-1".into()));
+}
+
+#[test]
+fn later_process_continues_an_outage_or_dates_its_end() {
+    let mut case = Case::new(&[pod("web-1", "worker-1")]);
+    case.replace("web-1", unready("web-2"));
+    let recovered = PodRow { ready_changed: Some(Stamp(50_000)), ..pod("web-2", "worker-2") };
+
+    for (found, end) in [(unready("web-2"), None), (recovered, Some(50))] {
+        let stored = serde_json::to_string(&case.impact).unwrap();
+        let later = Case::resume(serde_json::from_str(&stored).unwrap(), 100, &[found]);
+        assert_eq!(spans(&later.impact.apps.outages), [(10, end)]);
+    }
+}
