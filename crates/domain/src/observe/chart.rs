@@ -1,5 +1,6 @@
 //! The timeline chart of an update: a row per node and a bar per phase. The console draws it, and reports include it.
 
+use super::impact::{AppOutage, AppRecord};
 use super::watched_update::{NodePhase, NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::prefixed;
@@ -20,6 +21,8 @@ enum_table! {
         Down => "down",
         Verify => "verify",
         Expected => "expected",
+        AppDegraded => "degraded",
+        AppDown => "outage",
     }
 
     /// Returns the name in a legend.
@@ -56,7 +59,7 @@ pub enum RowState {
     Done,
 }
 
-/// One node of the chart.
+/// One node or application of the chart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChartRow {
     pub node: NodeName,
@@ -109,6 +112,43 @@ impl ChartRow {
             at = at.plus(span);
         }
         Some(at)
+    }
+}
+
+impl AppRecord {
+    /// Returns a row for each of the `limit` applications that were affected most, worst first.
+    pub fn chart(&self, limit: usize) -> Vec<ChartRow> {
+        let mut rows = Vec::new();
+        let mut listed = Vec::new();
+        for worst in self.notable() {
+            if listed.len() == limit || listed.contains(&&worst.app) {
+                continue;
+            }
+            listed.push(&worst.app);
+
+            let state = if worst.is_over { RowState::Done } else { RowState::Failed };
+            let mut row = ChartRow::new(&worst.app.path().into(), "", state);
+            let mut periods: Vec<&AppOutage> =
+                self.caused().filter(|outage| outage.app == worst.app).collect();
+            periods.sort_by_key(|outage| outage.from);
+            for outage in &periods {
+                row.push(
+                    if outage.is_down() { BarKind::AppDown } else { BarKind::AppDegraded },
+                    outage.from,
+                    outage.until,
+                );
+            }
+
+            let total =
+                periods.iter().filter(|it| it.is_down() == worst.is_down()).map(|it| it.duration()).sum();
+            row.note = if worst.is_over {
+                format!("{} {}", format_age(total), worst.state())
+            } else {
+                format!("still {}", worst.state())
+            };
+            rows.push(row);
+        }
+        rows
     }
 }
 

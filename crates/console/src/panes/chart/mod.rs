@@ -98,8 +98,9 @@ fn appearance(style: &FrameStyle, kind: BarKind) -> (&'static str, Tone) {
     match kind {
         BarKind::Other | BarKind::Drained => (other, Tone::Muted),
         BarKind::Drain => (drain, Tone::Busy),
-        BarKind::Blocked => (style.glyphs.bad, Tone::Bad),
+        BarKind::Blocked | BarKind::AppDown => (style.glyphs.bad, Tone::Bad),
         BarKind::Down => (down, Tone::Accent),
+        BarKind::AppDegraded => (style.glyphs.warn, Tone::Warn),
         BarKind::Verify => (verify, Tone::Good),
         BarKind::Expected => (style.glyphs.pending, Tone::Muted),
     }

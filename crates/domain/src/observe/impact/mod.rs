@@ -12,6 +12,7 @@ mod tests;
 mod tracker;
 
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
+pub(crate) use reason::pinned_host;
 pub use run::RunImpactTracker;
 pub use tracker::ImpactTracker;
 

@@ -1,11 +1,12 @@
-//! Predicts which PDBs will block the nodes that a rolling update has not reached yet.
+//! Predicts what will go wrong at the nodes that a rolling update has not reached yet.
 
 use super::node_forecasts::NodeForecasts;
 use super::timeline::{TimelineEntry, TimelineEvent};
-use super::{NodeTracker, WatchedUpdate};
+use super::{ExpectedLoss, NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::{Stamp, format_rounded};
+use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::remedy::PendingNodes;
@@ -63,6 +64,14 @@ pub(super) struct Outlook {
     blocks: Vec<ExpectedBlock>,
     suspects: Vec<(BudgetKey, Stamp)>,
     computed: Option<Stamp>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<ExpectedLoss>,
+    /// The losses that the timeline has reported.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reported_losses: Vec<ExpectedLoss>,
+    /// Since when a loss has been forecast for each application.
+    #[serde(skip)]
+    losses_since: BTreeMap<Application, Stamp>,
     #[serde(skip)]
     inspected: Option<Stamp>,
     #[serde(skip)]
@@ -73,6 +82,7 @@ pub(super) struct Outlook {
 impl PartialEq for Outlook {
     fn eq(&self, other: &Self) -> bool {
         (&self.blocks, &self.suspects, self.computed) == (&other.blocks, &other.suspects, other.computed)
+            && self.losses == other.losses
     }
 }
 
@@ -80,12 +90,54 @@ impl Outlook {
     pub(super) fn is_empty(&self) -> bool {
         self.blocks.is_empty() && self.suspects.is_empty() && self.computed.is_none()
     }
+
+    /// Keeps the worst of each application's losses, and returns those that have not been reported yet.
+    fn update_losses(
+        &mut self,
+        mut found: Vec<ExpectedLoss>,
+        is_settled: bool,
+        now: Stamp,
+    ) -> Vec<ExpectedLoss> {
+        let known_since = std::mem::take(&mut self.losses_since);
+        let expected = std::mem::take(&mut self.losses);
+        found.sort_by_key(|loss| !loss.is_lasting);
+
+        let mut news = Vec::new();
+        for loss in found {
+            let since = known_since.get(&loss.app).copied().unwrap_or(now);
+            let is_first = self.losses_since.insert(loss.app.clone(), since).is_none();
+            // While pods move, they take up capacity on two nodes.
+            let is_confirmed = loss.is_lasting
+                || is_settled
+                || now.since(since) >= CONFIRM_AFTER
+                || expected.iter().any(|it| it.app == loss.app);
+            if !is_first || !is_confirmed {
+                continue;
+            }
+
+            if !self
+                .reported_losses
+                .iter()
+                .any(|it| it.app == loss.app && (!loss.is_lasting || it.is_lasting && it.node == loss.node))
+            {
+                self.reported_losses.push(loss.clone());
+                news.push(loss.clone());
+            }
+            self.losses.push(loss);
+        }
+        news
+    }
 }
 
 impl WatchedUpdate {
     /// Returns the PDBs that will block pending nodes, earliest first.
     pub fn expected_blocks(&self) -> &[ExpectedBlock] {
         if self.is_rolling() { &self.outlook.blocks } else { &[] }
+    }
+
+    /// Returns the applications that will have no node or no volume, lasting losses first.
+    pub fn expected_losses(&self) -> &[ExpectedLoss] {
+        if self.is_rolling() { &self.outlook.losses } else { &[] }
     }
 
     /// Returns the first PDB that will block `node`.
@@ -108,7 +160,8 @@ impl WatchedUpdate {
     /// Updates the expected blocks, and adds a timeline entry for each that appears or clears.
     pub(super) fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
         // An update is tentative again between its first nodes, which must not withdraw a forecast.
-        let is_premature = self.is_tentative() && self.outlook.blocks.is_empty();
+        let is_premature =
+            self.is_tentative() && self.outlook.blocks.is_empty() && self.outlook.losses.is_empty();
         if !self.is_rolling() || !self.is_recognized() || is_premature {
             self.outlook = Outlook::default();
             return;
@@ -125,9 +178,18 @@ impl WatchedUpdate {
             computed: Some(now),
             inspected: before.inspected,
             forecasts: before.forecasts,
+            losses: before.losses,
+            reported_losses: before.reported_losses,
+            losses_since: before.losses_since,
             ..Outlook::default()
         };
-        for block in self.find_blocks(now, cluster, &mut outlook.forecasts) {
+        let (blocks, losses) = self.look_ahead(now, cluster, &mut outlook.forecasts);
+        for loss in outlook.update_losses(losses, self.active_nodes().is_empty(), now) {
+            let entry = TimelineEntry::new(now, TimelineEvent::WillStrand, loss.to_string());
+            self.timeline.push(TimelineEntry { node: Some(loss.node), ..entry });
+        }
+
+        for block in blocks {
             let suspect = before.suspects.iter().find(|(budget, _)| *budget == block.budget);
             let since = suspect.map_or(now, |(_, since)| *since);
             if was_expected(&block.budget) {
@@ -152,15 +214,17 @@ impl WatchedUpdate {
         self.outlook = outlook;
     }
 
-    fn find_blocks(
+    fn look_ahead(
         &self,
         now: Stamp,
         cluster: &ClusterState,
         forecasts: &mut NodeForecasts,
-    ) -> Vec<ExpectedBlock> {
+    ) -> (Vec<ExpectedBlock>, Vec<ExpectedLoss>) {
         let queue = self.queue(now);
         let pending: Vec<&NodeName> = queue.iter().map(|turn| &turn.track.name).collect();
-        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), now);
+        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), self.node_fate(), now);
+        let losses = pending.iter().flat_map(|node| forecasts.losses_at(node)).cloned().collect();
+
         let mut blocks: Vec<ExpectedBlock> = Vec::new();
         let mut positions = BTreeMap::new();
         for turn in &queue {
@@ -177,7 +241,7 @@ impl WatchedUpdate {
                 blocks[position].nodes.push(turn.track.name.clone());
             }
         }
-        blocks
+        (blocks, losses)
     }
 
     /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in

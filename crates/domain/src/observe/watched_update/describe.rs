@@ -113,7 +113,10 @@ impl WatchedUpdate {
             number => format!("; {} failed: {}", pluralize(number, "node"), abbreviate(names, 3)),
         };
         let skipped = prefixed("; skipped ", self.describe_skipped());
-        let progress = format!("{done} of {} in {span}{skipped}", pluralize(total, "node"));
+        let harm = self.describe_harm().map(|harm| format!("{harm}; ")).unwrap_or_default();
+        let unknown =
+            if self.are_applications_unknown() { "; applications unknown: cannot read pods" } else { "" };
+        let progress = format!("{harm}{done} of {} in {span}{skipped}{unknown}", pluralize(total, "node"));
         match how {
             UpdateEnd::Complete => format!("complete: {progress}"),
             UpdateEnd::Failed => format!("finished with failures: {progress}{failed}"),
@@ -186,6 +189,11 @@ impl WatchedUpdate {
             }
             NodePhase::Waiting if let Some(block) = self.expected_block_at(&track.name) => {
                 format!("will be blocked by {} ({})", block.budget, block.why)
+            }
+            NodePhase::Waiting
+                if let Some(loss) = self.expected_losses().iter().find(|it| it.node == track.name) =>
+            {
+                loss.to_string()
             }
             NodePhase::Waiting => describe_waiting(track),
             NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),

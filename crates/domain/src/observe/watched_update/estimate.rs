@@ -122,7 +122,9 @@ impl WatchedUpdate {
         if busy.is_empty()
             && self.totals().pending() == 0
             && !self.unfinished_nodes().any(|track| track.phase == NodePhase::Failed)
-            && let Some(reason) = self.describe_final_wait()
+            && let Some(reason) = self.describe_final_wait().or_else(|| {
+                self.awaits_applications(now).then(|| "waiting for moved applications".to_owned())
+            })
         {
             return Err(reason);
         }

@@ -13,13 +13,16 @@
 //! are rebooted, it ends after a period of inactivity.
 
 mod ahead;
+mod applications;
 mod batching;
+mod blame;
 mod describe;
 mod drain;
 mod driver;
 mod estimate;
 mod evidence;
 mod gaps;
+mod homeless;
 mod identity;
 mod markers;
 mod node_forecasts;
@@ -43,6 +46,7 @@ pub use ahead::ExpectedBlock;
 pub use describe::format_hour_minute;
 pub use drain::{BlockingBudget, DrainProgress};
 pub use estimate::{Estimate, UpdateSample};
+pub use homeless::ExpectedLoss;
 pub use identity::{IdentityChange, NodeIdentity};
 pub use markers::UpdateMarkers;
 pub use pace::{Stall, UpdatePace};
@@ -73,6 +77,7 @@ pub const UPDATE_ID_PREFIX: &str = "update";
 #[serde(rename_all = "snake_case")]
 pub enum UpdateEnd {
     Complete,
+    /// A node has failed, or an application has not recovered.
     Failed,
     /// There was no activity for a long time, although nodes are or may be pending.
     Stopped,
@@ -162,6 +167,8 @@ pub struct WatchedUpdate {
     awaits_pods: Option<Stamp>,
     #[serde(default, skip_serializing_if = "ahead::Outlook::is_empty")]
     outlook: ahead::Outlook,
+    #[serde(default, skip_serializing_if = "applications::Applications::is_empty")]
+    apps: applications::Applications,
 }
 
 impl WatchedUpdate {
@@ -270,6 +277,13 @@ impl WatchedUpdate {
     /// Returns the time of the last observation.
     pub fn last_observed(&self) -> Option<Stamp> {
         self.seen
+    }
+
+    /// Returns whether a copy from `saved`, when the timeline had that many `entries`, is outdated. A lasting
+    /// outage adds no entries, but its report grows.
+    pub fn has_changed_since(&self, entries: u64, saved: Stamp) -> bool {
+        let is_old = self.seen.is_some_and(|seen| seen.since(saved) >= Duration::from_secs(10));
+        self.timeline.next_index() != entries || is_old && self.worst_outage().is_some()
     }
 
     /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object matches.

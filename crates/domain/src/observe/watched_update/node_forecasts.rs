@@ -1,6 +1,7 @@
 //! Keeps a drain forecast for each pending node. In a large cluster, only a few are renewed at a time.
 
 use super::NodeTracker;
+use super::homeless::{ExpectedLoss, NodeFate, expected_loss, has_local_volume};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
@@ -13,66 +14,101 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The work of one update, in pods. A node counts as ten.
 const WORK_LIMIT: usize = 10_000;
-/// The next nodes are always forecast. Later ones are only if they have more pods of a PDB than it lets go at once.
+/// The next nodes are always forecast. Later ones are only if they have local volumes, or more pods of a PDB
+/// than it lets go at once.
 const NEXT_NODES: usize = 8;
 
 /// The PDBs that block a node, each with the reason.
 type Blocks = BTreeMap<BudgetKey, String>;
 
-/// The time and the result of each node's last forecast.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct NodeForecasts(BTreeMap<NodeName, (Stamp, Blocks)>);
+struct NodeOutlook {
+    at: Stamp,
+    blocks: Blocks,
+    losses: Vec<ExpectedLoss>,
+}
+
+/// The result of each node's last forecast.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct NodeForecasts(BTreeMap<NodeName, NodeOutlook>);
 
 impl NodeForecasts {
+    pub(super) fn losses_at(&self, node: &NodeName) -> &[ExpectedLoss] {
+        self.0.get(node).map_or(&[], |outlook| &outlook.losses)
+    }
+
     /// Renews the oldest forecasts, and returns the blocks of the `pending` nodes once the `active` ones are back.
     pub(super) fn update(
         &mut self,
         cluster: &ClusterState,
         pending: &[&NodeName],
         active: &[&NodeTracker],
+        fate: NodeFate,
         now: Stamp,
     ) -> BTreeMap<NodeName, Blocks> {
         let Screening { mut blocks, mut suspects } = Screening::of(cluster);
         let size = cluster.pods().rows().len() + 10 * cluster.nodes.len();
         let limit = (WORK_LIMIT / size.max(1)).max(1);
         suspects.extend(pending.iter().take(NEXT_NODES.min(limit - 1)));
+        let has_local_data =
+            |node: &&&NodeName| cluster.pods().on_node(node).iter().any(|pod| has_local_volume(cluster, pod));
+        suspects.extend(pending.iter().take(limit * NEXT_NODES).filter(has_local_data));
+
         let mut due: Vec<&NodeName> =
             pending.iter().copied().filter(|node| suspects.contains(node)).collect();
         let kept: BTreeSet<&NodeName> = due.iter().copied().collect();
         self.0.retain(|node, _| kept.contains(node));
         // In a long queue, the distant nodes must not keep the near ones outdated.
         due.truncate(limit * NEXT_NODES);
-        due.sort_by_key(|node| self.0.get(*node).map(|(at, _)| *at));
+        due.sort_by_key(|node| self.0.get(*node).map(|outlook| outlook.at));
         due.truncate(limit);
         if !due.is_empty() {
-            self.renew(cluster, &due, active, now);
+            self.renew(cluster, &due, active, fate, now);
         }
-        for (node, (_, found)) in &self.0 {
-            blocks.entry(node.clone()).or_default().extend(found.clone());
+        for (node, outlook) in &self.0 {
+            blocks.entry(node.clone()).or_default().extend(outlook.blocks.clone());
         }
         blocks
     }
 
-    fn renew(&mut self, cluster: &ClusterState, nodes: &[&NodeName], active: &[&NodeTracker], now: Stamp) {
+    fn renew(
+        &mut self,
+        cluster: &ClusterState,
+        nodes: &[&NodeName],
+        active: &[&NodeTracker],
+        fate: NodeFate,
+        now: Stamp,
+    ) {
         let later = with_nodes_back(cluster, active);
         let input = ForecastInput::from_state(&later, now);
         // Update tools evict every pod.
         let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
+        // The capacity of a removed node will come back, but the forecast cannot count it.
+        let lacks_nodes = active.iter().any(|track| track.is_gone);
+
         for node in nodes {
-            let (_, before) = self.0.remove(*node).unwrap_or_default();
+            let mut losses = Vec::new();
+            let before = self.0.remove(*node).unwrap_or_default();
             let mut found = Blocks::new();
             for result in forecast(&input, std::slice::from_ref(node), &options) {
+                for pod in &result.pods {
+                    let is_certain = |loss: &ExpectedLoss| {
+                        !lacks_nodes || loss.is_lasting || before.losses.iter().any(|it| it.app == loss.app)
+                    };
+                    losses.extend(expected_loss(cluster, pod, fate).filter(is_certain));
+                }
+
                 let DrainVerdict::Blocked { by } = result.verdict else { continue };
                 for block in by {
                     let Some(budget) = block.budget.and_then(|key| cluster.budgets().get(&key)) else {
                         continue;
                     };
-                    if before.contains_key(&budget.key) || !is_unsettled(cluster, budget, active) {
+                    if before.blocks.contains_key(&budget.key) || !is_unsettled(cluster, budget, active) {
                         found.insert(budget.key.clone(), block.why);
                     }
                 }
             }
-            self.0.insert((*node).clone(), (now, found));
+            self.0.insert((*node).clone(), NodeOutlook { at: now, blocks: found, losses });
         }
     }
 }

@@ -83,12 +83,15 @@ impl WatchedUpdate {
         }
         if self.stage == UpdateStage::Idle {
             self.refresh_baseline();
+            self.apps.reset();
         } else {
             entries.drain(..).for_each(|entry| self.timeline.push(entry));
+            self.observe_applications(now, cluster);
             self.report_stalls(now, cluster);
             self.end_if_finished(now);
             self.forget_if_idle(now, cluster);
         }
+        self.remember_pods(now, cluster);
         self.update_outlook(now, cluster);
         self.count_pods(now, cluster);
     }
@@ -192,6 +195,7 @@ impl WatchedUpdate {
         self.stage = UpdateStage::Rolling { began };
         self.before.clone_from(&self.pods);
         self.timeline = super::Timeline::default();
+        self.apps.reset();
         self.blocks = crate::observe::block_log::BlockLog::default();
         self.aim = UpdateTarget::Unknown;
         (self.samples, self.intervals, self.together) = (Vec::new(), Vec::new(), Vec::new());
@@ -339,14 +343,14 @@ impl WatchedUpdate {
         let failed = count_of(NodePhase::Failed);
         let waiting = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
         if let UpdateStage::Ended { began, at, how: outcome } = self.stage {
-            // A failed node has recovered.
-            if outcome == UpdateEnd::Failed && failed == 0 && !is_busy {
+            // A failed node or application has recovered.
+            if outcome == UpdateEnd::Failed && failed == 0 && !is_busy && !self.has_harmed_applications() {
                 self.stage = UpdateStage::Ended { began, at, how: UpdateEnd::Complete };
             }
             return;
         }
         let UpdateStage::Rolling { began } = self.stage else { return };
-        if is_busy || self.is_led || !self.is_live || !self.is_recognized() {
+        if is_busy || self.is_led || !self.is_live || !self.is_recognized() || self.awaits_applications(now) {
             return;
         }
         let idle = self.idle_time(began, now);
@@ -354,7 +358,7 @@ impl WatchedUpdate {
         let outcome = match (waiting, failed) {
             _ if self.is_rolled_back() => UpdateEnd::Stopped,
             (0, 0) if self.is_in_final_wait(now) => return,
-            (0, 0) if has_updates => UpdateEnd::Complete,
+            (0, 0) if has_updates && !self.has_harmed_applications() => UpdateEnd::Complete,
             (0, _) if has_updates => UpdateEnd::Failed,
             _ if has_updates && idle > self.idle_timeout(failed > 0) => UpdateEnd::Stopped,
             _ => return,
@@ -372,7 +376,7 @@ impl WatchedUpdate {
         if !self.is_live || self.is_recognized() {
             return;
         }
-        if !self.tracks.values().any(NodeTracker::is_touched) {
+        if !self.tracks.values().any(NodeTracker::is_touched) && !self.has_harmed_applications() {
             // Every cordon was lifted again, or its node was scaled down.
             (self.stage, self.driver) = (UpdateStage::Idle, None);
         } else if self.idle_time(began, now) > FORGET_AFTER

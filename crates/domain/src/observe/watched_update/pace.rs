@@ -6,9 +6,10 @@ use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
-use crate::base::text::{pluralize, prefixed};
+use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::observe::block_log::PdbBlock;
+use crate::observe::impact::Prospect;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ const BLOCK_REPORT_AFTER: Duration = Duration::from_secs(10);
 const TERMINATION_STALL_AFTER: Duration = Duration::from_mins(1);
 /// How long the pod of an update tool may fail. An image pull often succeeds on the second attempt.
 const TOOL_POD_STALL_AFTER: Duration = Duration::from_secs(30);
+/// How long a new node may take to join or to become Ready, until that has been measured.
+const JOIN_TIMEOUT: Duration = Duration::from_mins(4);
 const QUIET_AFTER: Duration = Duration::from_secs(30);
 const STALL_FACTOR: u32 = 3;
 const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -84,7 +87,9 @@ impl WatchedUpdate {
         let busy = self.active_nodes();
         let moved = self.totals().moved.unwrap_or_default();
         let quiet = now.since(moved);
-        if quiet < QUIET_AFTER {
+        if quiet < QUIET_AFTER
+            || busy.is_empty() && self.totals().pending() == 0 && self.awaits_applications(now)
+        {
             return UpdatePace::Moving;
         }
         let typically = |stats: Option<(Duration, Duration)>| {
@@ -122,7 +127,14 @@ impl WatchedUpdate {
         let at_rest_since = if is_at_rest { self.totals().moved } else { None };
         let mut all: Vec<Stall> =
             tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
-        all.extend(self.idle_stall(now));
+        if let Some(stall) = self.missing_nodes_stall(now) {
+            // It explains the stalls of the removed nodes.
+            all.retain(|other| {
+                other.node.as_ref().and_then(|node| self.track(node)).is_none_or(|track| !track.is_gone)
+            });
+            all.push(stall);
+        }
+        all.extend(self.surge_stall(now).or_else(|| self.idle_stall(now)));
         all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
         all
     }
@@ -184,6 +196,47 @@ impl WatchedUpdate {
         let activity = self.status_detail(track, now);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
         Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
+    }
+
+    /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if the
+    /// tool has moved on to other nodes, or if pods have nowhere to run.
+    fn missing_nodes_stall(&self, now: Stamp) -> Option<Stall> {
+        let is_missing = |track: &&NodeTracker| track.is_gone && track.phase == NodePhase::Down;
+        let missing: Vec<&NodeTracker> = self.unfinished_nodes().filter(is_missing).collect();
+        let first = missing.iter().min_by_key(|track| track.since)?;
+        if self.totals().last_completion > Some(first.since) || self.surge_nodes().next().is_some() {
+            return None;
+        }
+
+        let is_harmful =
+            self.applications().caused().any(|it| !it.is_over && it.prospect == Prospect::Failing);
+        let timeout = match (missing.len() > 1, is_harmful) {
+            (false, false) => return None,
+            _ if self.phase_duration(NodePhase::Down).is_some() => self.stall_timeout(NodePhase::Down),
+            (true, true) => Duration::from_secs(90),
+            _ => JOIN_TIMEOUT,
+        };
+        if self.sight.observed_time(first.since, now) <= timeout {
+            return None;
+        }
+
+        let why = format!(
+            "no new node has joined in place of {}",
+            abbreviate(missing.iter().map(|it| &it.name), 3)
+        );
+        Some(Stall { since: first.since, node: Some(first.name.clone()), budget: None, why, never: None })
+    }
+
+    /// Returns a stall if the update waits for a new node that has never been Ready.
+    fn surge_stall(&self, now: Stamp) -> Option<Stall> {
+        if self.totals().pending() == 0 || self.unfinished_nodes().next().is_some() {
+            return None;
+        }
+        let track = self
+            .surge_nodes()
+            .find(|it| it.was_ill && self.sight.observed_time(it.since, now) > JOIN_TIMEOUT)?;
+        let why = format!("the new node {} has not become Ready", track.name);
+        Some(Stall { since: track.since, node: Some(track.name.clone()), budget: None, why, never: None })
     }
 
     /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few samples.

@@ -2,11 +2,12 @@
 
 use super::phase::{NodePhase, Role};
 use super::{
-    BlockingBudget, Estimate, ExpectedBlock, PodCounts, UpdateEnd, UpdatePace, UpdateStage, UpdateTarget,
-    WatchedUpdate,
+    BlockingBudget, Estimate, ExpectedBlock, ExpectedLoss, PodCounts, UpdateEnd, UpdatePace, UpdateStage,
+    UpdateTarget, WatchedUpdate,
 };
 use crate::base::ids::NodeName;
 use crate::base::time::{Stamp, seconds};
+use crate::observe::impact::{AppOutage, AppRecord};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,6 +72,11 @@ pub struct WatchStatus {
     /// The PDBs that will block nodes which have not been updated yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub will_block: Vec<ExpectedBlock>,
+    /// The applications that will have no node or no volume there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub will_strand: Vec<ExpectedLoss>,
+    /// The applications that are down or degraded because of the update, worst first.
+    pub affected: Vec<AppOutage>,
     /// Unready system-critical pods on nodes that are not being updated. They may delay the next node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unwell: Vec<String>,
@@ -102,6 +108,8 @@ pub struct WatchReport {
     /// The workers that the update passed by.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<NodeName>,
+    /// `None` if the pods could not be read.
+    pub applications: Option<AppRecord>,
     pub pods_before: Option<PodCounts>,
     pub pods: Option<PodCounts>,
 }
@@ -152,6 +160,8 @@ impl WatchedUpdate {
             surge: self.surge_nodes().map(|track| track.name.clone()).collect(),
             pace: self.pace(now),
             will_block: self.expected_blocks().to_vec(),
+            will_strand: self.expected_losses().to_vec(),
+            affected: self.applications().current().into_iter().cloned().collect(),
             unwell: self.unwell.clone(),
             estimate: estimate.ok(),
             no_estimate,
@@ -176,6 +186,7 @@ impl WatchedUpdate {
             turn: self.update_duration().map(secs),
             interval: self.interval(None).map(secs),
             nodes: self.members().into_iter().map(|track| self.node_report(track, at)).collect(),
+            applications: (!self.are_applications_unknown()).then(|| self.applications().clone()),
             skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
             pods_before: self.before.clone(),
             pods: self.pods.clone(),

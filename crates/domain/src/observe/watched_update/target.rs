@@ -150,7 +150,9 @@ impl WatchedUpdate {
         match self.stage {
             UpdateStage::Ended { how: UpdateEnd::Complete, .. } => true,
             UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => {
-                self.in_phase(NodePhase::Failed).is_empty() && !self.knows_pending_nodes()
+                self.in_phase(NodePhase::Failed).is_empty()
+                    && !self.knows_pending_nodes()
+                    && !self.has_harmed_applications()
             }
             UpdateStage::Ended { how: UpdateEnd::Failed, .. }
             | UpdateStage::Idle

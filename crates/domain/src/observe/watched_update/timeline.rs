@@ -2,6 +2,7 @@
 
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
+use crate::observe::impact::AppOutage;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -36,11 +37,30 @@ pub enum TimelineEvent {
     /// A PDB will block nodes that the update has not reached.
     WillBlock,
     WillNotBlock,
+    /// A pod on a node that the update has not reached will have no node or no volume.
+    WillStrand,
+    AppDown,
+    AppDegraded,
+    AppRecovered,
+    /// An application is down, although the update has not moved its pods.
+    AppUnrelated,
+    /// A pod without a controller was removed.
+    PodLost,
     Stuck,
     Moving,
     /// No cluster data was available for a while.
     Unwatched,
     Ended,
+}
+
+impl TimelineEvent {
+    /// Returns whether the event is about the effect on an application, which matters from the first drain on.
+    pub fn is_impact(self) -> bool {
+        matches!(
+            self,
+            Self::AppDown | Self::AppDegraded | Self::AppRecovered | Self::AppUnrelated | Self::PodLost
+        )
+    }
 }
 
 /// One event in the timeline.
@@ -52,12 +72,14 @@ pub struct TimelineEntry {
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub node: Option<NodeName>,
     pub text: String,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub application: Option<Box<AppOutage>>,
 }
 
 impl TimelineEntry {
     /// Creates an entry that concerns no particular node.
     pub(super) fn new(at: Stamp, event: TimelineEvent, text: String) -> Self {
-        Self { at, event, node: None, text }
+        Self { at, event, node: None, text, application: None }
     }
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Totals {
     /// Whether a tool has marked a node for an update.
     pub(super) has_marked: bool,
     pub(super) has_stuck: bool,
+    /// Whether a touched node was cordoned.
+    pub(super) has_cordon: bool,
     /// When a node last made progress.
     pub(super) moved: Option<Stamp>,
     /// When a node last made progress or changed its phase.
@@ -54,6 +56,7 @@ impl Totals {
             return;
         }
         self.touched += 1;
+        self.has_cordon |= track.had_cordon;
         // Single-node pitstop runs and crashes do not count, however many there are.
         if !track.is_single && !track.has_crashed() {
             let is_evident = track.is_evidence(was_mixed);

@@ -433,7 +433,7 @@ impl NodeTracker {
 
     /// Builds a timeline entry for this node.
     pub(super) fn timeline_entry(&self, at: Stamp, event: TimelineEvent, text: String) -> TimelineEntry {
-        TimelineEntry { at, event, node: Some(self.name.clone()), text }
+        TimelineEntry { node: Some(self.name.clone()), ..TimelineEntry::new(at, event, text) }
     }
 
     /// Describes the phase that the node has just entered, after it spent `span` in the phase `before`.

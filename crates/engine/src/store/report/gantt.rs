@@ -29,8 +29,8 @@ pub(super) fn write(page: &mut Markdown, rows: &[ChartRow]) {
             .filter(|bar| bar.kind != BarKind::Expected && bar.to.0 / 1000 > bar.from.0 / 1000);
         for bar in bars.take(MAX_BARS_PER_NODE) {
             let tag = match bar.kind {
-                BarKind::Blocked => "crit, ",
-                BarKind::Drain => "active, ",
+                BarKind::Blocked | BarKind::AppDown => "crit, ",
+                BarKind::Drain | BarKind::AppDegraded => "active, ",
                 BarKind::Other | BarKind::Drained | BarKind::Verify => "done, ",
                 BarKind::Down | BarKind::Expected => "",
             };

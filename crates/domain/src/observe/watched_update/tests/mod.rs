@@ -1,6 +1,7 @@
 //! A simulated cluster for testing how rolling updates are observed.
 
 mod ahead;
+mod applications;
 mod drivers;
 mod late;
 mod managed;
@@ -15,6 +16,7 @@ use crate::cluster::feed::{Delta, Liveness, Observation};
 use crate::cluster::node::{CordonNote, Readiness, sample};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::observe::impact::AppReading;
 use std::collections::BTreeMap;
 
 pub(super) const START: Stamp = Stamp(1_795_144_364_000);
@@ -27,6 +29,8 @@ pub(super) struct Simulation {
     pub(super) rolling_update: WatchedUpdate,
     pub(super) now: Stamp,
     boots: u32,
+    /// The replicas of `shop/web`.
+    pub(super) desired: Option<usize>,
 }
 
 pub(super) fn node(name: &str) -> NodeRow {
@@ -73,6 +77,7 @@ impl Simulation {
             rolling_update: WatchedUpdate::new(args),
             now: START,
             boots: 0,
+            desired: None,
         };
         for row in &nodes {
             let pods = (0..3)
@@ -93,6 +98,12 @@ impl Simulation {
             update.counted_nodes().map(|track| (track.now.uid.to_string(), track.phase)).collect()
         };
         let before = phases(&self.rolling_update);
+        // Unless a test sets the size, the application shrinks with every pod that it loses.
+        for query in self.rolling_update.take_queries(self.now) {
+            let active = self.cluster.pods().all().filter(|pod| pod.is_active()).count();
+            let desired = self.desired.or(Some(active));
+            self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
+        }
         self.rolling_update.observe(self.now, &self.cluster);
         for (uid, next) in phases(&self.rolling_update) {
             let Some(phase) = before.get(&uid) else { continue };

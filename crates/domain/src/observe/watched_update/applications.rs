@@ -1,0 +1,291 @@
+//! Keeps the record of what a rolling update does to the applications, and reports it in the timeline.
+
+use super::blame::{NODE_POD_GRACE, UpdateWork};
+use super::{TimelineEntry, TimelineEvent, UpdateStage, WatchedUpdate};
+use crate::base::ids::Text;
+use crate::base::shared::Unstored;
+use crate::base::table::Table;
+use crate::base::text::{abbreviate, prefixed};
+use crate::base::time::Stamp;
+use crate::cluster::apps::{Application, unready_since};
+use crate::cluster::feed::TableKind;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::observe::impact::{
+    AppOutage, AppQuery, AppReading, AppRecord, ImpactTracker, Prospect, whole_seconds,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The first evictions can be seen before their cordon, so an update starts from pods that are this old.
+const LOOKBACK: Duration = Duration::from_secs(2);
+/// How long another failure must last to be mentioned.
+const MIN_UNRELATED: Duration = Duration::from_secs(5);
+
+/// What the timeline has last said about an application.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Announced {
+    app: Application,
+    event: TimelineEvent,
+    prospect: Prospect,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Working {
+    tracker: ImpactTracker,
+    /// The pods at two recent times while no update is in progress, oldest first.
+    recent: Vec<(Stamp, Table<PodRow>)>,
+    /// When a node was last in progress.
+    last_busy: Stamp,
+    has_starting_daemons: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Applications {
+    record: AppRecord,
+    /// Whether the pods could not be read at the last observation.
+    is_unobserved: bool,
+    announced: Vec<Announced>,
+    /// The UIDs of the DaemonSets that had a failing pod before the update.
+    broken_daemon_sets: BTreeSet<Text>,
+    #[serde(skip)]
+    working: Unstored<Working>,
+}
+
+impl Applications {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Discards the record of the previous update.
+    pub(super) fn reset(&mut self) {
+        let recent = std::mem::take(&mut self.working.recent);
+        *self = Self { working: Unstored(Working { recent, ..Working::default() }), ..Self::default() };
+    }
+
+    fn observe(&mut self, work: &UpdateWork<'_>, now: Stamp) {
+        let is_rolling = work.update.is_rolling();
+        self.working.tracker.set_closed(!is_rolling);
+        if !self.working.tracker.has_started() {
+            self.note_broken_daemon_sets(work);
+            let recent = std::mem::take(&mut self.working.recent);
+            if let Some((at, pods)) = recent.first() {
+                self.working.tracker.observe(pods, *at, work, &mut self.record);
+            }
+        } else if is_rolling {
+            self.working.recent.clear();
+            self.find_failed_daemons(work, now);
+        }
+
+        self.working.tracker.observe(work.cluster.pods().rows(), now, work, &mut self.record);
+        self.record.surplus.clear();
+        if !work.update.active_nodes().is_empty() {
+            self.working.last_busy = now;
+        }
+    }
+
+    fn note_broken_daemon_sets(&mut self, work: &UpdateWork<'_>) {
+        for pod in work.cluster.pods().unready().filter(|pod| pod.is_daemon()) {
+            let node = pod.node.as_ref().and_then(|node| work.cluster.nodes.get(node));
+            let is_old = unready_since(pod).map(|at| at.plus(NODE_POD_GRACE)) < work.update.began();
+            let is_broken = is_old || pod.container_error().is_some();
+            if is_broken && node.is_some_and(|row| row.is_ready() && work.returned_at(&row.name).is_none()) {
+                self.broken_daemon_sets.extend(pod.owner.as_ref().map(|owner| owner.uid.clone()));
+            }
+        }
+    }
+
+    /// Returns when the node of a DaemonSet's pod returned, if the update is why the pod is not Ready.
+    fn daemon_failure(&self, work: &UpdateWork<'_>, pod: &PodRow) -> Option<Stamp> {
+        pod.owner
+            .as_ref()
+            .filter(|owner| pod.is_daemon() && !self.broken_daemon_sets.contains(&owner.uid))?;
+        work.failed_to_return(pod)
+    }
+
+    fn find_failed_daemons(&mut self, work: &UpdateWork<'_>, now: Stamp) {
+        self.working.has_starting_daemons = false;
+        for pod in work.cluster.pods().unready() {
+            let Some(returned) = self.daemon_failure(work, pod) else { continue };
+            // Agents often crash once or twice while the node's network comes up.
+            let grace = if pod.container_error().is_some() { NODE_POD_GRACE / 2 } else { NODE_POD_GRACE };
+            if now.since(returned) >= grace {
+                self.working.tracker.add_failed_daemon(pod, returned);
+            } else {
+                self.working.has_starting_daemons = true;
+            }
+        }
+    }
+
+    /// Returns an entry for each application whose state differs from what was last announced.
+    fn announce(&mut self, now: Stamp) -> Vec<TimelineEntry> {
+        let mut current = self.record.current();
+        let is_news = |outage: &&AppOutage| {
+            outage.is_down() && !outage.is_earlier && outage.duration() >= MIN_UNRELATED
+        };
+        current.extend(self.record.current_unrelated().into_iter().filter(is_news));
+
+        let mut earlier = std::mem::take(&mut self.announced);
+        let mut entries = Vec::new();
+        for outage in current {
+            let previous =
+                earlier.iter().position(|it| it.app == outage.app).map(|index| earlier.swap_remove(index));
+            if previous.is_none() && !outage.is_notable() {
+                continue;
+            }
+            let event = event_of(outage);
+            let previous = previous.filter(|it| it.event == event).map(|it| it.prospect);
+            if previous < Some(outage.prospect) {
+                entries.push(entry_about(outage, now, event, describe_state(outage)));
+            }
+            let prospect = outage.prospect.max(previous.unwrap_or_default());
+            self.announced.push(Announced { app: outage.app.clone(), event, prospect });
+        }
+
+        for ended in earlier {
+            let periods = self.record.caused().chain(&self.record.unrelated).filter(|it| it.app == ended.app);
+            let periods: Vec<&AppOutage> = periods.collect();
+            let Some(last) = periods.iter().filter(|it| it.is_over).max_by_key(|it| it.until) else {
+                continue;
+            };
+            let text = match periods.iter().find(|it| !it.is_over) {
+                Some(rest) => format!(
+                    "{} has {}/{} Ready; none is missing because of the update",
+                    last.app.path(),
+                    rest.ready,
+                    rest.desired
+                ),
+                None => format!(
+                    "{} is no longer {} after {}",
+                    last.app.path(),
+                    last.state(),
+                    whole_seconds(last.duration())
+                ),
+            };
+            entries.push(entry_about(last, now, TimelineEvent::AppRecovered, text));
+        }
+        entries
+    }
+}
+
+fn event_of(outage: &AppOutage) -> TimelineEvent {
+    match outage.node {
+        Some(_) if outage.is_down() => TimelineEvent::AppDown,
+        Some(_) => TimelineEvent::AppDegraded,
+        None => TimelineEvent::AppUnrelated,
+    }
+}
+
+fn describe_state(outage: &AppOutage) -> String {
+    let cause = match &outage.node {
+        Some(node) => format!("maintenance of {node}"),
+        None => "the update did not move it".to_owned(),
+    };
+    let why = prefixed(": ", outage.why.as_ref());
+    format!(
+        "{} is {} ({}/{} Ready; {cause}){why}",
+        outage.app.path(),
+        outage.state(),
+        outage.ready,
+        outage.desired
+    )
+}
+
+fn entry_about(outage: &AppOutage, at: Stamp, event: TimelineEvent, text: String) -> TimelineEntry {
+    TimelineEntry { at, event, node: outage.node.clone(), text, application: Some(Box::new(outage.clone())) }
+}
+
+impl WatchedUpdate {
+    /// Returns what the update has done to the applications.
+    pub fn applications(&self) -> &AppRecord {
+        &self.apps.record
+    }
+
+    /// Returns whether the pods cannot be read, so that [`Self::applications`] proves nothing.
+    pub fn are_applications_unknown(&self) -> bool {
+        self.apps.is_unobserved
+    }
+
+    /// Remembers the pods for an update that is about to begin. A caller that observes an idle cluster only
+    /// rarely calls this every second.
+    pub fn remember_pods(&mut self, now: Stamp, cluster: &ClusterState) {
+        if self.is_rolling() || !cluster.is_available(TableKind::Pods) {
+            return;
+        }
+        let recent = &mut self.apps.working.recent;
+        if recent.last().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK) {
+            recent.drain(..recent.len().saturating_sub(1));
+            recent.push((now, cluster.pods().rows().clone()));
+        }
+    }
+
+    pub(super) fn observe_applications(&mut self, now: Stamp, cluster: &ClusterState) {
+        if self.is_rolling() {
+            self.apps.is_unobserved = !cluster.is_available(TableKind::Pods);
+        }
+        if !self.is_live || !cluster.is_available(TableKind::Pods) {
+            return;
+        }
+
+        let mut apps = std::mem::take(&mut self.apps);
+        let known_unmanaged = apps.record.unmanaged.len();
+        apps.observe(&UpdateWork { update: self, cluster }, now);
+
+        for entry in apps.announce(now) {
+            self.timeline.push(entry);
+        }
+        for pod in &apps.record.unmanaged[known_unmanaged..] {
+            let text = format!("{pod} was removed, and has no controller to recreate it");
+            self.timeline.push(TimelineEntry::new(now, TimelineEvent::PodLost, text));
+        }
+        self.apps = apps;
+    }
+
+    /// Returns the applications that should be read now. Pass each answer to [`Self::apply_reading`].
+    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
+        self.apps.working.tracker.take_queries(now)
+    }
+
+    pub fn apply_reading(&mut self, reading: &AppReading) {
+        self.apps.working.tracker.apply_reading(reading);
+    }
+
+    /// Returns whether moved applications still have time to recover.
+    pub(super) fn awaits_applications(&self, now: Stamp) -> bool {
+        let working = &self.apps.working;
+        let ended = working.last_busy.max(self.totals().last_completion.unwrap_or_default());
+        working.has_starting_daemons && !self.apps.is_unobserved || working.tracker.is_settling(ended, now)
+    }
+
+    /// Returns whether an application is down or degraded because of the update.
+    pub fn has_harmed_applications(&self) -> bool {
+        self.apps.record.caused().any(|outage| !outage.is_over)
+    }
+
+    /// Returns the worst current outage that is more than the ordinary effect of a drain.
+    pub fn worst_outage(&self) -> Option<&AppOutage> {
+        let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
+        self.apps.record.current().into_iter().find(|outage| outage.is_notable() || has_ended)
+    }
+
+    /// Lists the applications that have not recovered, such as `data/ledger down, shop/web degraded`.
+    pub fn describe_harm(&self) -> Option<String> {
+        self.worst_outage()?;
+        let current = self.apps.record.current();
+        Some(abbreviate(current.iter().map(|outage| format!("{} {}", outage.app.path(), outage.state())), 3))
+    }
+
+    /// Returns whether the update is why a pod of a system component is not Ready.
+    pub fn is_responsible_for(&self, pod: &PodRow, cluster: &ClusterState) -> bool {
+        let work = UpdateWork { update: self, cluster };
+        if pod.mirror {
+            // Static pods are also upgraded without a visible change of their node.
+            let node = pod.node.as_ref().and_then(|node| self.tracks.get(node));
+            return node.is_some_and(|track| !track.is_skipped) && unready_since(pod) >= self.began();
+        }
+        self.apps.daemon_failure(&work, pod).is_some()
+            || self.apps.working.tracker.displaced().any(|key| key == Some(&pod.key))
+    }
+}

@@ -1,0 +1,128 @@
+//! Decides which losses of pods a rolling update has caused, from what it was doing to their nodes.
+
+use super::{NodePhase, NodeTracker, WatchedUpdate};
+use crate::base::ids::NodeName;
+use crate::base::time::Stamp;
+use crate::cluster::apps::{Application, unready_since};
+use crate::cluster::node::Readiness;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::observe::impact::{Loss, Maintenance, pinned_host};
+use std::time::Duration;
+
+/// How far the watches of nodes and of pods can be apart.
+const WATCH_LAG: Duration = Duration::from_secs(5);
+/// How long after a node's return its kubelet can still report pods that the reboot has stopped.
+const REPORT_LAG: Duration = Duration::from_secs(30);
+/// How long after its return a node's own pods may take to start.
+pub(super) const NODE_POD_GRACE: Duration = Duration::from_mins(1);
+
+pub(super) struct UpdateWork<'a> {
+    pub update: &'a WatchedUpdate,
+    pub cluster: &'a ClusterState,
+}
+
+impl UpdateWork<'_> {
+    fn track(&self, node: &NodeName) -> Option<&NodeTracker> {
+        let tracks = &self.update.tracks;
+        tracks.get(node).or_else(|| tracks.values().find(|track| track.replaces.as_ref() == Some(node)))
+    }
+
+    /// Returns whether the node's last absence was the update's doing. A tool that drains its nodes has not
+    /// touched one that went down without a cordon, as a reclaimed spot instance does.
+    fn is_serviced(&self, track: &NodeTracker) -> bool {
+        if track.had_cordon || track.marks.at_work.is_some() {
+            return true;
+        }
+        let is_removed = track.is_gone || track.replaces.is_some();
+        if !is_removed && !track.start.has_same_software(&track.now) {
+            return true;
+        }
+        (is_removed || track.start.differs_from(&track.now)) && !self.update.totals().has_cordon
+    }
+
+    /// Returns whether a node that already has the update's target joined at about that time.
+    fn is_amid_replacement(&self, at: Stamp) -> bool {
+        let is_near = |joined: Stamp| joined.since(at).max(at.since(joined)) < Duration::from_mins(15);
+        let mut done = self.update.tracks.values().filter(|track| track.phase == NodePhase::Done);
+        self.update.was_mixed && done.any(|track| track.created.is_some_and(is_near))
+    }
+
+    /// Returns since when the node has been Ready, if the update has serviced or added it.
+    pub fn returned_at(&self, node: &NodeName) -> Option<Stamp> {
+        let track = self.update.tracks.get(node).filter(|track| track.readiness == Readiness::Ready)?;
+        match track.phase {
+            NodePhase::Ready if self.is_serviced(track) => Some(track.since),
+            NodePhase::Done | NodePhase::Waiting if track.updates > 0 && self.is_serviced(track) => {
+                track.done_at
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns when the node of an unready DaemonSet pod or static pod returned, if the pod failed to follow.
+    pub fn failed_to_return(&self, pod: &PodRow) -> Option<Stamp> {
+        let returned = self.returned_at(pod.node.as_ref()?)?;
+        (unready_since(pod)? <= returned.plus(NODE_POD_GRACE)).then_some(returned)
+    }
+}
+
+impl Maintenance for UpdateWork<'_> {
+    fn follows(&self, app: &Application) -> bool {
+        app.kind != "Job"
+    }
+
+    fn explains(&self, node: &NodeName, loss: Loss, at: Stamp) -> bool {
+        let Some(track) = self.track(node).filter(|track| self.is_serviced(track)) else { return false };
+        let Some(entered) = track.entered else { return false };
+        let is_before_end =
+            |lag| track.phase.is_unfinished() || track.done_at.is_some_and(|done| at <= done.plus(lag));
+
+        match loss {
+            Loss::Removed => entered <= at.plus(WATCH_LAG) && is_before_end(Duration::ZERO),
+            // Neither a cordon nor a drain makes a pod fail.
+            Loss::Failed => {
+                let is_draining =
+                    |phase: &NodePhase| matches!(phase, NodePhase::Cordoned | NodePhase::Draining);
+                let drain =
+                    track.spent.iter().filter(|(phase, _)| is_draining(phase)).map(|(_, span)| *span).sum();
+                let was_down = track.phase.is_unfinished() || !track.changed.is_empty();
+                was_down
+                    && !is_draining(&track.phase)
+                    && entered.plus(drain) <= at.plus(WATCH_LAG * 3)
+                    && is_before_end(REPORT_LAG)
+            }
+            Loss::Superseded | Loss::Preempted => false,
+        }
+    }
+
+    fn origin_of(&self, pod: &PodRow) -> Option<NodeName> {
+        let created = pod.created?;
+        let was_draining =
+            |track: &&NodeTracker| track.had_cordon && track.entered.is_some_and(|at| at <= created);
+        // A pod that crashes may have done so on its old node too.
+        if pod.container_error().is_none()
+            && let Some(track) =
+                self.update.tracks.unfinished().filter(was_draining).max_by_key(|track| track.entered)
+        {
+            return Some(track.name.clone());
+        }
+
+        // The node was replaced before the watch began.
+        let began = self.update.began()?;
+        if pod.node.is_some()
+            || pod.claims.is_empty()
+            || created < began && !self.is_amid_replacement(created)
+        {
+            return None;
+        }
+        let mut volumes = self.cluster.volumes.values().filter(|volume| volume.is_claimed_by(pod));
+        let lost =
+            volumes.find(|volume| !self.cluster.nodes.values().any(|row| volume.is_accessible_from(row)))?;
+        pinned_host(&lost.terms).map(NodeName::from)
+    }
+
+    fn cluster(&self) -> Option<&ClusterState> {
+        Some(self.cluster)
+    }
+}

@@ -1,0 +1,99 @@
+//! Predicts which applications will have no node or no volume when the update reaches their node.
+
+use super::{NodeTracker, WatchedUpdate};
+use crate::base::ids::NodeName;
+use crate::cluster::apps::Application;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::drain::{Forecast, Replacement};
+use crate::observe::impact::pinned_host;
+use serde::{Deserialize, Serialize};
+
+/// The tools that never reuse a machine.
+const REPLACING_TOOLS: [&str; 3] = ["kops", "Cluster API", "Karpenter"];
+
+/// An application whose pod on a pending node will not start elsewhere.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectedLoss {
+    pub app: Application,
+    pub node: NodeName,
+    /// Whether the pod will stay down after the node's update.
+    pub is_lasting: bool,
+    /// What will happen, such as `will lose its volume when worker-4 is replaced`.
+    pub why: String,
+}
+
+impl_display!(ExpectedLoss, |loss| "{} {}", loss.app.path(), loss.why);
+
+/// What an update does with a drained node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NodeFate {
+    Unknown,
+    Returns,
+    Replaced,
+    /// Its replacement joins before it is drained.
+    Surged,
+}
+
+impl WatchedUpdate {
+    pub(super) fn node_fate(&self) -> NodeFate {
+        let any = |test: fn(&NodeTracker) -> bool| self.tracks.values().any(test);
+        if any(|track| track.replaces.is_some() && track.arrival.is_some() || track.is_disrupted) {
+            NodeFate::Surged
+        } else if any(|track| {
+            track.updates > 0 && track.replaces.is_none() && !track.is_retired && track.had_cordon
+        }) {
+            NodeFate::Returns
+        } else if self.has_surge_evidence {
+            NodeFate::Surged
+        } else if any(|track| track.is_gone || track.replaces.is_some())
+            || REPLACING_TOOLS.iter().any(|tool| self.is_driven_by(tool))
+        {
+            NodeFate::Replaced
+        } else {
+            NodeFate::Unknown
+        }
+    }
+}
+
+/// Returns whether one of the pod's volumes exists on a single machine.
+pub(super) fn has_local_volume(cluster: &ClusterState, pod: &PodRow) -> bool {
+    !pod.claims.is_empty()
+        && cluster
+            .volumes
+            .values()
+            .any(|volume| volume.is_claimed_by(pod) && pinned_host(&volume.terms).is_some())
+}
+
+/// Judges the forecast of one pod.
+pub(super) fn expected_loss(
+    cluster: &ClusterState,
+    forecast: &Forecast,
+    fate: NodeFate,
+) -> Option<ExpectedLoss> {
+    let pod = cluster.pods().rows().get(&forecast.pod).filter(|pod| pod.ready && pod.needs_eviction())?;
+    let node = pod.node.clone()?;
+    let is_replaced = matches!(fate, NodeFate::Replaced | NodeFate::Surged);
+    let has_volume = has_local_volume(cluster, pod);
+    let is_pinned = pod.node_selector.contains_key("kubernetes.io/hostname");
+
+    let (is_lasting, why) = match &forecast.replacement {
+        _ if has_volume && is_replaced => (true, format!("will lose its volume when {node} is replaced")),
+        _ if is_pinned && is_replaced => {
+            (true, format!("will have no node when {node} is replaced: it is pinned there"))
+        }
+        _ if has_volume => (false, format!("will lack a pod until {node} is back: its volume is there")),
+        Replacement::CannotStart { why } => (true, format!("will not start after it leaves {node}: {why}")),
+        // A new node may have the capacity or the labels that are missing now.
+        Replacement::Nowhere { returns: true, .. } if fate == NodeFate::Surged => return None,
+        Replacement::Nowhere { why, returns: true, .. } => {
+            let end = if is_replaced { "replaced" } else { "back" };
+            (false, format!("will lack a pod until {node} is {end}: {why}"))
+        }
+        Replacement::Nowhere { why, .. } => {
+            (true, format!("will have no node after it leaves {node}: {why}"))
+        }
+        _ => return None,
+    };
+    Some(ExpectedLoss { app: Application::from_pod(pod)?, node, is_lasting, why })
+}

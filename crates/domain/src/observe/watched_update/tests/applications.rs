@@ -1,0 +1,109 @@
+//! Tests of what an update does to applications.
+
+use super::*;
+use crate::cluster::pod::{PodPhase, sample_of};
+
+impl Simulation {
+    fn put(&mut self, pod: PodRow) {
+        self.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
+        self.observe();
+    }
+
+    fn homeless(&self, number: usize) -> PodRow {
+        let waiting = Some("Unschedulable: 0/2 nodes are available".to_owned());
+        let created = Some(self.now);
+        PodRow {
+            node: None,
+            ready: false,
+            phase: PodPhase::Pending,
+            waiting,
+            created,
+            ..web_pod("new", number)
+        }
+    }
+
+    /// Returns a crashing pod of the DaemonSet `agent`.
+    fn crashing_agent(&self, node: &str) -> PodRow {
+        let mut pod = sample_of("logs", "agent", &format!("agent-{node}"));
+        pod.owner.as_mut().unwrap().kind = "DaemonSet".into();
+        let waiting = Some("CrashLoopBackOff".to_owned());
+        PodRow { node: Some(node.into()), ready: false, ready_changed: Some(self.now), waiting, ..pod }
+    }
+}
+
+#[test]
+fn update_waits_for_applications_then_fails_and_can_only_improve() {
+    let mut sim = Simulation::new(0, 2);
+    sim.desired = Some(1);
+    sim.reboot("worker-1", "kubectl");
+    sim.reboot("worker-2", "kubectl");
+    sim.put(sim.homeless(0));
+    sim.advance(100);
+    assert_eq!(sim.outcome(), None);
+
+    sim.advance(30);
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
+
+    sim.put(web_pod("new", 0));
+    sim.put(sim.homeless(0));
+    sim.advance(20);
+    assert!(sim.rolling_update.has_succeeded() && !sim.rolling_update.has_harmed_applications());
+}
+
+#[test]
+fn update_whose_new_nodes_never_join_is_stuck() {
+    let mut sim = Simulation::new(0, 4);
+    sim.desired = Some(12);
+    for (number, node) in ["worker-1", "worker-2"].into_iter().enumerate() {
+        sim.cordon(node, "kubectl");
+        sim.drain(node, 2);
+        sim.put(sim.homeless(number));
+        sim.remove(node);
+        sim.advance(30);
+        assert_eq!(sim.rolling_update.stalls(sim.now), []);
+    }
+
+    sim.advance(40);
+    assert_eq!(sim.rolling_update.stalls(sim.now)[0].node, Some("worker-1".into()));
+}
+
+#[test]
+fn agent_that_crashes_on_updated_nodes_counts_unless_it_did_before() {
+    for was_broken in [false, true] {
+        let mut sim = Simulation::new(0, 3);
+        if was_broken {
+            sim.put(sim.crashing_agent("worker-3"));
+        }
+        sim.reboot("worker-1", "kubectl");
+        sim.put(sim.crashing_agent("worker-1"));
+        sim.advance(40);
+
+        assert_eq!(sim.rolling_update.has_harmed_applications(), !was_broken);
+    }
+}
+
+#[test]
+fn pod_on_a_node_that_crashes_is_not_the_updates_fault() {
+    let mut sim = Simulation::new(0, 3);
+    sim.reboot("worker-1", "kubectl");
+    sim.set_unreachable("worker-3");
+    sim.put(PodRow { ready: false, ..web_pod("worker-3", 0) });
+    sim.advance(5);
+    sim.change_boot_id("worker-3");
+    sim.advance(5);
+
+    assert!(!sim.rolling_update.has_harmed_applications());
+    assert_eq!(sim.rolling_update.applications().unrelated.len(), 1);
+}
+
+#[test]
+fn late_watch_attributes_a_pod_that_the_current_drain_has_displaced() {
+    let mut sim = Simulation::new(0, 2);
+    sim.cordon("worker-1", "kubectl");
+    sim.drain("worker-1", 2);
+    sim.put(sim.homeless(0));
+    sim.rolling_update = WatchedUpdate::default();
+    sim.advance(20);
+
+    assert_eq!(sim.rolling_update.worst_outage().unwrap().node, Some("worker-1".into()));
+}
