@@ -7,6 +7,7 @@
 
 mod admission;
 mod aim;
+mod availability;
 mod case;
 mod compare;
 mod console;
@@ -24,6 +25,7 @@ mod programs;
 mod remedies;
 mod shrink;
 mod twin;
+mod updates;
 mod world;
 
 use aim::aim;
@@ -43,6 +45,8 @@ const DEFAULT_SEEDS: u64 = 150;
 const REPEATED_SEEDS: u64 = 20;
 /// How many cases it plays through both `--yes` and a Job.
 const COMPARED_CASES: usize = 20;
+/// How many updates by other tools it watches.
+const WATCHED_UPDATES: u64 = 8;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
 const DEFAULT_MONTHS: u64 = 2;
 /// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed, three nights
@@ -174,6 +178,15 @@ fn incidents_are_shown_and_none_is_invented() {
     let first = option("SEED").unwrap_or(0);
     let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(incidents::KINDS)).collect();
     let violations = in_parallel(&seeds, |seed| incidents::play(*seed)).concat();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn watched_outages_match_the_history() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(WATCHED_UPDATES)).collect();
+    let violations =
+        in_parallel(&seeds, |seed| updates::play(*seed, option("HISTORY") == Some(true))).concat();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 

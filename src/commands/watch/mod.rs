@@ -12,6 +12,7 @@
 //! - `components`, with `text`: some components are incomplete at the end.
 //! - `account`: the last line, with the fields of `WatchReport`. Node durations are in seconds.
 
+mod ending;
 mod probes;
 mod selection;
 
@@ -24,14 +25,13 @@ use crate::backend::kube::observe;
 use crate::cli::{GlobalFlags, Output, StartTime};
 use crate::domain::base::time::format_duration;
 use crate::domain::cluster::workload_rollout::WorkloadRollouts;
-use crate::domain::health::checklist::{self, ComponentSpec};
+use crate::domain::health::checklist::ComponentSpec;
 use crate::domain::health::probe::suggest_longer_interval;
 use crate::domain::observe::watched_update::{
-    ExpectedBlock, NodePhase, TimelineEntry, TimelineEvent, WatchArgs, WatchReport, WatchStatus,
-    format_hour_minute,
+    ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, format_hour_minute,
 };
 use crate::domain::{
-    Actor, ClusterState, Exit, ExpectedComponent, Failure, Generation, Liveness, Observation, PodRow, Stamp,
+    Actor, ClusterState, Exit, ExpectedComponent, Failure, Generation, Liveness, Observation, Stamp,
     TableKind, UpdatePace, UpdateStage, WatchedUpdate,
 };
 use crate::engine::{Backends, watched_updates};
@@ -39,6 +39,7 @@ use crate::output::text::format_time;
 use crate::output::{Format, is_stdout_closed, print_json, print_line, print_notice};
 use crate::setup::Environment;
 use crate::signals::Signals;
+use ending::IncompleteComponents;
 use probes::Probes;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -89,36 +90,43 @@ pub async fn watch(
     let mut observations = observe(&backends.cluster, Generation(1), cancel.child_token());
     let mut actors = spawn_actor_poller(backends.cluster.clone(), &cancel);
     let mut inspections = tokio::task::JoinSet::new();
+    let mut readings = tokio::task::JoinSet::new();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let probes = Probes::start(&backends.probes, baseline)?;
     let mut watcher = Watcher::new(backends, args, selection, probes, format);
     loop {
         let changed = tokio::select! {
-                    () = signals.next() => {
-                        watcher.save(true);
-                        return Ok(Exit::Interrupted);
-                    }
-                    Some(observation) = observations.recv() => {
-                        if watcher.rolling_update.would_miss_change(&watcher.cluster, &observation) {
-                            watcher.rolling_update.observe(now(), &watcher.cluster);
-                        }
-                        watcher.apply(observation)?
-                    }
-                    Some(detected) = actors.recv() => {
-                        watcher.cluster.actors = detected;
-                        true
-                    }
-                    Some(inspected) = inspections.join_next() => {
-        // After an error, the look-ahead works with what it knows until the next attempt.
-        if let Ok(Ok(inspection)) = inspected { watcher.cluster.inspection = crate::domain::Shared::from(inspection); }
-        true
-        }
-        _ = tick.tick() => true,
-                };
+            () = signals.next() => {
+                watcher.save(true);
+                return Ok(Exit::Interrupted);
+            }
+            Some(observation) = observations.recv() => watcher.apply(observation)?,
+            Some(detected) = actors.recv() => {
+                watcher.cluster.actors = detected;
+                true
+            }
+            Some(inspected) = inspections.join_next() => {
+                // After an error, the look-ahead works with what it knows until the next attempt.
+                if let Ok(Ok(inspection)) = inspected {
+                    watcher.cluster.inspection = crate::domain::Shared::from(inspection);
+                }
+                true
+            }
+            Some(Ok(reading)) = readings.join_next() => {
+                watcher.rolling_update.apply_reading(&reading);
+                false
+            }
+            _ = tick.tick() => true,
+        };
         if changed && let Some(exit) = watcher.refresh()? {
             watcher.save(true);
             return Ok(exit);
+        }
+
+        for query in watcher.rolling_update.take_queries(now()) {
+            let cluster = backends.cluster.clone();
+            readings.spawn(async move { cluster.read_app(query).await });
         }
         if let Some(pods) = watcher.rolling_update.take_due_inspection(now(), &watcher.cluster) {
             let (cluster, all) = (backends.cluster.clone(), watcher.cluster.pods().clone());
@@ -164,6 +172,8 @@ struct Watcher {
     saved_update: Option<WatchedUpdate>,
     /// The start time of the roll being printed and the index of its next timeline entry.
     cursor: (Option<Stamp>, u64),
+    /// The entries about applications before this index were printed before the roll was recognized.
+    impact_cursor: u64,
     last_status: String,
     /// The last message printed while no roll was in progress.
     last_idle_message: String,
@@ -171,6 +181,8 @@ struct Watcher {
     probes: Option<Probes>,
     has_suggested: bool,
     components: Vec<ComponentSpec>,
+    /// The components whose pods did not all exist while there was no roll.
+    incomplete_before: Option<Vec<ExpectedComponent>>,
     /// The timeline length and the time of the last save.
     last_save: (u64, Stamp),
     save_failed: bool,
@@ -211,6 +223,8 @@ impl Watcher {
             writer: has_default_args.then(|| watched_updates::UpdateWriter::new(state_dir, context)),
             saved_update: saved.filter(WatchedUpdate::is_rolling),
             cursor: (None, 0),
+            impact_cursor: 0,
+            incomplete_before: None,
             last_status: String::new(),
             last_idle_message: String::new(),
             is_unreachable: false,
@@ -224,6 +238,10 @@ impl Watcher {
 
     /// Applies an observation. Returns `true` if the roll should be re-evaluated immediately.
     fn apply(&mut self, observation: Observation) -> Result<bool, Failure> {
+        if self.rolling_update.would_miss_change(&self.cluster, &observation) {
+            self.rolling_update.observe(now(), &self.cluster);
+        }
+
         match &observation {
             Observation::Liveness(Liveness::Failing { report: failure, .. }) if !self.is_unreachable => {
                 self.is_unreachable = true;
@@ -273,46 +291,86 @@ impl Watcher {
         let began = self.rolling_update.began();
         if began != self.cursor.0 {
             self.cursor = (began, 0);
+            self.impact_cursor = 0;
         }
+        if began.is_none() && self.incomplete_before.is_none() && self.cluster.was_listed(TableKind::Pods) {
+            self.incomplete_before =
+                Some(ending::count_incomplete(&self.components, &self.cluster, &self.rolling_update, |_| {
+                    true
+                }));
+        }
+
         if let Some(exit) = self.report_idle(at)? {
             return Ok(Some(exit));
         }
+        self.emit_timeline(at)?;
         if self.rolling_update.is_recognized() {
-            let lines: Vec<TimelineEntry> =
-                self.rolling_update.timeline.since(self.cursor.1).cloned().collect();
-            self.cursor.1 = self.rolling_update.timeline.next_index();
-            for entry in &lines {
-                self.emit_entry(entry)?;
-            }
-            if lines.iter().any(|entry| entry.event == TimelineEvent::WillBlock) {
-                self.suggest_remedies(at)?;
-            }
             self.emit_status(at)?;
             self.suggest_longer_pause(at)?;
         }
         self.save(false);
         match self.rolling_update.stage {
             UpdateStage::Ended { at: ended, .. } if self.rolling_update.is_recognized() => {
-                let incomplete = self.incomplete_components();
-                if !incomplete.is_empty() && at.since(ended) < POD_START_GRACE {
-                    return Ok(None);
-                }
-                if let Some(probes) = &self.probes {
-                    probes.print_summary(at, self.format)?;
-                }
-                if let Some(report) = self.rolling_update.final_report() {
-                    self.emit_report(at, &report, &incomplete)?;
-                }
-                if let Some(id) =
-                    self.rolling_update.id().filter(|_| self.writer.is_some() && self.format == Format::Text)
-                {
-                    print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))?;
-                }
-                let is_complete = self.rolling_update.has_succeeded() && incomplete.is_empty();
-                Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
+                self.finish(ended, at)
             }
             _ => Ok(None),
         }
+    }
+
+    /// Prints the new entries. The first node can take an application down before the roll is recognized.
+    fn emit_timeline(&mut self, at: Stamp) -> Result<(), Failure> {
+        let timeline = &self.rolling_update.timeline;
+        let is_recognized = self.rolling_update.is_recognized();
+        let mut will_block = false;
+        for (entry, index) in timeline.since(self.cursor.1).zip(self.cursor.1.max(timeline.dropped())..) {
+            let is_due = if entry.event.is_impact() { index >= self.impact_cursor } else { is_recognized };
+            if is_due {
+                self.emit_entry(entry)?;
+                will_block |= entry.event == TimelineEvent::WillBlock;
+            }
+        }
+
+        self.impact_cursor = timeline.next_index();
+        if is_recognized {
+            self.cursor.1 = timeline.next_index();
+        }
+        if will_block {
+            self.suggest_remedies(at)?;
+        }
+        Ok(())
+    }
+
+    /// Prints the final report and returns the exit status, unless system components may still be starting.
+    fn finish(&self, ended: Stamp, at: Stamp) -> Result<Option<Exit>, Failure> {
+        let earlier = self.incomplete_before.as_deref().unwrap_or_default();
+        let incomplete =
+            IncompleteComponents::find(&self.components, &self.cluster, &self.rolling_update, earlier);
+        if incomplete.is_caused && at.since(ended) < POD_START_GRACE {
+            return Ok(None);
+        }
+
+        if let Some(probes) = &self.probes {
+            probes.print_summary(at, self.format)?;
+        }
+        if !incomplete.descriptions.is_empty() {
+            let remark = if incomplete.is_caused { "" } else { " (not attributed to the update)" };
+            self.emit_at(
+                at,
+                "components",
+                &format!("missing pods: {}{remark}", incomplete.descriptions.join(", ")),
+            )?;
+        }
+        if let Some(report) = self.rolling_update.final_report() {
+            ending::print_report(at, &report, self.format)?;
+        }
+        if let Some(id) =
+            self.rolling_update.id().filter(|_| self.writer.is_some() && self.format == Format::Text)
+        {
+            print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))?;
+        }
+
+        let is_complete = self.rolling_update.has_succeeded() && !incomplete.is_caused;
+        Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
     }
 
     /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the requested
@@ -377,11 +435,12 @@ impl Watcher {
     /// Formats a one-line status, such as `4/12 (control plane 3/3, workers 1/9); ends about 14:32`.
     fn format_status(&self, at: Stamp) -> String {
         let (done, total) = self.rolling_update.progress();
+        let harm = self.rolling_update.describe_harm().map(|harm| format!("{harm}; ")).unwrap_or_default();
         let pace = match self.rolling_update.pace(at) {
             // Omit the estimated end, which would only move with the clock.
             UpdatePace::Stuck(stall) => {
                 return format!(
-                    "{done}/{total} ({}); {}",
+                    "{done}/{total} ({}); {harm}{}",
                     self.rolling_update.describe_counts(),
                     stall.describe(at)
                 );
@@ -402,7 +461,7 @@ impl Watcher {
         let block =
             self.rolling_update.expected_blocks().first().map(|block| format!("{}; ", block.describe(at)));
         let block = block.unwrap_or_default();
-        format!("{done}/{total} ({}); {pace}{block}{end}", self.rolling_update.describe_counts())
+        format!("{done}/{total} ({}); {harm}{pace}{block}{end}", self.rolling_update.describe_counts())
     }
 
     fn suggest_remedies(&self, at: Stamp) -> Result<(), Failure> {
@@ -428,61 +487,11 @@ impl Watcher {
         self.emit_at(at, "suggestion", &longer.describe())
     }
 
-    /// Describes each system component that lacks pods. With a selector, pods that are missing only on other nodes do
-    /// not count.
-    fn incomplete_components(&self) -> Vec<String> {
-        let is_system_pod = |pod: &&PodRow| {
-            pod.priority_class.starts_with("system-") || pod.key.namespace.as_str() == "kube-system"
-        };
-        let mut pods: Vec<&PodRow> = self.cluster.pods().rows().values().filter(is_system_pod).collect();
-        let mut components = checklist::count_components(&self.components, &self.cluster.nodes, &pods, &[]);
-        components.retain(|component| !component.is_complete());
-        if self.selection.is_some() {
-            let mut nodes = self.cluster.nodes.clone();
-            nodes.retain(|row| self.rolling_update.selects(row) || row.is_control_plane());
-            pods.retain(|pod| pod.node.as_ref().is_none_or(|node| nodes.contains_key(node)));
-            let selected = checklist::count_components(&self.components, &nodes, &pods, &[]);
-            components.retain(|all| selected.iter().any(|part| part.name == all.name && !part.is_complete()));
-        }
-        components.iter().map(ExpectedComponent::describe).collect()
-    }
-
-    fn emit_report(&self, at: Stamp, report: &WatchReport, incomplete: &[String]) -> Result<(), Failure> {
-        if !incomplete.is_empty() {
-            self.emit_at(at, "components", &format!("missing pods: {}", incomplete.join(", ")))?;
-        }
-        if self.format == Format::Json {
-            return print_json(&WatchLine { event: "account", at, rest: report });
-        }
-        print_line(&format!("{} rolling update ended: {}", format_time(at), report.text))?;
-        for node in &report.nodes {
-            let took = node.took.map_or_else(|| "-".to_owned(), |span| format_duration(span.0));
-            let phases =
-                node.phases.iter().map(|(phase, span)| format!("{phase} {}", format_duration(span.0)));
-            let phases = phases.collect::<Vec<_>>().join(", ");
-            let state = if node.phase == NodePhase::Done { "" } else { node.phase.label() };
-            print_line(format!("  {:<24} {took:>7} {state:<8} {phases}", node.node.as_str()).trim_end())?;
-        }
-        if let Some((median, slow)) = report.turn {
-            print_line(&format!(
-                "  time per node: median {}, p90 {}",
-                format_duration(median.0),
-                format_duration(slow.0)
-            ))?;
-        }
-        if let Some((median, _)) = report.interval {
-            print_line(&format!("  time between nodes: {}", format_duration(median.0)))?;
-        }
-        match (&report.pods_before, &report.pods) {
-            (Some(before), Some(pods)) => print_line(&format!("  pods: {}", before.describe_changes(pods))),
-            _ => Ok(()),
-        }
-    }
-
-    /// Saves the state if the timeline has grown, at most once per `SAVE_INTERVAL` unless `force` is set.
+    /// Saves the state if it has changed, at most once per `SAVE_INTERVAL` unless `force` is set.
     fn save(&mut self, force: bool) {
         let (end, at) = (self.rolling_update.timeline.next_index(), now());
-        let is_due = end != self.last_save.0 && (force || at.since(self.last_save.1) >= SAVE_INTERVAL);
+        let has_changed = self.rolling_update.has_changed_since(self.last_save.0, self.last_save.1);
+        let is_due = force || has_changed && at.since(self.last_save.1) >= SAVE_INTERVAL;
         if !is_due || self.rolling_update.began().is_none() {
             return;
         }
@@ -510,6 +519,8 @@ fn status_key(status: &WatchStatus, format: Format) -> String {
     let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
     key.extend(status.will_block.iter().map(ExpectedBlock::place));
     if format == Format::Json {
+        key.extend(status.affected.iter().map(|it| format!(" {} {} {:?}", it.app, it.ready, it.prospect)));
+        key.extend(status.will_strand.iter().map(|it| format!(" {} {}", it.app, it.node)));
         for node in status.now.iter().chain(&status.failed) {
             let block = node.block.as_ref().map(|block| &block.budget);
             key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));

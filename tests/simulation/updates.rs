@@ -1,0 +1,192 @@
+//! Another tool rolls the nodes while `pitstop watch` runs, and applications are scaled or fail meanwhile.
+//! The outages that it reports, and its exit code, are compared with the cluster's history.
+
+use crate::availability::{Availability, Period};
+use crate::dice::Dice;
+use crate::play::in_virtual_time;
+use pitstop::backend::clock::now;
+use pitstop::commands::watch::watch;
+use pitstop::domain::observe::watched_update::WatchArgs;
+use pitstop::domain::{Exit, RunEvent};
+use pitstop::output::Format;
+use pitstop::output::embedding::{Embedder, embed};
+use pitstop_testkit::env::TestEnv;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// In milliseconds. The watch samples once a second, and timestamps of pods have whole seconds.
+const TOLERANCE: i64 = 3_000;
+
+/// Keeps the last event of the watch.
+#[derive(Default)]
+struct Terminal {
+    last_line: parking_lot::Mutex<String>,
+    interrupts: Notify,
+}
+
+impl Embedder for Terminal {
+    fn print(&self, line: &str) {
+        line.clone_into(&mut self.last_line.lock());
+    }
+
+    fn observe(&self, _: &RunEvent) {}
+
+    fn interrupts(&self) -> &Notify {
+        &self.interrupts
+    }
+}
+
+/// Returns a cluster whose pool `main` is rolled. No tool touches worker-4, which runs `other`.
+fn scenario(dice: &mut Dice) -> String {
+    let mut text = "size = { control_planes = 1, workers = 4 }\n".to_owned();
+    for (number, pool) in [(1, "main"), (2, "main"), (3, "main"), (4, "side")] {
+        text += &format!(
+            "[[node]]\nname = 'worker-{number}'\nlabels = {{ agentpool = '{pool}', 'cloud.google.com/gke-nodepool' = '{pool}' }}\n"
+        );
+    }
+
+    let workloads = [
+        ("Deployment", "solo", "main", ""),
+        (
+            "Deployment",
+            "web",
+            "main",
+            dice.pick(&["replicas = 3", "replicas = 5", "replicas = 3\nspread = true"]),
+        ),
+        ("Deployment", "batch", "main", "replicas = 2"),
+        ("Deployment", "broken", "main", "crash = true"),
+        (
+            "StatefulSet",
+            "db",
+            "main",
+            dice.pick(&["claim = true", "claim = true\nlocal = true", "replicas = 2"]),
+        ),
+        ("Deployment", "other", "side", ""),
+    ];
+    for (kind, name, pool, rest) in workloads {
+        let ready = dice.pick(&[1, 6, 15, 40]);
+        text += &format!(
+            "[[workload]]\nkind = '{kind}'\nnamespace = 'shop'\nname = '{name}'\nready = '{ready}s'\n\
+             node_selector = {{ agentpool = '{pool}' }}\n{rest}\n"
+        );
+    }
+
+    let tool = dice.pick(&["kops", "cluster-api", "hand"]);
+    text += &format!(
+        "[[actor]]\nkind = '{tool}'\nnodes = ['worker-1', 'worker-2', 'worker-3']\nversion = 'v1.34.3'\n\
+         interval = '{}s'\npause = '3s'\nlaunch = '10s'\n",
+        dice.pick(&[1, 15])
+    );
+
+    let events = [
+        "do = 'scale', namespace = 'shop', name = 'web', replicas = 2",
+        "do = 'scale', namespace = 'shop', name = 'batch', replicas = 0",
+        "do = 'scale', namespace = 'shop', name = 'batch', replicas = 4",
+        "do = 'scale', namespace = 'shop', name = 'db', replicas = 0",
+        "do = 'restart', namespace = 'shop', name = 'batch'",
+        "do = 'crash', namespace = 'shop', name = 'other*'",
+        "do = 'delete-pod', namespace = 'shop', name = 'other*'",
+        "do = 'machine-off', node = 'worker-4'",
+    ];
+    for _ in 0..dice.up_to(3) {
+        let at = 15 + dice.up_to(150);
+        text += &format!("[[event]]\nat = '{at}s'\naction = {{ {} }}\n", dice.pick(&events));
+    }
+
+    // The tools wait for every node to be Ready.
+    text + "[[event]]\nat = '200s'\naction = { do = 'machine-on', node = 'worker-4' }\n"
+}
+
+/// Reads one list of the final event.
+fn reported(account: &Value, list: &str) -> Vec<Period> {
+    let entries = account["applications"][list].as_array().into_iter().flatten();
+    let period = |entry: &Value| Period {
+        app: entry["app"]["name"].as_str().expect("a name").to_owned(),
+        from: entry["from"].as_i64().expect("a time"),
+        until: entry["until"].as_i64().expect("a time"),
+        is_over: entry["is_over"] == true,
+        is_down: entry["ready"] == 0,
+        follows_eviction: list != "unrelated",
+    };
+    entries.map(period).collect()
+}
+
+fn is_same(first: &Period, second: &Period) -> bool {
+    first.app == second.app
+        && first.is_down == second.is_down
+        && first.follows_eviction == second.follows_eviction
+        && (first.from - second.from).abs() <= TOLERANCE
+        && (first.until - second.until).abs() <= TOLERANCE
+}
+
+fn compare(actual: &[Period], account: &Value, exit: Exit) -> Vec<String> {
+    let stated = ["outages", "degraded", "unrelated"].map(|list| reported(account, list)).concat();
+    let is_long = |period: &&Period| period.until - period.from > TOLERANCE;
+    let mut violations = Vec::new();
+
+    for period in actual.iter().filter(is_long) {
+        let is_stated = if period.is_down {
+            stated.iter().any(|other| is_same(period, other))
+        } else {
+            // Pods that a scale-up adds prolong a shortfall, and are no loss.
+            !period.follows_eviction
+                || stated.iter().any(|other| other.covers(&period.app, period.from, TOLERANCE))
+        };
+        if !is_stated {
+            violations.push(format!("watch/missed: {period:?}"));
+        }
+    }
+
+    for period in stated.iter().filter(is_long) {
+        let is_short_at = |at| actual.iter().any(|other| other.covers(&period.app, at, TOLERANCE));
+        let is_true = if period.app == "broken" {
+            !period.follows_eviction
+        } else if period.is_down {
+            actual.iter().any(|other| is_same(period, other))
+        } else {
+            (period.from..period.until).step_by(1000).all(is_short_at)
+        };
+        if !is_true {
+            violations.push(format!("watch/invented: {period:?}"));
+        }
+    }
+
+    // Only a lost volume lasts. Any other pod needs less time than the watch has to allow.
+    let is_stranded =
+        actual.iter().any(|period| period.follows_eviction && !period.is_over && period.app == "db");
+    if (exit == Exit::Findings) != is_stranded {
+        violations.push(format!("watch/exit: {exit:?} after {}", account["text"]));
+    }
+    violations
+}
+
+/// Plays the update of a seed, and describes each violation.
+pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
+    let scenario = scenario(&mut Dice::new(seed));
+    let played = in_virtual_time(seed, || async {
+        let env = TestEnv::new(&scenario);
+        let mut availability = Availability::new(env.sim.store());
+        let terminal = Arc::new(Terminal::default());
+        let command = Box::pin(watch(&env.backends, WatchArgs::default(), None, None, Format::Json));
+
+        let exit = tokio::select! {
+            exit = embed(terminal.clone(), command) => exit.expect("a result"),
+            () = availability.follow() => panic!("the history is incomplete"),
+            () = tokio::time::sleep(Duration::from_hours(1)) => {
+                return vec![format!("watch/exit: none after {}", terminal.last_line.lock())];
+            }
+        };
+
+        let account: Value = serde_json::from_str(&terminal.last_line.lock()).expect("an event");
+        let actual = availability.periods(now().0);
+        if prints_history {
+            println!("{scenario}\n{actual:?}\n{}", account["applications"]);
+        }
+        compare(&actual, &account, exit)
+    });
+
+    let violations = played.unwrap_or_else(|_| vec!["panic".to_owned()]);
+    violations.into_iter().map(|violation| format!("seed {seed}: {violation}")).collect()
+}
