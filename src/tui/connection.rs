@@ -151,6 +151,22 @@ impl ClusterConnection {
         }));
     }
 
+    /// Reads the applications that have lost pods.
+    pub(super) fn read_apps(
+        &self,
+        queries: Vec<crate::domain::observe::impact::AppQuery>,
+        tx: &mpsc::Sender<Msg>,
+    ) {
+        for query in queries {
+            let cluster = self.backends.cluster.clone();
+            let generation = self.generation;
+            let tx = tx.clone();
+            tokio::spawn(self.cancel.child_token().run_until_cancelled_owned(async move {
+                let _ = tx.send(Msg::AppRead(generation, Box::new(cluster.read_app(query).await))).await;
+            }));
+        }
+    }
+
     /// Queries the power state of `node` in the background.
     pub(super) fn query_power(&self, node: NodeName, tx: &mpsc::Sender<Msg>) {
         let bmc = self.backends.settings.service.bmc.get(&node).cloned();

@@ -241,6 +241,10 @@ impl Executor {
                 self.connection.as_ref()?.inspect_ahead(pods, model.known.cluster.pods().clone(), &self.tx);
                 None
             }
+            Effect::ReadApps(queries) => {
+                self.connection.as_ref()?.read_apps(queries, &self.tx);
+                None
+            }
             Effect::Diagnose(budget) => {
                 self.diagnose(budget, model);
                 None

@@ -3,7 +3,8 @@
 //! The domain infers the update from the cluster. This module tracks how far the console has passed it on to three
 //! places, so that nothing is repeated: the banner, the log pane and the state directory.
 
-use pitstop_domain::observe::watched_update::UpdateTarget;
+use pitstop_domain::observe::impact::AppOutage;
+use pitstop_domain::observe::watched_update::{ExpectedLoss, UpdateTarget};
 use pitstop_domain::{ClusterState, Failure, Stamp, UpdatePace, UpdateStage, WatchedUpdate};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl From<LastSave> for (u64, Stamp) {
 
 /// A state of an update. The console announces a change from one to another once.
 ///
-/// An update starts as `Found`, can move between that, `WillBlock` and `Stuck` any number of times, and finishes as `Ended`.
+/// An update can move between the states any number of times, and finishes as `Ended`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Announcement {
@@ -75,8 +76,10 @@ pub enum Announcement {
     Nothing,
     /// The update is progressing.
     Found,
-    /// It is progressing, but a PDB will block a node that it has not reached.
+    /// It is progressing, but a node that it has not reached has a blocking PDB, or a pod that will be stranded.
     WillBlock,
+    /// An application is down or degraded because of it.
+    Harmful,
     Stuck,
     Ended,
 }
@@ -118,10 +121,10 @@ impl UpdateWatch {
         }
     }
 
-    /// Returns whether the timeline has grown since it was saved, and the last write is old enough.
+    /// Returns whether the update has changed since it was saved, and the last write is old enough.
     pub fn is_save_due(&self, now: Stamp) -> bool {
         self.update.began().is_some()
-            && self.update.timeline.next_index() != self.last_save.entries
+            && self.update.has_changed_since(self.last_save.entries, self.last_save.at)
             && now.since(self.last_save.at) >= SAVE_INTERVAL
     }
 
@@ -133,7 +136,7 @@ impl UpdateWatch {
     pub fn due_announcement(&self, now: Stamp) -> Announcement {
         let update = &self.update;
         if !update.is_recognized() {
-            return Announcement::Nothing;
+            return if self.outage().is_some() { Announcement::Harmful } else { Announcement::Nothing };
         }
         match update.stage {
             UpdateStage::Idle => Announcement::Nothing,
@@ -141,13 +144,26 @@ impl UpdateWatch {
             UpdateStage::Rolling { .. } => {
                 if matches!(update.pace(now), UpdatePace::Stuck(_)) {
                     Announcement::Stuck
-                } else if update.expected_blocks().is_empty() {
+                } else if self.outage().is_some() {
+                    Announcement::Harmful
+                } else if update.expected_blocks().is_empty() && self.lasting_loss().is_none() {
                     Announcement::Found
                 } else {
                     Announcement::WillBlock
                 }
             }
         }
+    }
+
+    /// Returns the worst outage of an update in progress. A run on a single node reports its own.
+    pub fn outage(&self) -> Option<&AppOutage> {
+        let outage = self.update.worst_outage().filter(|_| self.update.is_rolling())?;
+        let node = self.update.track(outage.node.as_ref()?);
+        node.is_none_or(|track| !track.is_single).then_some(outage)
+    }
+
+    pub fn lasting_loss(&self) -> Option<&ExpectedLoss> {
+        self.update.expected_losses().first().filter(|loss| loss.is_lasting)
     }
 
     /// Returns the text of the banner, or `None` if it is not shown.

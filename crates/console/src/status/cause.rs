@@ -28,7 +28,13 @@ pub fn current(model: &Model) -> Option<PodKey> {
         })
     };
     let replacement = || model.evicted_pods.get(&model.open?)?.waiting.first();
-    of_budget.map(|pod| &pod.key).or_else(of_run).or_else(of_update).or_else(replacement).cloned()
+    of_budget
+        .map(|pod| &pod.key)
+        .or_else(of_run)
+        .or_else(of_update)
+        .or_else(replacement)
+        .or_else(|| model.watch.update.worst_outage()?.pod.as_ref())
+        .cloned()
 }
 
 /// Returns a pod of the run's drains that is held up by something other than a PDB.

@@ -11,6 +11,7 @@ use crate::model::{Model, Pane};
 use crate::pages;
 use crate::pages::state::{Page, Subject};
 use crate::panes::layout::is_large_enough;
+use crate::panes::watched_update::applications;
 use crate::panes::{self, navigation};
 use crate::status::alarm;
 use pitstop_domain::cluster::detail::ObjectRef;
@@ -168,6 +169,7 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Copy => return navigation::copy_selection(model),
         C::Report => return navigation::copy_report(model),
         C::Mark => navigation::toggle_mark(model),
+        C::Details if applications::can_open(model) => return applications::open(model),
         C::Details => open_page(model),
         C::Describe | C::Yaml => {
             let object = target.map(ObjectRef::Node).or_else(|| pages::selected_object(model));

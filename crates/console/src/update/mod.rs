@@ -98,6 +98,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             model.known.cluster.inspection = inspection;
             Vec::new()
         }),
+        Msg::AppRead(generation, reading) => {
+            when_current(model, generation, |model| watch::handle_app_reading(model, &reading))
+        }
         Msg::Diagnosed(generation, budget, result) => {
             when_current(model, generation, |model| remedies::handle_diagnosis(model, budget, *result))
         }
@@ -198,6 +201,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects.extend(watch::refresh_if_due(model));
     effects.extend(watch::save_if_due(model));
     effects.extend(watch::inspect_if_due(model));
+    effects.extend(watch::read_apps_if_due(model));
     effects.extend(probes::probe_visible(model));
     effects.extend(pods::refresh(model));
     effects.extend(crate::model::startup::refresh(model));

@@ -6,6 +6,7 @@ use crate::model::watch::Announcement;
 use crate::model::{Model, Pane};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
+use pitstop_domain::observe::impact::AppReading;
 use pitstop_domain::observe::watched_update::TimelineEvent;
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
@@ -91,6 +92,10 @@ fn log_timeline(model: &mut Model) {
         let level = match line.event {
             TimelineEvent::Blocked
             | TimelineEvent::WillBlock
+            | TimelineEvent::WillStrand
+            | TimelineEvent::AppDown
+            | TimelineEvent::AppDegraded
+            | TimelineEvent::PodLost
             | TimelineEvent::Stuck
             | TimelineEvent::Failed
             | TimelineEvent::Unwatched => Level::Warn,
@@ -99,6 +104,8 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::Driver
             | TimelineEvent::Unblocked
             | TimelineEvent::WillNotBlock
+            | TimelineEvent::AppRecovered
+            | TimelineEvent::AppUnrelated
             | TimelineEvent::Moving
             | TimelineEvent::Ended => Level::Info,
             _ => continue,
@@ -151,6 +158,19 @@ pub(super) fn save_if_due(model: &mut Model) -> Vec<Effect> {
     }
     model.watch.mark_saved(model.now);
     vec![Effect::SaveUpdate]
+}
+
+/// Requests what the records of impact need to know about their applications.
+pub(super) fn read_apps_if_due(model: &mut Model) -> Option<Effect> {
+    model.watch.update.remember_pods(model.now, &model.known.cluster);
+
+    let queries = model.watch.update.take_queries(model.now);
+    (!queries.is_empty()).then_some(Effect::ReadApps(queries))
+}
+
+pub(super) fn handle_app_reading(model: &mut Model, reading: &AppReading) -> Vec<Effect> {
+    model.watch.update.apply_reading(reading);
+    Vec::new()
 }
 
 /// Keeps the inspection of the next nodes' pods current while an update lasts.

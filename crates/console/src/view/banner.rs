@@ -165,6 +165,19 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         let hints: Vec<_> = resolve.into_iter().chain(hints.into_iter().filter(|_| !is_open)).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
+    if let Some(outage) = model.watch.outage().filter(|_| message.is_some()) {
+        let (tone, glyph) =
+            if outage.is_down() { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
+        let text = format!("{glyph} {} {}", outage.app.path(), outage.status());
+        return Some(Banner::new(tone, text, key_hints(model, &hints)));
+    }
+    if let Some(loss) = model.watch.lasting_loss().filter(|_| message.is_some()) {
+        return Some(Banner::new(
+            Tone::Warn,
+            format!("{} {loss}", style.glyphs.warn),
+            key_hints(model, &hints),
+        ));
+    }
     if let Some(block) = roll.expected_blocks().first().filter(|_| is_open || message.is_some()) {
         let text = format!("{} {}", style.glyphs.warn, block.headline(model.now));
         let others = hints.into_iter().filter(|_| !is_open);
@@ -172,7 +185,9 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
     let tone = match roll.stage {
-        UpdateStage::Ended { how: UpdateEnd::Complete, at, .. } if model.now.since(at) > SUCCESS_DURATION => {
+        UpdateStage::Ended { how: UpdateEnd::Complete, at, .. }
+            if model.now.since(roll.timeline.last_timestamp().unwrap_or(at)) > SUCCESS_DURATION =>
+        {
             return None;
         }
         UpdateStage::Ended { how: UpdateEnd::Complete, .. } => Tone::Good,

@@ -30,6 +30,8 @@ pub enum BrowseScope {
     /// The pods that a run evicts, and their replacements.
     Run(OpId),
     Namespace(Text),
+    /// The pod that explains each outage of the watched update.
+    Affected,
     All,
 }
 
@@ -103,6 +105,10 @@ impl PodBrowser {
             BrowseScope::Node(node) => pods.on_node(node).iter().map(Deref::deref).take(limit).collect(),
             BrowseScope::Namespace(namespace) => {
                 pods.in_namespace(namespace).map(Deref::deref).take(limit).collect()
+            }
+            BrowseScope::Affected => {
+                let outages = crate::panes::watched_update::applications::listed(model);
+                outages.iter().filter_map(|outage| pods.rows().get(outage.pod.as_ref()?)).collect()
             }
             BrowseScope::All => pods.rows().values().take(limit).collect(),
             BrowseScope::Run(op) => return rows_of_run(model, *op),

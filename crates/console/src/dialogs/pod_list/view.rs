@@ -53,6 +53,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
             None => String::new(),
         },
         BrowseScope::Namespace(namespace) => format!("namespace {namespace}: "),
+        BrowseScope::Affected => "unhealthy applications: ".to_owned(),
         BrowseScope::All => String::new(),
     };
     let number = if browse.keys.len() == browse.all {

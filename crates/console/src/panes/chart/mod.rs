@@ -24,12 +24,21 @@ const MINUTE: i64 = 60_000;
 const TICKS: [i64; 11] = [1, 2, 5, 10, 15, 30, 60, 120, 240, 720, 1440];
 const LABEL_SPACING: usize = 9;
 
-/// Draws `nodes` in `area`. `now` is `None` once the update has ended.
-pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, nodes: &[ChartRow], now: Option<Stamp>) {
-    let (max_width, capacity) = (usize::from(area.width), usize::from(area.height).saturating_sub(OVERHEAD));
+/// Draws `nodes` in `area`, and `apps` below them. `now` is `None` once the update has ended.
+pub fn draw(
+    style: &FrameStyle,
+    buf: &mut Buffer,
+    area: Rect,
+    nodes: &[ChartRow],
+    apps: &[ChartRow],
+    now: Option<Stamp>,
+) {
+    let (max_width, capacity) =
+        (usize::from(area.width), usize::from(area.height).saturating_sub(OVERHEAD + apps.len()));
     let has_cells = nodes.len() > capacity + MAX_COUNTED && capacity >= 4;
     let cells = if has_cells { cells::lines(style, nodes, max_width, capacity / 2) } else { Vec::new() };
-    let shown = select(nodes, capacity - cells.len());
+    let mut shown = select(nodes, capacity - cells.len());
+    shown.extend(apps);
     let name_width =
         shown.iter().map(|row| width(row.node.as_str())).max().unwrap_or(0).clamp(8, max_width / 4 + 8);
     let note_width = (max_width / 5).clamp(14, 32);
@@ -48,7 +57,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, nodes: &[ChartRow]
         );
         lines.push(Line::from(spans));
     }
-    let omitted = if has_cells { 0 } else { nodes.len() - shown.len() };
+    let omitted = if has_cells { 0 } else { nodes.len() + apps.len() - shown.len() };
     lines.push(legend(style, &shown, omitted, name_width, max_width));
     let (body, bottom) = split_bottom(body, saturating_u16(cells.len()));
     style.draw_lines(buf, body, lines);
@@ -112,7 +121,7 @@ fn bar_spans<'a>(style: &FrameStyle, row: &ChartRow, scale: &Scale, now: Option<
     for bar in &row.bars {
         let (first, last) = (scale.column(bar.from), scale.column(bar.to));
         // A bar within one column does not displace its predecessor, unless it is the one to act on.
-        let is_needed = cells[first].0 == " " || bar.kind == BarKind::Blocked;
+        let is_needed = cells[first].0 == " " || matches!(bar.kind, BarKind::Blocked | BarKind::AppDown);
         cells[first..last.max(first + usize::from(is_needed))].fill(appearance(style, bar.kind));
     }
     if let Some(present) = present {

@@ -87,7 +87,7 @@ fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, r
     }
     let nodes = run.chart(model.now, &model.watch.update);
     let (rest, bottom) = split_bottom(area, available.min(saturating_u16(nodes.len() + chart::OVERHEAD)));
-    chart::draw(style, buf, bottom, &nodes, run.ended.is_none().then_some(model.now));
+    chart::draw(style, buf, bottom, &nodes, &[], run.ended.is_none().then_some(model.now));
     rest
 }
 

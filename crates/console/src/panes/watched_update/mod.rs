@@ -1,5 +1,6 @@
 //! The rolling update pane, with one row per node.
 
+pub(crate) mod applications;
 pub(crate) mod view;
 
 use super::{Column, ColumnWidth};

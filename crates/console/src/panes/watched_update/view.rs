@@ -1,6 +1,7 @@
 //! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the chart or the node
 //! table, and the latest events.
 
+use super::applications;
 use crate::model::{Model, Pane};
 use crate::panes::frame::{self, Title};
 use crate::panes::layout::{PaneArea, first_row, inset, rows, split_bottom, split_top};
@@ -43,16 +44,24 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     }
     let has_chart =
         rolling_update.is_recognized() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
-    let facts = summary(style, model, has_chart, body.height >= 14, inset(body, 1).width.into());
+    let max_width = usize::from(inset(body, 1).width);
+    let affected = applications::lines(style, model, usize::from(body.height / 6).max(1), max_width);
+    // The applications say more than the counts of pods.
+    let mut facts = summary(style, model, has_chart, body.height >= 14 && affected.is_empty(), max_width);
+    facts.splice(1..1, affected);
+
     let (top, below) = split_top(body, saturating_u16(facts.len()) + u16::from(body.height >= 24));
     style.draw_lines(buf, inset(top, 1), facts);
+    let enter = if applications::can_open(model) { "Enter pod   " } else { "" };
     if has_chart {
         draw_chart(style, model, buf, below);
-        frame::draw_hint(style, buf, area, "j table   t events");
+        frame::draw_hint(style, buf, area, &format!("{enter}j table   t events"));
     } else {
         draw_table(style, model, buf, below);
         if rolling_update.is_recognized() && model.lists.rolling_update.selected.is_some() {
             frame::draw_hint(style, buf, area, "Enter details   Esc chart");
+        } else if !enter.is_empty() {
+            frame::draw_hint(style, buf, area, enter.trim_end());
         }
     }
     if source::stale_label(model, Source::Api).is_some() {
@@ -64,8 +73,9 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
 fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let update = &model.watch.update;
     let nodes = update.chart(model.now);
-    let (top, timeline) = split_top(area, saturating_u16(nodes.len() + chart::OVERHEAD));
-    chart::draw(style, buf, inset(top, 1), &nodes, update.is_rolling().then_some(model.now));
+    let apps = update.applications().chart(usize::from(area.height / 4));
+    let (top, timeline) = split_top(area, saturating_u16(nodes.len() + apps.len() + chart::OVERHEAD));
+    chart::draw(style, buf, inset(top, 1), &nodes, &apps, update.is_rolling().then_some(model.now));
     draw_timeline(style, model, buf, timeline);
 }
 
@@ -174,11 +184,15 @@ fn summary<'a>(
         let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
         push_line("ahead", Tone::Warn, format!("{}{more}", block.describe(now)));
     }
+    if let [loss, others @ ..] = rolling_update.expected_losses() {
+        let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
+        push_line("ahead", Tone::Warn, format!("{loss}{more}"));
+    }
     if rolling_update.is_rolling() && !rolling_update.is_tentative() && !has_chart {
         push_line("next", Tone::Text, upcoming_nodes(model));
     }
     push_line(
-        "ETA",
+        if rolling_update.is_rolling() { "ETA" } else { "ended" },
         if rolling_update.is_rolling() { Tone::Text } else { Tone::Strong },
         rolling_update.describe_eta(now),
     );
@@ -273,12 +287,15 @@ fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
     let (glyph, tone) = match line.event {
         TimelineEvent::Blocked
         | TimelineEvent::WillBlock
+        | TimelineEvent::WillStrand
+        | TimelineEvent::AppDegraded
+        | TimelineEvent::PodLost
         | TimelineEvent::Stuck
         | TimelineEvent::Unwatched
         | TimelineEvent::Flapped
         | TimelineEvent::GivenUp => (style.glyphs.warn, Tone::Warn),
-        TimelineEvent::Failed => (style.glyphs.bad, Tone::Bad),
-        TimelineEvent::Done | TimelineEvent::Ended => (style.glyphs.good, Tone::Good),
+        TimelineEvent::Failed | TimelineEvent::AppDown => (style.glyphs.bad, Tone::Bad),
+        TimelineEvent::Done | TimelineEvent::AppRecovered => (style.glyphs.good, Tone::Good),
         _ => (" ", Tone::Muted),
     };
     Line::from(vec![

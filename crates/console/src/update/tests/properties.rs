@@ -103,6 +103,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::CheckRebootNeeded(_)
         | Effect::Diagnose(_)
         | Effect::InspectAhead(_)
+        | Effect::ReadApps(_)
         | Effect::Prepare(_)
         | Effect::CopyReport(_)
         | Effect::TakeOver { .. }
