@@ -1,9 +1,12 @@
-//! Tracks the pods that this console's drains evict, and whether they have been replaced.
+//! Remembers the pods that this console's drains evict. A drain can end before they are replaced, so its
+//! record of impact is continued here.
 
 use super::Model;
+use pitstop_domain::base::shared::Unstored;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::forecast::pod_class::classify;
-use pitstop_domain::{ClusterState, NodeName, PodClass, PodKey, PodRow, RunView, Text};
+use pitstop_domain::observe::impact::{AppRecord, ImpactTracker, Loss, Maintenance};
+use pitstop_domain::{ClusterState, NodeName, PodClass, PodKey, PodRow, RunView, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -17,8 +20,28 @@ pub struct EvictedPods {
     /// Up to `MAX_LISTED_PODS` replacements that are not serving yet, with unscheduled ones first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<PodKey>,
-    /// Whether `lacking` and `waiting` need to be recomputed.
-    pub is_old: bool,
+    /// Whether one of their applications is unhealthy for another reason, so that not every pod may be running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_failures: bool,
+    /// `None` once the run is over and nothing is left to recover.
+    #[serde(skip)]
+    impact: Unstored<Option<(ImpactTracker, AppRecord)>>,
+}
+
+/// The drain whose impact is followed.
+struct Drain<'a> {
+    nodes: &'a [NodeName],
+    owners: &'a BTreeMap<Text, OwnerPods>,
+}
+
+impl Maintenance for Drain<'_> {
+    fn follows(&self, app: &Application) -> bool {
+        self.owners.values().any(|owner| owner.app.as_ref() == Some(app))
+    }
+
+    fn explains(&self, node: &NodeName, loss: Loss, _: Stamp) -> bool {
+        loss == Loss::Removed && self.nodes.contains(node)
+    }
 }
 
 const MAX_LISTED_PODS: usize = 5;
@@ -27,33 +50,9 @@ const MAX_LISTED_PODS: usize = 5;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerPods {
     pub pods: Vec<PodKey>,
-    /// The number of the owner's other pods that were serving before the drain.
-    pub elsewhere: usize,
-    /// Its other pods that were not serving then. If one of them recovers, that replaces no evicted pod.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub already_down: Vec<PodKey>,
     /// The owner's workload, whose new pods have another owner after a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app: Option<Application>,
-}
-
-impl OwnerPods {
-    /// Returns the current pods of the owner `uid` or of its workload.
-    fn siblings<'a>(&'a self, uid: &'a Text, cluster: &'a ClusterState) -> impl Iterator<Item = &'a PodRow> {
-        let pods = self.pods.first().into_iter().flat_map(|pod| cluster.pods().in_namespace(&pod.namespace));
-        pods.map(|pod| &**pod).filter(move |pod| {
-            let is_same_app = |app: &Application| {
-                pod.workload() == Some(app.name.as_str()) && Application::from_pod(pod).as_ref() == Some(app)
-            };
-            pod.owner.as_ref().is_some_and(|owner| owner.uid == *uid)
-                || self.app.as_ref().is_some_and(is_same_app)
-        })
-    }
-}
-
-fn is_serving(pod: &PodRow) -> bool {
-    let is_completed_job = pod.is_finished() && pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job");
-    pod.deleting.is_none() && (pod.ready || is_completed_job)
 }
 
 impl EvictedPods {
@@ -71,12 +70,12 @@ impl EvictedPods {
     /// Records the pods on `nodes` before the first eviction. Pods without a controller are not tracked, because their
     /// loss was confirmed.
     pub fn capture(model: &Model, run: &RunView, nodes: &[NodeName]) -> Self {
-        let mut evicted = Self { is_old: true, ..Self::default() };
+        let mut evicted = Self { impact: Unstored(Some(Default::default())), ..Self::default() };
         for pod in nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node)) {
             let is_evicted =
                 !matches!(classify(pod, &run.drain, true, model.now), PodClass::Skip(_) | PodClass::Finished);
             if let Some(owner) = pod.owner.as_ref().filter(|_| is_evicted) {
-                let app = Application::from_pod(pod);
+                let app = pitstop_domain::observe::impact::workload_of(pod);
                 // The revisions of one workload share an entry.
                 let same_app = evicted.owners.iter().find(|(_, owned)| app.is_some() && owned.app == app);
                 let uid = same_app.map_or(&owner.uid, |(uid, _)| uid).clone();
@@ -85,55 +84,33 @@ impl EvictedPods {
                 owned.app = app;
             }
         }
-        let elsewhere = evicted.count_other_serving(&model.known.cluster);
-        for (uid, owned) in &mut evicted.owners {
-            owned.elsewhere = elsewhere.get(uid).copied().unwrap_or_default();
-            let down = owned.siblings(uid, &model.known.cluster).filter(|pod| pod.is_active() && !pod.ready);
-            owned.already_down =
-                down.map(|pod| pod.key.clone()).filter(|key| !owned.pods.contains(key)).collect();
-        }
+
+        evicted.refresh(&model.known.cluster, run, model.now);
         evicted
     }
 
-    fn count_other_serving(&self, cluster: &ClusterState) -> BTreeMap<Text, usize> {
-        let mut counts = BTreeMap::new();
-        for (uid, owned) in &self.owners {
-            let is_other = |pod: &&PodRow| is_serving(pod) && !owned.pods.contains(&pod.key);
-            counts.insert(uid.clone(), owned.siblings(uid, cluster).filter(is_other).count());
-        }
-        counts
+    pub fn tracker(&mut self) -> Option<&mut ImpactTracker> {
+        self.impact.as_mut().map(|(tracker, _)| tracker)
     }
 
-    /// Recomputes the missing and pending replacements if they are out of date.
-    pub fn refresh(&mut self, cluster: &ClusterState) {
-        if !std::mem::take(&mut self.is_old) {
+    /// Updates the missing and pending replacements. After the run, they can only become fewer.
+    pub fn refresh(&mut self, cluster: &ClusterState, run: &RunView, now: Stamp) {
+        let Some((tracker, record)) = self.impact.as_mut() else { return };
+        let pods = cluster.pods().rows();
+        tracker.observe(pods, now, &Drain { nodes: &run.nodes, owners: &self.owners }, record);
+        tracker.set_closed(run.ended.is_some());
+        if run.ended.is_none() {
             return;
         }
-        let others = self.count_other_serving(cluster);
-        let count_missing = |uid: &Text| {
-            let Some(owned) = self.owners.get(uid) else { return 0 };
-            // A pod that stayed, or came back with its node, needs no replacement.
-            let gone = owned.pods.iter().filter(|key| !cluster.pods().rows().contains_key(*key)).count();
-            let replaced = others.get(uid).copied().unwrap_or_default().saturating_sub(owned.elsewhere);
-            let is_newly_down =
-                |pod: &&PodRow| pod.is_active() && !pod.ready && !owned.already_down.contains(&pod.key);
-            let masked =
-                owned.siblings(uid, cluster).filter(is_newly_down).take(owned.already_down.len()).count();
-            gone.saturating_sub(replaced).max(masked.min(gone))
-        };
-        let (mut lacking, mut pending) = (0, Vec::new());
-        let order = |pod: &&PodRow| (pod.node.is_some(), pod.key.clone());
-        for (uid, owned) in &self.owners {
-            let missing = count_missing(uid);
-            lacking += missing;
-            // List only as many pods per owner as are missing.
-            let mut candidates: Vec<&PodRow> =
-                owned.siblings(uid, cluster).filter(|pod| !is_serving(pod)).collect();
-            candidates.sort_by_key(order);
-            pending.extend(candidates.into_iter().take(missing));
+
+        self.lacking = tracker.displaced().count();
+        self.waiting = tracker.displaced().flatten().cloned().collect();
+        self.waiting.sort_by_key(|key| pods.get(key).is_some_and(|pod| pod.node.is_some()));
+        self.waiting.truncate(MAX_LISTED_PODS);
+        self.has_other_failures = record.unrelated.iter().any(|outage| !outage.is_over);
+
+        if self.lacking == 0 && !self.has_other_failures {
+            *self.impact = None;
         }
-        pending.sort_by_key(order);
-        let waiting = pending.into_iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect();
-        (self.lacking, self.waiting) = (lacking, waiting);
     }
 }

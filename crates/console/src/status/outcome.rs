@@ -5,7 +5,8 @@ use pitstop_domain::base::text::pluralize;
 use pitstop_domain::health::checklist::regressions;
 use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::run::result::{RunResult, WarningSource};
-use pitstop_domain::{NodeName, NodeScope, Readiness, RunState, RunView, StepKind, TableKind};
+use pitstop_domain::{NodeName, NodeScope, PodRow, Readiness, RunState, RunView, StepKind, TableKind};
+use std::time::Duration;
 
 const MAX_LISTED_PODS: usize = 3;
 
@@ -50,10 +51,14 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
 
 fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String> {
     let targets_nodes = !matches!(run.kind.rules().nodes, NodeScope::None | NodeScope::FromPods);
-    if !targets_nodes || !model.known.cluster.was_listed(TableKind::Nodes) {
+    // What happens to the node later is not the run's result.
+    let row = model.known.cluster.nodes.get(node);
+    let is_later = run.state == RunState::Done && row.is_none_or(|row| row.ready_since > run.ended);
+    if is_later || !targets_nodes || !model.known.cluster.was_listed(TableKind::Nodes) {
         return None;
     }
-    match model.known.cluster.nodes.get(node).map(|row| row.readiness) {
+
+    match row.map(|row| row.readiness) {
         Some(Readiness::Ready) => None,
         Some(Readiness::NotReady) => Some(format!("{node} is NotReady")),
         Some(Readiness::Unknown) => Some(format!("{node} is not reporting status")),
@@ -75,8 +80,12 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
         return Some("pod status is unknown".to_owned());
     }
     let pods = run.nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node));
+    let is_later = |pod: &PodRow| {
+        pod.created.map(|at| at.plus(Duration::from_secs(pod.unscheduled_secs.unwrap_or(0).into())))
+            > run.ended
+    };
     let remaining: Vec<String> =
-        pods.filter(|pod| pod.needs_eviction()).map(|pod| pod.key.to_string()).collect();
+        pods.filter(|pod| pod.needs_eviction() && !is_later(pod)).map(|pod| pod.key.to_string()).collect();
     let is = if remaining.len() == 1 { "is" } else { "are" };
     let place = if run.nodes.len() == 1 { "the node" } else { "the nodes" };
     let more = if remaining.len() > MAX_LISTED_PODS { ", …" } else { "" };
@@ -114,6 +123,7 @@ fn success_message(model: &Model, run: &RunView, result: &RunResult) -> String {
         return pitstop_domain::run::undo::describe_no_leftovers(run).to_owned();
     }
     let text = result.summary().to_owned();
-    let runs_elsewhere = run.kind == Kind::Drain && model.evicted_pods.contains_key(&run.op);
+    let runs_elsewhere = run.kind == Kind::Drain
+        && model.evicted_pods.get(&run.op).is_some_and(|pods| !pods.has_other_failures);
     if runs_elsewhere { format!("{text}; pods rescheduled") } else { text }
 }

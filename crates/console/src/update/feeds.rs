@@ -93,11 +93,7 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
             return run.filter(is_foreign).map(Effect::Follow).into_iter().collect();
         }
         observation => {
-            let is_pod_update = matches!(observation, Observation::Pods(_));
             model.known.cluster.observe(observation);
-            if is_pod_update {
-                model.evicted_pods.values_mut().for_each(|moved| moved.is_old = true);
-            }
         }
     }
     Vec::new()

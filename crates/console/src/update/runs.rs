@@ -90,12 +90,10 @@ fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
     let Some(run) = model.run(event.op) else { return };
     match &event.change {
         RunChange::StepStarted { step, .. } if !model.evicted_pods.contains_key(&event.op) => {
-            let Some(view) = run.steps.get(*step).filter(|view| view.step.kind == StepKind::Drain) else {
-                return;
-            };
-            let nodes = view.step.node.as_ref().map_or(run.nodes.as_slice(), std::slice::from_ref);
-            let moved = EvictedPods::capture(model, run, nodes);
-            model.evicted_pods.insert(event.op, moved);
+            if run.steps.get(*step).is_some_and(|view| view.step.kind == StepKind::Drain) {
+                let moved = EvictedPods::capture(model, run, &run.nodes);
+                model.evicted_pods.insert(event.op, moved);
+            }
         }
         RunChange::Finished { .. } => refresh_evicted_pods(model),
         _ => {}
@@ -103,10 +101,10 @@ fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
 }
 
 fn refresh_evicted_pods(model: &mut Model) {
-    let Model { runs, evicted_pods, known, .. } = model;
-    for run in runs.iter().filter(|run| run.state.is_terminal()) {
+    let Model { runs, evicted_pods, known, now, .. } = model;
+    for run in runs {
         if let Some(evicted_pods) = evicted_pods.get_mut(&run.op) {
-            evicted_pods.refresh(&known.cluster);
+            evicted_pods.refresh(&known.cluster, run, *now);
         }
     }
 }

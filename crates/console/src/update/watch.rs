@@ -164,12 +164,18 @@ pub(super) fn save_if_due(model: &mut Model) -> Vec<Effect> {
 pub(super) fn read_apps_if_due(model: &mut Model) -> Option<Effect> {
     model.watch.update.remember_pods(model.now, &model.known.cluster);
 
-    let queries = model.watch.update.take_queries(model.now);
+    let mut queries = model.watch.update.take_queries(model.now);
+    for tracker in model.evicted_pods.values_mut().filter_map(|pods| pods.tracker()) {
+        queries.extend(tracker.take_queries(model.now));
+    }
     (!queries.is_empty()).then_some(Effect::ReadApps(queries))
 }
 
 pub(super) fn handle_app_reading(model: &mut Model, reading: &AppReading) -> Vec<Effect> {
     model.watch.update.apply_reading(reading);
+    for tracker in model.evicted_pods.values_mut().filter_map(|pods| pods.tracker()) {
+        tracker.apply_reading(reading);
+    }
     Vec::new()
 }
 

@@ -164,23 +164,6 @@ fn blocked_drain_notifies_once() {
 }
 
 #[test]
-fn member_that_recovers_is_not_the_replacement_of_another() {
-    let mut model = draining();
-    let add =
-        |model: &mut Model, row: PodRow| observe(model, Observation::Pods(vec![Delta::Upsert(row.into())]));
-    let pending = |number| PodRow { node: None, ready: false, ..pod("team-a", "api", number, "") };
-    add(&mut model, pending(6));
-    let mut evicted =
-        crate::model::evicted::EvictedPods::capture(&model, &model.runs[0], &["worker-1".into()]);
-
-    add(&mut model, pod("team-a", "api", 6, "cp-1"));
-    remove_pod(&mut model, "team-a", "api");
-    add(&mut model, pending(7));
-    evicted.refresh(&model.known.cluster);
-    assert_eq!(evicted.waiting, [pending(7).key]);
-}
-
-#[test]
 fn drain_reports_problems_until_replacements_are_ready() {
     let mut model = draining();
     remove_pod(&mut model, "team-b", "web");

@@ -14,7 +14,7 @@ mod tracker;
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
 pub(crate) use reason::pinned_host;
 pub use run::RunImpactTracker;
-pub use tracker::ImpactTracker;
+pub use tracker::{ImpactTracker, workload_of};
 
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::time::Stamp;

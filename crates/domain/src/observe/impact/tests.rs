@@ -180,3 +180,16 @@ fn later_process_continues_an_outage_or_dates_its_end() {
         assert_eq!(spans(&later.impact.apps.outages), [(10, end)]);
     }
 }
+
+#[test]
+fn member_that_recovers_is_not_the_replacement_of_another() {
+    let member = |mut pod: PodRow| {
+        pod.owner.as_mut().unwrap().kind = "StatefulSet".into();
+        pod
+    };
+    let mut case = Case::new(&[member(pod("db-0", "worker-1")), member(unready("db-1"))]);
+    case.replace("db-0", member(unready("db-0")));
+    case.set(member(pod("db-1", "worker-2")));
+
+    assert_eq!(case.impact.apps.current()[0].pod, Some(unready("db-0").key));
+}

@@ -71,7 +71,7 @@ impl Sample<'_> {
 }
 
 /// Returns the application or the Job that would replace `pod`.
-pub(super) fn workload_of(pod: &PodRow) -> Option<Application> {
+pub fn workload_of(pod: &PodRow) -> Option<Application> {
     match pod.owner.as_ref()? {
         // Longhorn runs one per node, and stops it while the node is cordoned.
         owner if owner.kind == "InstanceManager" || pod.is_pitstop() => None,
