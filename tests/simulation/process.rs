@@ -275,7 +275,10 @@ impl Embedder for Process {
             progress.report = Some(report);
             if let Ok(record) = journal::find(&self.state_dir, Some(event.run.as_str())) {
                 let summary = RunReport::new(&record).summary;
-                self.world.history.add(Fact::Summarized { process: self.number, statements: summary.impact });
+                self.world.history.add(Fact::Summarized {
+                    process: self.number,
+                    statements: [summary.impact, summary.unrelated].concat(),
+                });
             }
             return;
         }

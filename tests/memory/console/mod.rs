@@ -3,6 +3,7 @@
 
 mod browse;
 mod handover;
+mod impact;
 mod incident;
 mod needs;
 mod remedies;

@@ -2,9 +2,10 @@
 
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
-use pitstop_domain::Stamp;
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::health::startup::{HostLogLines, NodeReports, StartupChain};
+use pitstop_domain::health::startup::{HostLogLines, LinkState, NodeReports, StartupChain};
+use pitstop_domain::observe::impact::ComponentFault;
+use pitstop_domain::{NodeName, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -47,10 +48,44 @@ impl BootTrace {
                 ctx.warn(line).await;
             }
         }
+        record_faults(ctx, &reports.node.name, &chain);
         self.chain = Some(chain);
     }
 
     pub(super) fn host_log(&self) -> Option<Box<HostLogLines>> {
         self.chain.as_ref().map(|chain| Box::new(chain.errors.clone()))
+    }
+}
+
+/// Journals which component is broken and which works again, for the run's summary.
+fn record_faults(ctx: &StepContext, node: &NodeName, chain: &StartupChain) {
+    let known = ctx.shared.with_impact(|impact| impact.faults.clone());
+    let mut faults = known.clone();
+    for fault in faults.iter_mut().filter(|fault| fault.until.is_none()) {
+        if chain.links.iter().any(|link| link.name == fault.component && link.state == LinkState::Up) {
+            fault.until = Some(now());
+        }
+    }
+
+    if let Some(link) = chain.broken() {
+        match faults.iter_mut().find(|fault| fault.until.is_none() && fault.component == link.name) {
+            // A node can be Ready without the component, so a later step waits for it again.
+            Some(fault) => fault.step = ctx.index,
+            None => faults.push(ComponentFault {
+                node: node.clone(),
+                component: link.name.clone(),
+                text: link.text.clone(),
+                step: ctx.index,
+                from: now(),
+                until: None,
+            }),
+        }
+    }
+
+    // A journal that cannot be written stops the run at its next change.
+    if faults != known
+        && let Err(failure) = ctx.save(|checkpoint| checkpoint.impact.faults = faults)
+    {
+        tracing::warn!("could not record a fault: {}", failure.to_line());
     }
 }

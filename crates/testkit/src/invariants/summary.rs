@@ -20,8 +20,8 @@ struct Happened {
     downtime: BTreeMap<String, Duration>,
     rebooted: BTreeSet<String>,
     cordoned: BTreeSet<String>,
-    /// Whether a pod can have been down for another reason than its eviction.
-    has_other_causes: bool,
+    /// Whether the run was not a plain drain, reboot or remedy, or a user has interfered with it.
+    is_irregular: bool,
 }
 
 pub(super) fn check(history: &[Entry], compared: &mut BTreeSet<&'static str>) -> Vec<Violation> {
@@ -42,9 +42,9 @@ impl Happened {
         match fact.clone() {
             Fact::Confirmed { nodes, goal, .. } => {
                 self.nodes = nodes;
-                self.has_other_causes |= !matches!(goal, Goal::Drain | Goal::Reboot | Goal::Remedy);
+                self.is_irregular |= !matches!(goal, Goal::Drain | Goal::Reboot | Goal::Remedy);
             }
-            Fact::Skipped { .. } | Fact::Edited { .. } => self.has_other_causes = true,
+            Fact::Skipped { .. } | Fact::Edited { .. } => self.is_irregular = true,
             Fact::Pod { name, node: Some(node) } => drop(self.pods.insert(name, node)),
             Fact::Pod { name, node: None } => {
                 let node = self.pods.remove(&name);
@@ -57,13 +57,7 @@ impl Happened {
             }
             Fact::Application { name, ready: 0, .. } => drop(self.down_since.entry(name).or_insert(at)),
             Fact::Application { name, .. } => self.end_outage(name, at),
-            Fact::Machine { name, state } => {
-                let is_serviced = self.nodes.contains(&name) && self.cordoned.contains(&name);
-                self.has_other_causes |= !state.is_serving && !is_serviced;
-                if state.reboots > 0 {
-                    self.rebooted.insert(name);
-                }
-            }
+            Fact::Machine { name, state } if state.reboots > 0 => drop(self.rebooted.insert(name)),
             Fact::Node { name, state } if state.is_cordoned => drop(self.cordoned.insert(name)),
             Fact::Node { name, .. } => drop(self.cordoned.remove(&name)),
             _ => {}
@@ -88,7 +82,7 @@ impl Happened {
         let mut found = self.compare_nodes(statements);
         if !statements.iter().any(|text| text.contains("not observed")) {
             found.extend(self.compare_pods(statements));
-            if !self.has_other_causes {
+            if !self.is_irregular {
                 compared.extend((!self.downtime.is_empty()).then_some("summary/outage"));
                 found.extend(self.compare_outages(statements));
             }
@@ -111,7 +105,7 @@ impl Happened {
                 found.push(("summary/return", format!("{node} has not come back")));
             }
             let opposite = if self.cordoned.contains(node) { "and schedulable" } else { "and cordoned" };
-            if states(opposite) && !self.has_other_causes {
+            if states(opposite) && !self.is_irregular {
                 found.push(("summary/node", format!("{node} has another state")));
             }
         }

@@ -84,6 +84,20 @@ pub struct FinalNodeState {
     pub cordoned: bool,
 }
 
+/// A component that did not work after its node had booted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComponentFault {
+    pub node: NodeName,
+    pub component: String,
+    /// The state as a clause, such as `etcd fails to start`.
+    pub text: String,
+    /// The step that was waiting for it.
+    pub step: usize,
+    pub from: Stamp,
+    /// When it was seen to work again. If the step succeeds before that, the fault ends with it.
+    pub until: Option<Stamp>,
+}
+
 /// What a run was observed to do to pods, applications and nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -95,6 +109,8 @@ pub struct Impact {
     /// Whether the pods were not observed for a part of the run.
     pub has_gap: bool,
     pub nodes: BTreeMap<NodeName, FinalNodeState>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<ComponentFault>,
 }
 
 impl Impact {

@@ -1,6 +1,6 @@
 //! States what a run did to pods, applications and nodes, from what its journals have observed.
 
-use super::RemedyReport;
+use super::{RemedyReport, in_progress_at};
 use crate::store::journal::Record;
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::observe::impact::{AppOutage, AppRecord, FinalNodeState, whole_seconds};
@@ -71,7 +71,8 @@ impl ObservedImpact {
             observed.has_gap |=
                 impact.has_gap || !pods.is_empty() && (impact.is_empty() || run.is_unfinished());
             // A roll can continue after a node's run has failed, and nothing then observes the end of its outages.
-            let is_outlasted = record.last_activity().since(run.last_activity()) > Duration::from_secs(1);
+            let is_outlasted = in_progress_at(run).is_none()
+                && record.last_activity().since(run.last_activity()) > Duration::from_secs(1);
             observed.has_gap |= is_outlasted && impact.apps.outages.iter().any(|outage| !outage.is_over);
             // A pod that one attempt has evicted may still be leaving during the next.
             for (pod, how) in pods {
@@ -79,7 +80,7 @@ impl ObservedImpact {
                     observed.pods.push(PodDeparture { pod, how });
                 }
             }
-            records.push(impact.apps.clone());
+            records.push(current_record(run));
             observed.nodes.extend(impact.nodes.clone());
             observed.absences.extend(run.header.nodes.first().cloned().zip(absence(run)));
         }
@@ -172,7 +173,8 @@ fn departures(run: &Record, remedies: &[RemedyReport]) -> BTreeMap<PodKey, Depar
 fn absence(run: &Record) -> Option<Absence> {
     let view = run.view.as_ref()?;
     let mut from: Option<Stamp> = None;
-    let mut until = run.last_activity();
+    let end = in_progress_at(run).unwrap_or_else(|| run.last_activity());
+    let mut until = end;
     let kind = |step: &usize| view.steps.get(*step).map(|view| view.step.kind);
     for event in &run.events {
         match &event.change {
@@ -183,19 +185,32 @@ fn absence(run: &Record) -> Option<Absence> {
                 if matches!(kind(step), Some(StepKind::Down | StepKind::Back | StepKind::Join)) =>
             {
                 from = from.or(Some(event.at));
+                until = end;
             }
             RunChange::StepEnded { step, outcome, .. }
                 if matches!(kind(step), Some(StepKind::Back | StepKind::Join)) =>
             {
-                until = event.at;
                 if matches!(outcome, pitstop_domain::Outcome::Done(_) | pitstop_domain::Outcome::Warned(_)) {
-                    return Some(Absence { duration: until.since(from?), is_over: true });
+                    return Some(Absence { duration: event.at.since(from?), is_over: true });
                 }
+                until = event.at;
             }
             _ => {}
         }
     }
     Some(Absence { duration: until.since(from?), is_over: false })
+}
+
+/// Returns the run's record of applications. A process journals the end of a notable outage at once, so one that
+/// is still open has lasted until now.
+fn current_record(run: &Record) -> AppRecord {
+    let mut record = run.checkpoint.impact.apps.clone();
+    if let Some(now) = in_progress_at(run) {
+        for outage in record.lists_mut().into_iter().flatten().filter(|it| !it.is_over && it.is_notable()) {
+            outage.until = now;
+        }
+    }
+    record
 }
 
 /// Joins the records of a run, its node runs and its remedies.

@@ -185,6 +185,9 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
     let title = format!("{}: {}", subject.trim_end(), report.state.label());
     page.line(&format!("# {}", escape::text(&title)));
     page.line("");
+    for line in report.summary.lead() {
+        page.item(&line);
+    }
     if let Some(result) = &report.result {
         page.item(result);
     }

@@ -10,6 +10,7 @@ mod history;
 mod impact;
 mod markdown;
 mod page;
+mod problems;
 mod remedies;
 mod steps;
 mod summary;
@@ -173,6 +174,13 @@ pub struct RunReport {
     pub remedy: Option<RemedyReport>,
     /// What the run and its node runs were observed to do.
     pub observed: ObservedImpact,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<pitstop_domain::observe::impact::ComponentFault>,
+    #[serde(skip)]
+    snapshots: Vec<String>,
+    /// Until when the run is known to have lasted.
+    #[serde(skip)]
+    as_of: Stamp,
 }
 
 impl RunReport {
@@ -184,7 +192,10 @@ impl RunReport {
     fn with_remedies(record: &Record, remedies: Vec<RemedyReport>) -> Self {
         let view = record.view.as_ref();
         let header = &record.header;
-        let node_runs = read_node_runs(record);
+        let mut node_runs = read_node_runs(record);
+        for run in &mut node_runs {
+            run.is_alive |= record.is_alive && run.is_unfinished();
+        }
         let observed = ObservedImpact::new(record, &node_runs, &remedies);
         let mut report = Self {
             id: header.run.clone(),
@@ -218,16 +229,24 @@ impl RunReport {
             reason: record.plan().and_then(|plan| plan.drain.reason.clone()),
             remedy: RemedyReport::new(record),
             observed,
+            faults: record.checkpoint.impact.faults.clone(),
+            snapshots: problems::snapshots(&record.checkpoint),
+            as_of: in_progress_at(record).unwrap_or_else(|| record.last_activity()),
         };
         report.summary = Summary::of_run(&report);
         report
     }
 
-    /// Returns the run's duration in milliseconds. An unfinished run is measured up to its last timeline entry.
+    /// Returns the run's duration in milliseconds. An interrupted run is measured up to its last event.
     pub fn duration_ms(&self) -> u64 {
-        let last = self.ended.or_else(|| self.timeline.last().map(|entry| entry.at));
-        last.map_or(0, |last| millis(last.since(self.started)))
+        millis(self.ended.unwrap_or(self.as_of).since(self.started))
     }
+}
+
+/// Returns the current time if a process is driving the run. Its journal is silent while it waits.
+fn in_progress_at(record: &Record) -> Option<Stamp> {
+    let has_ended = record.view.as_ref().is_some_and(|view| view.ended.is_some());
+    (record.is_alive && !has_ended).then(pitstop_backend::clock::now)
 }
 
 fn driving_process(header: &JournalHeader) -> DrivingProcess {

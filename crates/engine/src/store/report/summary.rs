@@ -13,13 +13,20 @@ use std::time::Duration;
 
 /// The most entries in one line of the summary. The details have all of them.
 const MAX_ENTRIES: usize = 4;
+const MAX_PROBLEMS: usize = 5;
 const MAX_WAITS: usize = 3;
 const MIN_WAIT: Duration = Duration::from_secs(10);
 
 /// The lines of a summary. An empty one is omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
+    /// What went wrong. Outages are also part of `impact`.
+    pub problems: Vec<String>,
     pub impact: Vec<String>,
+    /// The applications that were unhealthy for other reasons.
+    pub unrelated: Vec<String>,
+    /// Where the etcd snapshots are, newest first.
+    pub snapshots: Vec<String>,
     pub decisions: Vec<String>,
     pub still_changed: Vec<String>,
     pub longest_waits: Vec<String>,
@@ -28,19 +35,32 @@ pub struct Summary {
 impl Summary {
     pub(super) fn of_run(report: &RunReport) -> Self {
         Self {
+            problems: super::problems::describe(report),
             impact: impact(report),
+            unrelated: report.observed.apps.unrelated_statements(),
+            snapshots: report.with_node_runs().rev().flat_map(|run| run.snapshots.clone()).collect(),
             decisions: decisions(report),
             still_changed: still_changed(report),
             longest_waits: longest_waits(report),
         }
     }
 
+    /// Formats the lines with which a report opens.
+    pub(super) fn lead(&self) -> Vec<String> {
+        self.problems.iter().take(MAX_PROBLEMS).map(|problem| format!("Problem: {problem}")).collect()
+    }
+
     /// Formats one line per topic. The impact and what is still changed are never shortened.
     pub(super) fn lines(&self) -> Vec<String> {
+        let more = self.problems.iter().skip(MAX_PROBLEMS).cloned().collect();
+        let impact = self.impact.iter().filter(|entry| !self.problems.contains(entry)).cloned().collect();
         let topics = [
-            ("Impact", &self.impact, usize::MAX),
+            ("More problems", &more, usize::MAX),
+            ("Impact", &impact, usize::MAX),
+            ("Not attributed to the maintenance", &self.unrelated, MAX_ENTRIES),
             ("Decisions", &self.decisions, MAX_ENTRIES),
             ("Still changed", &self.still_changed, usize::MAX),
+            ("etcd snapshot", &self.snapshots, MAX_ENTRIES),
             ("Longest waits", &self.longest_waits, MAX_ENTRIES),
         ];
         let format = |(title, entries, limit): (&str, &Vec<String>, usize)| {
@@ -53,7 +73,7 @@ impl Summary {
 
 impl RunReport {
     /// Returns the run itself and its node runs.
-    fn with_node_runs(&self) -> impl Iterator<Item = &Self> {
+    pub(super) fn with_node_runs(&self) -> impl DoubleEndedIterator<Item = &Self> {
         std::iter::once(self).chain(&self.node_runs)
     }
 
@@ -77,8 +97,8 @@ impl RunReport {
     fn push_step(&self, row: &mut ChartRow, step: &StepReport) {
         let kind = BarKind::of_step(step.kind);
         for attempt in &step.attempts {
-            let last_entry = self.timeline.last().map(|entry| entry.at);
-            let (mut at, Some(ended)) = (attempt.began, attempt.ended.or(last_entry)) else { continue };
+            let mut at = attempt.began;
+            let ended = attempt.ended.unwrap_or(self.as_of);
             let mut blocks: Vec<_> =
                 self.blocks.blocks().iter().filter(|block| block.node == row.node).collect();
             blocks.sort_by_key(|block| block.since);

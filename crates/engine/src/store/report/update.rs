@@ -14,6 +14,8 @@ use pitstop_domain::observe::watched_update::{NodePhase, NodeReport, TimelineEnt
 use pitstop_domain::{NodeName, RunId, Stamp, UpdateEnd, UpdateStage, WatchedUpdate};
 use serde::Serialize;
 
+const MAX_CHARTED_APPS: usize = 5;
+
 /// The report of a watched update, as of its last observation.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct UpdateReport {
@@ -29,6 +31,7 @@ pub struct UpdateReport {
     pub summary: Summary,
     pub remedies: Vec<RemedyReport>,
     pub blocks: BlockLog,
+    pub applications: pitstop_domain::observe::impact::AppRecord,
     pub nodes: Vec<NodeReport>,
     pub timeline: Vec<TimelineEntry>,
     #[serde(skip)]
@@ -66,7 +69,8 @@ impl UpdateReport {
             blocks: update.blocks.clone(),
             nodes: members.iter().map(|track| update.node_report(track, ended)).collect(),
             timeline: update.visible_timeline().cloned().collect(),
-            chart: update.chart(ended),
+            applications: update.applications().clone(),
+            chart: [update.chart(ended), update.applications().chart(MAX_CHARTED_APPS)].concat(),
         })
     }
 
@@ -75,6 +79,9 @@ impl UpdateReport {
         let mut page = Markdown::default();
         let title = format!("rolling update{}: {}", prefixed(" by ", self.driver.as_ref()), self.target);
         page.line(&format!("# {}\n", escape::text(&title)));
+        for line in self.summary.lead() {
+            page.item(&line);
+        }
         page.item(&self.result);
         page.line(&format!(
             "- update: {} in context {}",
@@ -127,8 +134,20 @@ fn summarize(update: &WatchedUpdate, remedies: &[RemedyReport]) -> Summary {
     }
     let unfinished = update.active_nodes().into_iter().chain(update.in_phase(NodePhase::Failed));
     let unfinished = unfinished.map(|track| format!("{} is {}", track.name, track.phase));
+
+    let mut problems = update.applications().statements();
+    let stalls =
+        update.last_observed().map(|now| update.stalls(now).first().map(|stall| stall.describe(now)));
+    problems.extend(stalls.flatten());
+    if update.are_applications_unknown() {
+        impact.push("applications were not observed".to_owned());
+    }
+
     Summary {
+        problems,
         impact,
+        unrelated: update.applications().unrelated_statements(),
+        snapshots: Vec::new(),
         decisions: remedies.iter().map(RemedyReport::describe).collect(),
         still_changed: unfinished.chain(remedies.iter().flat_map(|remedy| remedy.left.clone())).collect(),
         longest_waits: update
