@@ -3,8 +3,9 @@
 //! Delivery never blocks the run. Failures are logged.
 
 use crate::backend::notifier::Notifier;
-use crate::domain::run::notice::{for_change, headline, is_urgent};
-use crate::domain::{Notice, RunChange, RunView};
+use crate::domain::run::attention::{Alert, AttentionTracker};
+use crate::domain::run::notice::{for_result, headline};
+use crate::domain::{Attendance, Notice, RunEvent, RunView};
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
@@ -21,6 +22,7 @@ pub(crate) struct RunNotifier {
     warnings: Vec<String>,
     is_terminal: bool,
     title: String,
+    attention: AttentionTracker,
     deliveries: JoinSet<()>,
     /// The delayed notification for a waiting step. It is canceled if the run continues first.
     delayed: Option<AbortHandle>,
@@ -35,32 +37,36 @@ impl RunNotifier {
             warnings: Vec::new(),
             is_terminal,
             title: String::new(),
+            attention: AttentionTracker::default(),
             deliveries: JoinSet::new(),
             delayed: None,
         }
     }
 
-    /// Sets the warnings about the configuration, which [`Self::handle_change`] adds to a result.
+    /// Sets the warnings about the configuration, which [`Self::handle_event`] adds to a result.
     pub(crate) fn with_warnings(self, warnings: Vec<String>) -> Self {
         Self { warnings, ..self }
     }
 
-    /// Handles a run event. `run` must already reflect `change`.
-    pub(crate) fn handle_change(&mut self, run: &RunView, change: &RunChange, is_attended: bool) {
-        if matches!(
-            change,
-            RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
-        ) {
-            self.cancel_delayed();
-        }
+    /// Handles a run event. `run` must already reflect it.
+    pub(crate) fn handle_event(&mut self, run: &RunView, event: &RunEvent, who: Attendance) {
         self.set_title(&format!("{} - {} - pitstop", headline(run), self.context));
-        let Some(notice) = for_change(run, &self.context, change) else { return };
-        let notice = notice.with_warnings(&self.warnings);
-        if is_urgent(&notice, run) {
-            self.send(notice, Duration::ZERO);
-        } else if is_attended {
-            // A run with --yes confirms its own prompts.
-            self.send(notice, self.notifier.after);
+
+        for alert in self.attention.apply(run, event) {
+            let Alert::Raise { cause, urgency, text } = alert else {
+                self.cancel_delayed();
+                continue;
+            };
+            if let Some(delay) = urgency.delay(who, self.notifier.after) {
+                self.send(
+                    Notice::about(run, &self.context, cause, &text).with_warnings(&self.warnings),
+                    delay,
+                );
+            }
+        }
+
+        if let Some(notice) = for_result(run, &self.context, &event.change) {
+            self.send(notice.with_warnings(&self.warnings), Duration::ZERO);
         }
     }
 

@@ -134,7 +134,7 @@ impl RunFollower {
 
     fn notify(&mut self, event: &RunEvent) {
         if let Some(view) = self.attendant.view() {
-            self.notifier.handle_change(view, &event.change, self.who == Attendance::User);
+            self.notifier.handle_event(view, event, self.who);
         }
     }
 

@@ -2,7 +2,8 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, change_of, is_reboot_accepted};
-use pitstop::commands::runner::observe::{Obstacle, Tracker, render_metrics};
+use pitstop::commands::runner::observe::{Tracker, render_metrics};
+use pitstop::domain::run::attention::Obstacle;
 use pitstop::domain::{Exit, RunChange, RunEvent};
 use pitstop::sim::store::resources::{NAMESPACES, POD_DISRUPTION_BUDGETS};
 use pitstop_testkit::env::TestEnv;

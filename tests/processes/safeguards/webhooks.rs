@@ -40,3 +40,32 @@ fn webhook_without_a_response_is_reported_and_not_awaited_twice() {
     assert_eq!((ended.code, arrivals.len()), (0, 1));
     assert!(ended.stderr.contains("could not send notification"), "{ended:?}");
 }
+
+#[test]
+fn blocked_drain_notifies_while_it_waits() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}/", listener.local_addr().expect("an address"));
+    let (sender, posts) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let mut request = Vec::new();
+        let (stream, _) = listener.accept().expect("a client");
+        BufReader::new(stream).read_until(b'}', &mut request).expect("a request");
+        sender.send(String::from_utf8_lossy(&request).into_owned())
+    });
+
+    let site = Site::new(&format!(
+        "{SMALL}[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 3\n\
+         spread = true\nbudget = {{ min_available = 3 }}"
+    ));
+    let mut command = site.command("drain worker-1 --yes --accept drain-blocked=test");
+    command
+        .env("PITSTOP_WEBHOOK", url)
+        .stdout(std::process::Stdio::null())
+        .stderr(std::process::Stdio::null());
+    let mut child = command.spawn().expect("the program runs");
+    let post = posts.recv_timeout(Duration::from_mins(1));
+    let has_ended = child.try_wait().expect("a process").is_some();
+    child.kill().and_then(|()| child.wait()).expect("a process");
+
+    assert!(post.expect("a notification").contains("PDB shop/ledger") && !has_ended);
+}

@@ -5,7 +5,6 @@ pub mod evicted;
 pub mod history;
 pub mod list;
 mod log_ring;
-pub mod stalled;
 pub mod startup;
 pub mod usage;
 pub mod watch;
@@ -22,6 +21,7 @@ use background::BackgroundRun;
 use evicted::EvictedPods;
 use history::RunHistory;
 use list::{ListState, Query};
+use pitstop_domain::base::shared::Unstored;
 use pitstop_domain::cluster::detail::PodDetail;
 use pitstop_domain::cluster::etcd::Quorum;
 use pitstop_domain::cluster::host::RebootNeed;
@@ -30,6 +30,7 @@ use pitstop_domain::cluster::usage::UsageReading;
 use pitstop_domain::cluster::workload_rollout::WorkloadRollouts;
 use pitstop_domain::health::finding::Finding;
 use pitstop_domain::run::access::AccessReview;
+use pitstop_domain::run::attention::{AttentionTracker, BlockedDrain};
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
     Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
@@ -37,7 +38,6 @@ use pitstop_domain::{
     SshPrompt, Stamp,
 };
 use serde::{Deserialize, Serialize};
-use stalled::StalledDrain;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use watch::UpdateWatch;
@@ -235,6 +235,9 @@ pub struct Inspected {
 pub struct PendingNotification {
     pub since: Stamp,
     pub notice: Notice,
+    /// How long the stop must last. `None` for a prompt, which is reported once the user has been idle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<std::time::Duration>,
 }
 
 /// The console's settings.
@@ -323,7 +326,9 @@ pub struct Model {
     pub pending_notifications: BTreeMap<OpId, PendingNotification>,
     /// Runs that need user intervention although a step is still running.
     #[serde(default, rename = "held")]
-    pub stalled_drains: BTreeMap<OpId, StalledDrain>,
+    pub stalled_drains: BTreeMap<OpId, BlockedDrain>,
+    #[serde(skip)]
+    pub attention: Unstored<BTreeMap<OpId, AttentionTracker>>,
     /// The pods that each drain evicts.
     #[serde(default, rename = "moved")]
     pub evicted_pods: BTreeMap<OpId, EvictedPods>,
@@ -398,6 +403,7 @@ impl Model {
             shows_unfinished_banner: false,
             pending_notifications: BTreeMap::new(),
             stalled_drains: BTreeMap::new(),
+            attention: Unstored::default(),
             evicted_pods: BTreeMap::new(),
             analyses: BTreeMap::new(),
             blocking_pdbs: Vec::new(),

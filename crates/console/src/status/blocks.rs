@@ -40,8 +40,7 @@ fn has_only_skipped_pods(model: &Model, budget: &BudgetKey) -> bool {
         .iter()
         .filter(|pod| pod.node.as_ref().is_some_and(is_cordoned))
         .peekable();
-    waiting.peek().is_some()
-        && waiting.all(|pod| crate::model::stalled::skipped_pods(model).any(|skipped| skipped.pod == pod.key))
+    waiting.peek().is_some() && waiting.all(|pod| skipped_pods(model).any(|skipped| skipped.pod == pod.key))
 }
 
 /// Returns the PDBs to resolve: those that block now, and then those that will block a rolling update.
@@ -132,6 +131,14 @@ fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
     let blocking: BTreeSet<BudgetKey> =
         nodes.into_iter().flat_map(|node| budgets_blocking(cluster, node)).collect();
     blocking.into_iter().filter(|budget| !has_only_skipped_pods(model, budget)).collect()
+}
+
+/// Returns the pods that the user chose to leave on their node.
+fn skipped_pods(model: &Model) -> impl Iterator<Item = &pitstop_domain::remedy::PodToMove> {
+    let done = model.runs.iter().filter(|run| run.state == pitstop_domain::RunState::Done);
+    let skips =
+        done.filter_map(|run| run.resolve.as_ref()).filter(|it| it.remedy == pitstop_domain::Remedy::SkipPod);
+    skips.flat_map(|resolution| &resolution.targets)
 }
 
 fn current_run(model: &Model) -> Option<&RunView> {

@@ -30,7 +30,7 @@ pub(super) fn reattach(model: &mut Model) {
 pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Option<Vec<Effect>> {
     let background = model.background_runs.iter_mut().find(|background| background.run.op == event.op)?;
     background.run.apply(event);
-    Some(notices::handle_background_event(model, event))
+    Some(notices::handle_event(model, event))
 }
 
 /// Switches to the context of the background run that most needs the user.

@@ -194,8 +194,8 @@ fn handle_terminal_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
 fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     advance_clock(model, at);
     feeds::log_rollouts(model);
-    let mut effects = runs::refresh(model);
-    effects.extend(notices::send_due(model));
+    runs::refresh(model);
+    let mut effects = notices::send_due(model);
     effects.extend(remedies::refresh(model));
     effects.extend(crate::dialogs::confirm::preflight::refresh(model));
     effects.extend(watch::refresh_if_due(model));

@@ -1,18 +1,12 @@
-//! Decides when to send notifications about runs.
-//!
-//! A run that stops on its own, fails or ends is reported immediately. In a run that is confirmed step by step, a
-//! waiting step is reported only after the user has been idle for a while.
+//! Delivers the alerts and the results of runs, including those in other contexts.
 
 use super::msg::Effect;
 use crate::model::{Model, PendingNotification};
 use crate::status::outcome::summarize_run;
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
-use pitstop_domain::run::notice::{Cause, for_change, is_urgent, situation};
-use pitstop_domain::{Notice, OpId, RunChange, RunEvent, RunState};
+use pitstop_domain::run::attention::{Alert, Urgency};
+use pitstop_domain::run::notice::{for_result, situation};
+use pitstop_domain::{Attendance, Notice, OpId, RunEvent, RunState};
 use std::time::Duration;
-
-const BLOCKED_NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 /// Returns the effect that sends `notice`. The runner of an attached run posts to the webhook itself.
 fn deliver(model: &Model, op: OpId, notice: Notice) -> Effect {
@@ -25,53 +19,50 @@ fn deliver(model: &Model, op: OpId, notice: Notice) -> Effect {
 
 /// Sends or defers the notification for an event that has already been applied to the model.
 pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
-    if matches!(
-        event.change,
-        RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
-    ) {
-        model.pending_notifications.remove(&event.op);
-    }
-    let Some(run) = model.run(event.op) else { return Vec::new() };
-    let context = &model.setup.policy.context;
-    let Some(mut notice) = for_change(run, context, &event.change) else { return Vec::new() };
-    if matches!(event.change, RunChange::Finished { state: RunState::Done, .. }) {
-        let text = format!(
-            "{context}: {}: {} (run {})",
-            situation(run),
-            summarize_run(model, run).summary(),
-            run.id
-        );
-        notice.text = redact(&sanitize(&text));
-    }
-    if !model.setup.notify_on.contains(&notice.cause) {
-        return Vec::new();
-    }
-    if is_urgent(&notice, run) || model.setup.notify_after.is_zero() {
-        return vec![deliver(model, event.op, notice)];
-    }
-    model
-        .pending_notifications
-        .insert(event.op, PendingNotification { since: model.now.max(event.at), notice });
-    Vec::new()
-}
+    let op = event.op;
+    let background = model.background_runs.iter().find(|background| background.run.op == op);
+    let (run, context, idle) = match (background, model.runs.iter().find(|run| run.op == op)) {
+        // No prompt of a run in another context is on screen.
+        (Some(background), _) => (&background.run, &background.context, Duration::ZERO),
+        (None, Some(run)) => (run, &model.setup.policy.context, model.setup.notify_after),
+        (None, None) => return Vec::new(),
+    };
 
-/// Sends the notification for an event of a run in another context. It is never deferred, because the run is not on
-/// screen.
-pub(super) fn handle_background_event(model: &Model, event: &RunEvent) -> Vec<Effect> {
-    let background = model.background_runs.iter().find(|background| background.run.op == event.op);
-    let notice =
-        background.and_then(|background| for_change(&background.run, &background.context, &event.change));
-    notice
-        .filter(|notice| model.setup.notify_on.contains(&notice.cause))
-        .map(Effect::Notify)
-        .into_iter()
-        .collect()
+    let mut due = Vec::new();
+    for alert in model.attention.entry(op).or_default().apply(run, event) {
+        let Alert::Raise { cause, urgency, text } = alert else {
+            model.pending_notifications.remove(&op);
+            continue;
+        };
+        let notice = Notice::about(run, context, cause, &text);
+        match urgency.delay(Attendance::User, idle).filter(|_| model.setup.notify_on.contains(&cause)) {
+            Some(Duration::ZERO) => due.push(notice),
+            Some(delay) => {
+                let delay = (urgency != Urgency::Prompt).then_some(delay);
+                model
+                    .pending_notifications
+                    .insert(op, PendingNotification { since: model.now.max(event.at), notice, delay });
+            }
+            None => {}
+        }
+    }
+
+    let result =
+        for_result(run, context, &event.change).filter(|it| model.setup.notify_on.contains(&it.cause));
+    if let Some(mut notice) = result {
+        if run.state == RunState::Done && background.is_none() {
+            let text = format!("{}: {}", situation(run), summarize_run(model, run).summary());
+            notice = Notice::about(run, context, notice.cause, &text);
+        }
+        due.push(notice);
+    }
+    due.into_iter().map(|notice| deliver(model, op, notice)).collect()
 }
 
 /// Sends the deferred notifications whose delay has passed.
 pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
     let (now, delay) = (model.now, model.setup.notify_after);
-    let is_due = |pending: &PendingNotification| now.since(pending.since) >= delay;
+    let is_due = |pending: &PendingNotification| now.since(pending.since) >= pending.delay.unwrap_or(delay);
     let due: Vec<_> = model
         .pending_notifications
         .iter()
@@ -87,26 +78,12 @@ pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
     effects
 }
 
-/// Sends one notification for each run that has been blocked for a few seconds and needs the user to intervene.
-pub(super) fn notify_blocked(model: &mut Model) -> Vec<Effect> {
-    let (now, is_enabled) = (model.now, model.setup.notify_on.contains(&Cause::NeedsYou));
-    let context = model.setup.policy.context.clone();
-    let mut notices = Vec::new();
-    let Model { runs, stalled_drains, .. } = model;
-    for (op, stalled) in stalled_drains
-        .iter_mut()
-        .filter(|(_, stalled)| !stalled.is_reported && now.since(stalled.since) >= BLOCKED_NOTICE_DELAY)
-    {
-        stalled.is_reported = true;
-        let Some(run) = runs.iter().find(|run| run.op == *op).filter(|_| is_enabled) else { continue };
-        let text = format!("{context}: {}: {} (run {})", situation(run), stalled.describe(), run.id);
-        notices.push((*op, Notice { cause: Cause::NeedsYou, text: redact(&sanitize(&text)) }));
-    }
-    notices.into_iter().map(|(op, notice)| deliver(model, op, notice)).collect()
-}
-
-/// Restarts the delay of every deferred notification, because the user is present.
+/// Restarts the delay of every prompt's notification, because the user is present.
 pub(super) fn reset_idle_timers(model: &mut Model) {
     let now = model.now;
-    model.pending_notifications.values_mut().for_each(|pending| pending.since = now);
+    model
+        .pending_notifications
+        .values_mut()
+        .filter(|pending| pending.delay.is_none())
+        .for_each(|pending| pending.since = now);
 }

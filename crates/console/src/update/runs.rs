@@ -6,7 +6,7 @@ use crate::dialogs::message::Message;
 use crate::dialogs::{Dialog, step};
 use crate::input::keymap::Command;
 use crate::model::evicted::EvictedPods;
-use crate::model::{Model, Pane, stalled};
+use crate::model::{Model, Pane};
 use crate::status::blocks;
 use pitstop_domain::run::undo::{descriptions, summarize_changes, unfinished_run_leftovers};
 use pitstop_domain::{
@@ -35,7 +35,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         return effects;
     }
     if detached::show(model, event) {
-        return Vec::new();
+        return notices::handle_event(model, event);
     }
     if let Some(run) = RunView::from_first_event(event) {
         model.starting.remove(&event.op);
@@ -109,12 +109,18 @@ fn refresh_evicted_pods(model: &mut Model) {
     }
 }
 
-/// Updates the state of evicted pods and blocked runs, and notifies about runs that need the user.
-pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
+/// Updates the state of evicted pods and blocked runs.
+pub(super) fn refresh(model: &mut Model) {
     refresh_evicted_pods(model);
-    model.stalled_drains = stalled::find_stalled_runs(model);
+
+    let blocked_drain = |op| match model.attention.get(&op) {
+        Some(tracker) => tracker.attention()?.drain.clone(),
+        // A recording starts in the middle of its runs.
+        None => model.stalled_drains.get(&op).cloned(),
+    };
+    model.stalled_drains =
+        model.live_runs().filter_map(|run| Some((run.op, blocked_drain(run.op)?))).collect();
     model.blocking_pdbs = blocks::blocking_pdbs(model);
-    notices::notify_blocked(model)
 }
 
 fn show_waiting_step(model: &mut Model, event: &RunEvent) {

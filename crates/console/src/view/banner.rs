@@ -4,7 +4,6 @@
 //! uses, so that it stands out most.
 
 use crate::input::keymap::{self, Command};
-use crate::model::stalled::StalledDrain;
 use crate::model::{Model, Pane, history};
 use crate::panes::layout::MAX_BANNERS;
 use crate::status::alarm::{TopProblem, top_problem};
@@ -15,6 +14,7 @@ use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{shorten_uuids, truncate, width};
 use pitstop_domain::base::time::{format_age, format_timer};
+use pitstop_domain::run::attention::BlockedDrain;
 use pitstop_domain::run::progress::phase::describe_activity;
 use pitstop_domain::{Outcome, RunState, RunView, StepState, StepView, UpdateEnd, UpdatePace, UpdateStage};
 use ratatui::buffer::Buffer;
@@ -286,7 +286,7 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
     let text = format!(
         "{} {subject}: {}",
         style.glyphs.waiting,
-        held.map(StalledDrain::describe).unwrap_or_default()
+        held.map(BlockedDrain::describe).unwrap_or_default()
     );
     let remedy = match held {
         Some(held) if !held.budgets.is_empty() => (Command::Block, "resolve"),

@@ -1,6 +1,7 @@
 //! pitstop's own runs: their kinds, permits, plans, progress, policy and results, and how they are resumed and undone.
 
 pub mod access;
+pub mod attention;
 pub mod change;
 pub mod chart;
 pub mod config;

@@ -3,12 +3,14 @@
 //! All text is sanitized so that it cannot inject control sequences.
 
 use super::plan::StepKind;
-use super::progress::{RunChange, RunState, RunView, StepState};
+use super::progress::{RunChange, RunState, RunView};
 use super::result::RunResult;
-use super::roll::Brake;
 use crate::base::secret::redact;
 use crate::base::text::{abbreviate, prefixed, sanitize};
 use serde::{Deserialize, Serialize};
+
+/// A reason can list every pod of a node. The run's journal has the rest.
+const MAX_REASON_BYTES: usize = 380;
 
 /// The reason for a notification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -42,6 +44,10 @@ pub fn warning_sentences(warnings: &[String]) -> String {
 }
 
 impl Notice {
+    pub fn about(run: &RunView, context: &str, cause: Cause, text: &str) -> Self {
+        Self { cause, text: redact(&sanitize(&format!("{context}: {text} (run {})", run.id))) }
+    }
+
     /// Adds the warnings about the configuration to a result. A prompt stays short.
     #[must_use]
     pub fn with_warnings(mut self, warnings: &[String]) -> Self {
@@ -114,54 +120,32 @@ fn is_ended(run: &RunView) -> bool {
     run.ended.is_some() || run.state.is_terminal()
 }
 
-/// Builds the notification for `change`, if it warrants one. `run` must already include the change.
-///
-/// A step that awaits confirmation also yields one, which the caller may delay unless `is_urgent` returns `true`.
-/// Single actions notify only on failure.
-pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
-    let cause = match change {
-        RunChange::State { state: RunState::Waiting, .. } if run.brake() == Some(Brake::Approval) => {
-            return None;
-        }
-        RunChange::Paced { brake: Some(_), .. } | RunChange::State { state: RunState::Waiting, .. } => {
-            Cause::NeedsYou
-        }
-        RunChange::State { state: RunState::Paused, .. } if run.held.is_some() => Cause::NeedsYou,
-        RunChange::State { state: RunState::Failed, .. }
-        | RunChange::Finished { state: RunState::Failed | RunState::Interrupted, .. } => Cause::Failed,
+/// Builds the notification if `change` ends the run. Single actions notify only on failure.
+pub fn for_result(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
+    let RunChange::Finished { state, left, .. } = change else { return None };
+    let cause = match state {
+        RunState::Failed | RunState::Interrupted => Cause::Failed,
         // There was nothing to do.
-        RunChange::Finished { state: RunState::Done, .. } if run.is_query() => return None,
-        RunChange::Finished { .. } if run.kind.rules().respects_windows => Cause::Ended,
+        RunState::Done if run.is_query() => return None,
+        _ if run.kind.rules().respects_windows => Cause::Ended,
         _ => return None,
     };
-    let details = prefixed(": ", details(run, change));
-    let text = format!("{context}: {}{details} (run {})", situation(run), run.id);
-    Some(Notice { cause, text: redact(&sanitize(&text)) })
+
+    let left = (!left.is_empty()).then(|| format!("not reverted: {}", left.join("; ")));
+    let details = if *state == RunState::Done {
+        RunResult::of(run).headline() + &prefixed("; ", left)
+    } else {
+        left.unwrap_or_else(|| "all temporary changes were reverted".to_owned())
+    };
+    Some(Notice::about(run, context, cause, &format!("{}: {details}", situation(run))))
 }
 
-fn details(run: &RunView, change: &RunChange) -> Option<String> {
-    match change {
-        RunChange::Finished { state: RunState::Done, left, .. } => {
-            let remaining = prefixed("; not reverted: ", (!left.is_empty()).then(|| left.join("; ")));
-            Some(RunResult::of(run).headline() + &remaining)
-        }
-        RunChange::Finished { left, .. } if left.is_empty() => {
-            Some("all temporary changes were reverted".to_owned())
-        }
-        RunChange::Finished { left, .. } => Some(format!("not reverted: {}", left.join("; "))),
-        RunChange::Paced { text, .. } => Some(text.clone()),
-        _ if run.held.is_some() => run.held.clone(),
-        _ => match &run.steps.get(run.current()?)?.state {
-            StepState::Ended(super::progress::Outcome::Failed(failure), _) => Some(failure.to_line()),
-            _ => None,
-        },
-    }
-}
-
-/// Returns `true` if the notification should be sent immediately. A step confirmation is not urgent, since the user is
-/// probably present.
-pub fn is_urgent(notice: &Notice, run: &RunView) -> bool {
-    notice.cause != Cause::NeedsYou || run.held.is_some() || run.brake().is_some()
+/// Drops the last clauses of a long line. It never cuts within a clause, which may contain a command.
+pub fn shorten(line: &str) -> String {
+    let mut ends = line.match_indices("; ").map(|(end, _)| end);
+    let Some(first) = ends.next().filter(|_| line.len() > MAX_REASON_BYTES) else { return line.to_owned() };
+    let end = ends.take_while(|end| *end <= MAX_REASON_BYTES).last().unwrap_or(first);
+    format!("{}; and more", &line[..end])
 }
 
 /// Returns the escape sequences that show a desktop notification and optionally ring the bell.

@@ -1,7 +1,8 @@
 //! Formats the state of a run in the Prometheus text format.
 
-use super::tracker::{Obstacle, Tracker, active_runs};
+use super::tracker::Tracker;
 use crate::domain::base::text::join;
+use crate::domain::run::attention::{Obstacle, active_runs};
 use crate::domain::run::roll::NodeRunView;
 use crate::domain::{Kind, NodeName, Outcome, RunState, RunView, StepKind, StepState};
 use std::fmt::Display;

@@ -9,7 +9,7 @@ mod termination;
 mod tracker;
 
 pub use metrics::render_metrics;
-pub use tracker::{Attention, Obstacle, Tracker};
+pub use tracker::Tracker;
 
 use super::{Ending, Runner};
 use crate::backend::clock::now;
@@ -70,8 +70,8 @@ impl Observer {
             drop(print_json(&event.clone().without_pod_states()));
         }
         let mut tracker = self.tracker.lock();
-        tracker.apply(event);
-        self.notices.update(&tracker, event);
+        let alerts = tracker.apply(event);
+        self.notices.update(&tracker, event, alerts);
     }
 
     /// Writes the termination message, sends the last notification and prints the last line of the log.

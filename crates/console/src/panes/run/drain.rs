@@ -31,7 +31,7 @@ pub fn draw(
     is_stalled: bool,
 ) -> Rect {
     let status_of = |pod: &PodProgress| match pod.status {
-        EvictionStatus::Waiting if is_stalled => EvictionStatus::Blocked,
+        EvictionStatus::Waiting if is_stalled && pod.budget.is_some() => EvictionStatus::Blocked,
         status => status,
     };
     let capacity = usize::from(area.height.saturating_sub(1));

@@ -10,6 +10,7 @@ use crate::status::outcome::summarize_run;
 use crate::update::msg::{Effect, Msg};
 use crate::update::update;
 use pitstop_domain::run::notice::Cause;
+use pitstop_domain::run::progress::{EvictionStatus, PodProgress, Progress};
 use pitstop_domain::{
     ConfirmLevel, Delta, Failure, FailureKind, Generation, Kind, NodeRow, Notice, Observation, OpId, Outcome,
     Plan, PodRow, Readiness, RollAction, RunChange, RunState, Stamp, StepKind,
@@ -130,6 +131,27 @@ fn multiple_marks_start_roll() {
     );
 }
 
+/// Emits the drain's progress for the pod of team-a/api.
+fn report_eviction(model: &mut Model, status: EvictionStatus) {
+    let budget = Some(pitstop_domain::BudgetKey { namespace: "team-a".into(), name: "api".into() });
+    let pods = vec![PodProgress {
+        pod: pod("team-a", "api", 0, "worker-1").key,
+        status,
+        budget,
+        reason: String::new(),
+    }];
+    emit(model, RunChange::Progressed { step: 0, progress: Progress { pods, ..Progress::default() } });
+}
+
+#[test]
+fn blocked_drain_in_another_context_notifies() {
+    let mut model = draining();
+    update(&mut model, Msg::Connected(Generation(9), "other".into()));
+    report_eviction(&mut model, EvictionStatus::Stuck);
+
+    assert_eq!(advance_secs(&mut model, 20).len(), 1);
+}
+
 #[test]
 fn blocked_drain_notifies_once() {
     let mut model = draining();
@@ -138,11 +160,11 @@ fn blocked_drain_notifies_once() {
         (Vec::new(), 0),
         "team-b/web can be evicted"
     );
-    remove_pod(&mut model, "team-b", "web");
+    report_eviction(&mut model, EvictionStatus::Blocked);
     let notices = advance_secs(&mut model, 5);
     let [notice] = &notices[..] else { panic!("once: {notices:?}") };
     assert!(
-        notice.cause == Cause::NeedsYou && notice.text.contains("1 pod blocked by PDB team-a/api"),
+        notice.cause == Cause::NeedsYou && notice.text.contains("blocked by PDB team-a/api"),
         "{notice:?}"
     );
     for pane in [Pane::Nodes, Pane::Etcd, Pane::Log, Pane::Run] {
@@ -158,7 +180,7 @@ fn blocked_drain_notifies_once() {
     }
     type_keys(&mut model, "13");
     assert_eq!(model.lists.budgets.selected.as_ref().map(ToString::to_string).as_deref(), Some("team-a/api"));
-    remove_pod(&mut model, "team-a", "api");
+    report_eviction(&mut model, EvictionStatus::Terminating);
     advance_secs(&mut model, 1);
     assert!(model.stalled_drains.is_empty());
 }
