@@ -67,6 +67,10 @@ impl StartupChain {
             Symptom::Unresponsive => {
                 format!("read sudo journalctl -u {unit} -n 50, then run sudo systemctl restart {unit}")
             }
+            Symptom::DamagedData => format!(
+                "check the disk and keep a copy of the data; if the other members have quorum, rebuild this one as {} describes",
+                crate::cmd!("pitstop explain etcd-member")
+            ),
             Symptom::CutOff => {
                 "check the connection to the other members: port 2380, firewall and peer certificates"
                     .to_owned()

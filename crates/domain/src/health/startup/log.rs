@@ -10,6 +10,8 @@ use std::time::Duration;
 const MAX_QUOTES: usize = 3;
 /// A running component repeats a lasting error more often than this.
 const RECENT: Duration = Duration::from_secs(75);
+/// How much older than a repeating error a rare one must be to count as over.
+const SUPERSEDED_AFTER: Duration = Duration::from_secs(30);
 /// How shortly before an exit an error must have come to belong to it.
 const BEFORE_EXIT: Duration = Duration::from_secs(2);
 
@@ -90,6 +92,19 @@ impl TimedLog {
         )
     }
 
+    /// Returns whether etcd has ended while it was reading its database, its snapshot or its write-ahead log.
+    pub(super) fn shows_damaged_data(&self) -> bool {
+        const SIGNS: [&str; 6] = [
+            "bbolt.Open(",
+            "bbolt.(*DB).freepages",
+            "invalid database",
+            "crc mismatch",
+            "failed to recover v3 backend",
+            "raft log corrupted",
+        ];
+        self.of_start(0).any(|entry| SIGNS.iter().any(|sign| entry.text.contains(sign)))
+    }
+
     /// Returns how long nothing has been logged.
     pub fn silence(&self) -> Option<Duration> {
         self.entries.last()?.age
@@ -151,6 +166,12 @@ impl TimedLog {
         // A running process has survived its fatal line, or that was another start's.
         let has_others = quotes.iter().any(|quote| quote.weight != Weight::Fatal);
         quotes.retain(|quote| quote.weight != Weight::Fatal || !has_others);
+
+        // Every start logs a few errors and then gets past them, unlike the one that it keeps repeating.
+        let repeating = quotes.iter().filter(|quote| quote.count > 2).filter_map(|quote| quote.age).min();
+        if let Some(newest) = repeating {
+            quotes.retain(|quote| quote.count > 2 || quote.age <= Some(newest + SUPERSEDED_AFTER));
+        }
 
         // A repeated warning says more than a single error.
         quotes.sort_by_key(|quote| {

@@ -177,6 +177,8 @@ pub enum Symptom {
     Masked,
     /// Its process ends.
     Exits,
+    /// The process of an etcd member ends because of its data.
+    DamagedData,
     /// It does not finish starting.
     Hangs,
     /// The kubelet does not get as far as running the static pod.
@@ -309,8 +311,15 @@ impl StartupChain {
             }
         }
 
+        if link.name == "etcd"
+            && link.symptom == Some(Symptom::Exits)
+            && own.is_some_and(TimedLog::shows_damaged_data)
+        {
+            *link = link.clone().fails(Symptom::DamagedData, "fails while it reads its data");
+        }
+
         self.errors = match (own, link.symptom) {
-            (Some(log), Some(Symptom::Exits)) => log.exit_errors(),
+            (Some(log), Some(Symptom::Exits | Symptom::DamagedData)) => log.exit_errors(),
             (
                 Some(log),
                 Some(Symptom::Hangs | Symptom::Unhealthy | Symptom::Unresponsive | Symptom::CutOff),

@@ -170,3 +170,28 @@ fn unknown_health_gets_no_check_mark_and_a_member_without_a_leader_is_broken() {
         assert_eq!(chain.links.iter().find(|link| link.name == "etcd").map(|link| link.state), Some(state));
     }
 }
+
+#[test]
+fn member_that_crashes_on_its_database_is_to_be_rebuilt() {
+    let reading = StartupReading { etcd: Some(pod("etcd", false, 3)), ..booted(900) };
+    let node = NodeRow::placeholder("cp-1".into());
+    for (frame, is_damaged) in [("go.etcd.io/bbolt.Open({0xc0})", true), ("main.main()", false)] {
+        let log = TimedLog::from_container("etcd", &format!("fatal error: fault\n{frame}"), Stamp(0));
+        let mut chain = StartupChain::new(&reading, &NodeReports::of_row(&node), Stamp(0));
+        chain.quote(Some(&log), None);
+
+        assert_eq!(chain.next_step(&node.name).expect("advice").contains("rebuild"), is_damaged);
+    }
+}
+
+#[test]
+fn error_that_keeps_repeating_displaces_the_noise_of_a_start() {
+    let line = |time: u32, text: &str| format!("{time}.0 a kubelet[7]: E0101 0 7 a.go:1] {text}\n");
+    let mut log = line(100, "Failed to set rlimit") + &line(101, "checkpoint is not found");
+    log.extend(
+        [110, 130, 150].map(|time| line(time, "Post /api/v1/nodes: proxyconnect: connection refused")),
+    );
+
+    let quotes = TimedLog::from_journal("kubelet", &log, Stamp(160_000)).current_errors();
+    assert!(matches!(HostLogLines::reveal(&quotes), [only] if only.contains("proxyconnect")));
+}

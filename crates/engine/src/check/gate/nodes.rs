@@ -85,7 +85,14 @@ fn recovery_hint(row: &NodeRow, input: &GateInput) -> String {
     let member = input.etcd_view().and_then(|etcd| etcd.member_on(name));
     let has_responded = (input.node.as_ref() == Some(name) && matches!(input.host, Some(Ok(_))))
         || member.is_some_and(pitstop_domain::cluster::etcd::MemberRow::is_responsive);
+    let is_member_down = member.is_some_and(|member| {
+        member.sighting(&input.cluster).presence == pitstop_domain::cluster::sighting::Presence::Down
+    });
     match row.readiness {
+        // Its kubelet usually reports through the local API server, which needs the local member.
+        Readiness::Unknown | Readiness::Ready if is_member_down && has_responded => {
+            format!("etcd on {name} is down too; for the cause, run {}", cmd!("pitstop check --hosts"))
+        }
         Readiness::NotReady => {
             format!("fix what the kubelet reports: {}", cmd!("kubectl describe node {}", name))
         }
