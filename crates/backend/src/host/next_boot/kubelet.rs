@@ -15,7 +15,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The fields of the configuration that are compared, each with the flag that overrides it.
-const FIELDS: [(&str, &str); 9] = [
+const FIELDS: [(&str, &str); 11] = [
+    ("/cpuManagerPolicy", "cpu-manager-policy"),
+    ("/memoryManagerPolicy", "memory-manager-policy"),
     ("/authentication/x509/clientCAFile", "client-ca-file"),
     ("/tlsCertFile", "tls-cert-file"),
     ("/tlsPrivateKeyFile", "tls-private-key-file"),
@@ -85,6 +87,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     out.data.extend(next.flag("root-dir").map(|path| (path.to_owned(), Data::Identity)));
     compare_command(out, &kubelet);
     compare_feature_gates(out, &kubelet);
+    compare_checkpoints(out, &kubelet);
     kubelet.unit.compare(out, next);
     compare_inputs(out, next);
 
@@ -128,6 +131,27 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     }
     if let Some(path) = next.flag("image-credential-provider-bin-dir") {
         require(out, next, path, out.host.stat(path));
+    }
+}
+
+/// The kubelet refuses to start if a resource manager has stored its state under another policy.
+fn compare_checkpoints(out: &mut Comparison<'_>, kubelet: &Kubelet) {
+    let root = kubelet.next.flag("root-dir").unwrap_or("/var/lib/kubelet");
+    for manager in ["cpu", "memory"] {
+        let path = format!("{root}/{manager}_manager_state");
+        let state: Value = serde_json::from_str(out.host.text(&path)).unwrap_or_default();
+        let next = kubelet.next.flag(&format!("{manager}-manager-policy")).unwrap_or("none");
+        let is_removed_first = kubelet.unit.all("ExecStartPre").any(|line| line.contains("_manager_state"));
+
+        if kubelet.is_known
+            && !is_removed_first
+            && state["policyName"].as_str().is_some_and(|it| !it.eq_ignore_ascii_case(next))
+        {
+            let text = format!(
+                "has another {manager} manager policy than the configuration; kubelet will not start"
+            );
+            out.stop(Topic::File, &path, &text, "drain the node, remove the file and restart the kubelet");
+        }
     }
 }
 

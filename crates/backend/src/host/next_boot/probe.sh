@@ -18,6 +18,17 @@ content() {
     sed -E "/^-----BEGIN .*PRIVATE KEY/,/^-----END /d; s/(client-key-data|token|password|secret): [A-Za-z0-9+=._/-]+ *\$/\1: x/"
 }
 
+# Copies containerd's settings, and adds a line after each runtime whose program does not exist.
+check_programs() {
+  while read -r line; do
+    printf "%s\n" "$line"
+    program=${line#BinaryName = ?}
+    case $program in
+    /*) [ -e "${program%?}" ] || echo "missing ${program%?}" ;;
+    esac
+  done
+}
+
 answer() {
   case $1 in
   stat) describe "$2" ;;
@@ -42,7 +53,8 @@ answer() {
   ports) ss -ltn ;;
   images) $limit ctr -n k8s.io images ls -q | grep -v "^sha256:" ;;
   containerd) { eval "$limit $2 config dump"; echo "status $?"; } |
-    grep -E "^status |^ *(root|disabled_plugins|SystemdCgroup|BinaryName|bin_dir|conf_dir|sandbox|sandbox_image) =" ;;
+    grep -E "^status |^ *\[.*\.runtimes\.|^ *(root|default_runtime_name|disabled_plugins|SystemdCgroup|BinaryName|bin_dir|conf_dir|sandbox|sandbox_image) =" |
+    check_programs ;;
   kubelet) { eval "$limit $2" 2>&1; echo "status $?"; } | grep -E "^(Kubernetes|status) |failed to parse kubelet flag|unknown command|failed to set feature gates" ;;
   esac
 }

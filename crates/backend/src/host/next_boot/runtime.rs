@@ -115,10 +115,26 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
             "reinstall its package",
         );
     }
+    compare_runtime_programs(out, dump, values("default_runtime_name").last().unwrap_or("runc"));
     if values("conf_dir").any(|directory| directory == CNI_CONFIG)
         && let Some(directory) = values("bin_dir").next()
     {
         compare_network_plugins(out, directory);
+    }
+}
+
+/// Reports a missing program of the default runtime. Other runtimes are often configured without being installed.
+fn compare_runtime_programs(out: &mut Comparison<'_>, dump: &str, default: &str) {
+    let mut runtime = "";
+    for line in dump.lines().map(str::trim) {
+        if let Some((_, rest)) = line.split_once(".runtimes.") {
+            runtime = rest.split(['.', ']']).next().unwrap_or_default().trim_matches(['"', '\'']);
+        } else if let Some(program) = line.strip_prefix("missing ")
+            && runtime == default
+        {
+            let text = "is missing; containerd's default runtime starts no container without it";
+            out.stop(Topic::File, program, text, "install it, or correct default_runtime_name");
+        }
     }
 }
 

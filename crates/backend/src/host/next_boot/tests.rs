@@ -301,3 +301,29 @@ fn the_facts_show_what_a_boot_has_changed() {
         ["firewalld is now active", "the host name was cp-3, and is rack4-db"]
     );
 }
+
+#[test]
+fn policy_that_contradicts_the_kubelets_checkpoint_is_fatal() {
+    for (stored, is_fatal) in
+        [(r#"{"policyName":"none"}"#, true), (r#"{"policyName":"static"}"#, false), ("", false)]
+    {
+        let mut host = Host::captured();
+        host.edit(CONFIG, "kind:", "cpuManagerPolicy: static\nkind:")
+            .set("text:/var/lib/kubelet/cpu_manager_state", stored);
+
+        assert_eq!(host.compare().differences[0].is_fatal, is_fatal, "{stored}");
+    }
+}
+
+#[test]
+fn missing_program_of_a_runtime_is_fatal_only_for_the_default() {
+    for (default, is_fatal) in [("gpu", true), ("runc", false)] {
+        let dump = format!(
+            "default_runtime_name = \"{default}\"\n[plugins.cri.containerd.runtimes.gpu.options]\n\
+             BinaryName = \"/usr/bin/gpu-runtime\"\nmissing /usr/bin/gpu-runtime\nstatus 0"
+        );
+        let result = Host::captured().replace("containerd:", "status 0", &dump).compare();
+
+        assert_eq!(result.differences.iter().any(|it| it.is_fatal), is_fatal, "{default}");
+    }
+}
