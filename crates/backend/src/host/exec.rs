@@ -176,6 +176,17 @@ impl CommandOutput {
 
     /// Converts the output of the failed command `argv` into an error.
     pub(super) fn to_error(&self, argv: &[&str], target: &HostTarget) -> Error {
+        // sshd accepts the key of such an account, and then runs no command.
+        if self.stderr.contains("Password change required") {
+            let error = Error::new(
+                FailureKind::Unauthorized,
+                "log in to",
+                target.label(),
+                "the user's password has expired",
+            );
+            return error.hint("log in with ssh and change the password");
+        }
+
         let kind = if self.status.is_some() { FailureKind::Refused } else { FailureKind::Unreachable };
         let mut error = Error::new(kind, "run a command on", target.label(), self.failure_reason())
             .because(format!("command: {}", argv.join(" ")));

@@ -36,12 +36,18 @@ pub fn problems(model: &Model) -> Vec<Problem> {
 }
 
 /// Names what an all-clear does not cover.
-pub fn not_covered(model: &Model) -> &'static str {
-    if model.known.cluster.etcd.is_some() {
-        "not checked: next boots, health checks"
-    } else {
-        "not checked: etcd, next boots, health checks"
+pub fn not_covered(model: &Model) -> String {
+    let mut parts = Vec::new();
+    // If SSH works nowhere, the header says so.
+    if !model.known.unreachable.is_empty() && !model.known.hosts.is_empty() {
+        let nodes = pitstop_domain::base::text::abbreviate(model.known.unreachable.keys(), 2);
+        parts.push(format!("{nodes} (SSH fails)"));
     }
+    if model.known.cluster.etcd.is_none() {
+        parts.push("etcd".to_owned());
+    }
+    parts.push("next boots, health checks".to_owned());
+    format!("not checked: {}", parts.join(", "))
 }
 
 /// Returns the kubeconfig's server, if only the failover keeps the console connected.

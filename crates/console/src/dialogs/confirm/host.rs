@@ -15,7 +15,17 @@ pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
     let since = pitstop_domain::base::time::format_rounded(model.now.since(since));
     let is_ready =
         model.known.cluster.nodes.get(node).is_some_and(pitstop_domain::cluster::node::NodeRow::is_ready);
-    let text = if is_ready {
+    // If other hosts accept the login, the configuration is not the problem.
+    let text = if is_ready
+        && model.known.hosts.keys().any(|other| !model.known.unreachable.contains_key(other))
+    {
+        let report = &unreachable.report;
+        let hint = report.hint.as_deref().unwrap_or("try to log in with ssh");
+        format!(
+            "Reboot requires SSH, but SSH to {node} failed ({}); {hint}, or use --via pod",
+            report.message
+        )
+    } else if is_ready {
         format!(
             "Reboot requires SSH, but SSH to {node} failed ({}). Configure [cluster.CONTEXT.ssh], or use --via pod",
             unreachable.report.message
