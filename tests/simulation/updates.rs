@@ -110,7 +110,7 @@ fn reported(account: &Value, list: &str) -> Vec<Period> {
         is_down: entry["ready"] == 0,
         follows_eviction: list != "unrelated",
     };
-    entries.map(period).collect()
+    entries.filter(|entry| entry["app"]["namespace"] == "shop").map(period).collect()
 }
 
 fn is_same(first: &Period, second: &Period) -> bool {

@@ -100,7 +100,12 @@ impl Simulation {
         let before = phases(&self.rolling_update);
         // Unless a test sets the size, the application shrinks with every pod that it loses.
         for query in self.rolling_update.take_queries(self.now) {
-            let active = self.cluster.pods().all().filter(|pod| pod.is_active()).count();
+            let active = self
+                .cluster
+                .pods()
+                .all()
+                .filter(|pod| pod.is_active() && pod.application() == query.app.name.as_str())
+                .count();
             let desired = self.desired.or(Some(active));
             self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
         }
