@@ -5,8 +5,8 @@ use crate::model::Model;
 use crate::widgets::cell::{Cell, StatusBadge, Tone, text_cell, text_or_placeholder};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::operators::Operator;
-use pitstop_domain::remedy::{BudgetFacts, detect, short_summary};
-use pitstop_domain::{BudgetRow, NodeName, PodRow, Source, TableKind, Waiting};
+use pitstop_domain::remedy::{BudgetFacts, short_summary};
+use pitstop_domain::{BudgetRow, NodeName, PodRow, Source, TableKind};
 use std::collections::BTreeMap;
 
 type PdbColumn = Column<BudgetRow>;
@@ -118,11 +118,6 @@ fn cached_facts(model: &Model, budget: &BudgetRow) -> Option<BudgetFacts> {
 /// not loaded.
 pub fn block_reason(model: &Model, budget: &BudgetRow) -> Option<String> {
     short_summary(&cached_facts(model, budget)?)
-}
-
-/// Returns whether waiting helps for a blocking PDB, or `None` if it blocks nothing or the pods are not loaded.
-pub fn waiting_effect(model: &Model, budget: &BudgetRow) -> Option<Waiting> {
-    detect(&cached_facts(model, budget)?).first().map(|finding| finding.waiting)
 }
 
 /// Counts the pods that a PDB covers on each node.

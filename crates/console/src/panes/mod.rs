@@ -17,7 +17,7 @@ pub(crate) mod run;
 mod tests;
 pub(crate) mod watched_update;
 
-pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
+pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes};
 pub use column::{Column, ColumnWidth, SortKey, sortable_names};
 pub use etcd::{COLUMNS as MEMBERS, row_count as etcd_row_count};
 pub use log::visible_log;

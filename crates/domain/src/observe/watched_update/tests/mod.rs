@@ -104,7 +104,11 @@ impl Simulation {
                 .cluster
                 .pods()
                 .all()
-                .filter(|pod| pod.is_active() && pod.application() == query.app.name.as_str())
+                .filter(|pod| {
+                    pod.is_active()
+                        && pod.application() == query.app.name.as_str()
+                        && pod.key.namespace == query.app.namespace
+                })
                 .count();
             let desired = self.desired.or(Some(active));
             self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
