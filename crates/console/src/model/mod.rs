@@ -182,6 +182,8 @@ pub struct Lists {
     pub budget_order: OrderCache,
     #[serde(skip)]
     pub track_order: OrderCache,
+    #[serde(skip)]
+    pub node_names: crate::widgets::names::NodeNameCache,
 }
 
 impl Lists {

@@ -12,13 +12,20 @@ pub struct ColumnWidth {
     pub min: u16,
     pub max: u16,
     pub align_right: bool,
-    pub truncate_middle: bool,
+    pub holds_names: bool,
+    /// Whether names are shortened to keep this column. A minor column is dropped instead.
+    pub is_major: bool,
 }
 
 impl ColumnWidth {
     /// Creates a width that shrinks to `min` and grows to `max`.
     pub const fn flexible(drop_order: u8, min: u16, max: u16) -> Self {
-        Self { drop_order, min, max, align_right: false, truncate_middle: false }
+        Self { drop_order, min, max, align_right: false, holds_names: false, is_major: drop_order <= 1 }
+    }
+
+    #[must_use]
+    pub const fn major(self) -> Self {
+        Self { is_major: true, ..self }
     }
 
     /// Creates a width that fits the widest cell. The column is dropped rather than truncated.
@@ -31,9 +38,9 @@ impl ColumnWidth {
         Self { align_right: true, ..Self::fit_content(drop_order) }
     }
 
-    /// Creates a width for names, which are truncated in the middle because they differ at both ends.
+    /// Creates a width for names, which are shortened only for the major columns.
     pub const fn name(min: u16, max: u16) -> Self {
-        Self { truncate_middle: true, ..Self::flexible(0, min, max) }
+        Self { holds_names: true, ..Self::flexible(0, min, max) }
     }
 }
 

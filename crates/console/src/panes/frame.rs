@@ -70,7 +70,11 @@ pub fn draw_title(
         left.extend((index > 0).then(|| style.span(Tone::Faint, format!("{} ", style.glyphs.dot))));
         left.extend([span, Span::raw(" ")]);
     }
-    let left = truncate_line(Line::from(left), row.width.into(), style.glyphs.ellipsis);
+    let left = truncate_line(
+        style.shorten_names(Line::from(left), row.width.into()),
+        row.width.into(),
+        style.glyphs.ellipsis,
+    );
     let mut available = usize::from(row.width.saturating_sub(saturating_u16(line_width(&left))));
     style.draw_line(buf, row, left);
     let fitting = title.right.into_iter().map_while(|item| {

@@ -136,7 +136,14 @@ impl<'l, R> TablePane<'l, R> {
                 0 => 0,
                 rank => rank + 1,
             };
-            (column.title, ColumnWidth { drop_order: rank, ..column.width })
+            (
+                column.title,
+                ColumnWidth {
+                    drop_order: rank,
+                    is_major: column.width.is_major || is_version(column),
+                    ..column.width
+                },
+            )
         };
         let headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();
         let cursor = self.anchor.filter(|_| frame::is_focused(model, self.pane));

@@ -27,7 +27,7 @@ pub fn node_columns(model: &Model) -> &'static [NodeColumn] {
 
 const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeColumn; 16] {
     [
-        NodeColumn::new("NAME", ColumnWidth::name(14, 48), |_, row| {
+        NodeColumn::new("NAME", ColumnWidth::name(14, 64), |_, row| {
             text_cell(Tone::Strong, row.name.as_str())
         })
         .filter_by(&["name", "node"], |_, row| vec![row.name.to_string()])
@@ -74,7 +74,7 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         })
         .sort_by(|_, row| (0, row.version.clone())),
         NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
-        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90), notes_cell)
+        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90).major(), notes_cell)
             .filter_by(&["pressure"], |_, row| row.pressure.clone()),
         // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
         NodeColumn::new("AGE", ColumnWidth::right_aligned(8), |_, _| Cell::new())

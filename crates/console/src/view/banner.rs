@@ -12,7 +12,7 @@ use crate::status::outcome::summarize_run;
 use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{shorten_uuids, truncate, width};
+use crate::widgets::text::{shorten_uuids, width};
 use pitstop_domain::base::time::{format_age, format_timer};
 use pitstop_domain::run::attention::BlockedDrain;
 use pitstop_domain::run::progress::phase::describe_activity;
@@ -98,7 +98,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banne
         }
         keys.push_str(&abort);
         let text_width = row_width.saturating_sub(width(&keys) + 3);
-        let text = truncate(&shorten_uuids(&banner.text), text_width, style.glyphs.ellipsis).into_owned();
+        let text = style.names.fit_sentence(&shorten_uuids(&banner.text), text_width);
         let tone = if banner.urgent { Tone::Call } else { banner.tone };
         style.draw_line(buf, row, style.line(tone, format!(" {text}")));
         style.draw_line_right(buf, row, Line::from(vec![style.span(Tone::Accent, keys), Span::raw(" ")]));

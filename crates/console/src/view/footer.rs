@@ -43,7 +43,7 @@ pub fn draw_flash(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rec
         Level::Error => (Tone::Bad, style.glyphs.bad),
     };
     crate::widgets::sheet::clear_area(buf, area);
-    style.draw_line(buf, area, style.line(tone, format!(" {glyph} {}", flash.text)));
+    style.draw_sentence(buf, area, style.line(tone, format!(" {glyph} {}", flash.text)));
 }
 
 /// Renders a key and its label. Unavailable keys are dimmed.

@@ -169,7 +169,7 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     };
     let key = if model.shows_colleagues_run() && !model.shows_unfinished() { "  5 open" } else { "  l open" };
     let text = truncate_middle(
-        &text,
+        &style.names.shorten_in(&text),
         usize::from(model.size.0).saturating_sub(key.len() + 3),
         style.glyphs.ellipsis,
     )
@@ -221,7 +221,7 @@ fn run_item<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Line<'a> {
     let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
     Line::from(vec![
         style.span(badge.tone, format!("{} ", badge.glyph)),
-        style.span(Tone::Strong, labels::run_title(run)),
+        style.span(Tone::Strong, style.names.shorten_in(&labels::run_title(run))),
         style.span(Tone::Text, format!(" {elapsed}")),
     ])
 }

@@ -11,6 +11,7 @@ use crate::model::{Model, Pane, Theme};
 use crate::panes::layout::{self, LayoutInput, MIN_SIZE, Regions};
 use crate::panes::{frame, listing, log, run, watched_update};
 use crate::widgets::cell::Tone;
+use crate::widgets::names::{Names, ShortNodeNames};
 use crate::widgets::style::FrameStyle;
 use crate::widgets::theme::Palette;
 use crate::widgets::{glyph, text};
@@ -86,7 +87,14 @@ fn frame_style(model: &Model) -> FrameStyle {
         Theme::Light => Palette::light(),
         Theme::Mono => Palette::mono(),
     };
-    FrameStyle { theme, glyphs: model.glyphs(), click_targets: None }
+
+    // A watched update also shows the nodes that it has removed.
+    let nodes = &model.known.cluster.nodes;
+    let short_names = model.lists.node_names.get(nodes.key_set_id(), || {
+        let tracked = model.watch.update.counted_nodes().map(|track| &track.name);
+        ShortNodeNames::new(nodes.keys().chain(tracked).map(|node| node.as_str()))
+    });
+    FrameStyle { theme, glyphs: model.glyphs(), names: Names(short_names), click_targets: None }
 }
 
 fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &Regions) {

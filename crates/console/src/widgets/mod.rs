@@ -5,6 +5,7 @@ pub mod fact;
 pub(crate) mod fact_list;
 pub mod glyph;
 pub mod labels;
+pub mod names;
 pub(crate) mod sheet;
 pub(crate) mod source;
 pub(crate) mod style;

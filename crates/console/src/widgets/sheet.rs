@@ -141,7 +141,11 @@ pub fn draw_frame(style: &FrameStyle, buf: &mut Buffer, rect: Rect, title: &str,
             style.draw_line(buf, Rect { x, y, width: 1, height: 1 }, style.line(tone, style.glyphs.bar));
         }
     }
-    let title = Line::from(vec![Span::raw(" "), style.span(tone, title.to_owned()), Span::raw(" ")]);
+    let title = Line::from(vec![
+        Span::raw(" "),
+        style.span(tone, style.names.fit_sentence(title, usize::from(rect.width).saturating_sub(6))),
+        Span::raw(" "),
+    ]);
     let title = truncate_line(title, usize::from(rect.width - 4), style.glyphs.ellipsis);
     let title_width = saturating_u16(line_width(&title));
     style.draw_line(buf, Rect { x: rect.x + 2, width: title_width, ..rect }, title);

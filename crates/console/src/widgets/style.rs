@@ -2,6 +2,7 @@
 
 use super::cell::{Cell, StatusBadge, Tone};
 use super::glyph::Glyphs;
+use super::names::Names;
 use super::text;
 use super::theme::Palette;
 use crate::input::mouse::MouseTarget;
@@ -18,6 +19,7 @@ use std::cell::RefCell;
 pub struct FrameStyle {
     pub theme: Palette,
     pub glyphs: &'static Glyphs,
+    pub names: Names,
     /// The clickable areas in drawing order, or `None` if they are not being collected.
     pub click_targets: Option<RefCell<Vec<(Rect, MouseTarget)>>>,
 }
@@ -66,6 +68,26 @@ impl FrameStyle {
     /// Draws `line` on the first row of `area`.
     pub fn draw_line(&self, buf: &mut Buffer, area: Rect, line: Line<'_>) {
         text::draw_line(buf, area, line, self.glyphs.ellipsis);
+    }
+
+    /// Shortens the names in `line` if it is wider than `columns`.
+    pub fn shorten_names<'a>(&self, mut line: Line<'a>, columns: usize) -> Line<'a> {
+        if text::line_width(&line) > columns {
+            for span in &mut line.spans {
+                span.content = self.names.shorten_in(&span.content).into();
+            }
+        }
+        line
+    }
+
+    /// Like `draw_line`, but shortens names before it truncates.
+    pub fn draw_sentence(&self, buf: &mut Buffer, area: Rect, line: Line<'_>) {
+        self.draw_line(buf, area, self.shorten_names(line, area.width.into()));
+    }
+
+    /// Wraps a sentence, with short names if it needs more than one line.
+    pub fn wrap_sentence(&self, sentence: &str, columns: usize) -> Vec<String> {
+        text::wrap(&self.names.shorten_to(sentence, columns), columns)
     }
 
     /// Draws `line` right-aligned on the first row of `area` and returns its width.

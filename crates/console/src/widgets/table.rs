@@ -2,7 +2,7 @@
 
 use super::cell::Tone;
 use super::style::FrameStyle;
-use super::text::{line_width, saturating_u16, truncate_middle, width};
+use super::text::{line_width, saturating_u16, width};
 use crate::panes::ColumnWidth;
 use crate::panes::layout::{rows, split_top};
 use ratatui::buffer::Buffer;
@@ -28,7 +28,7 @@ pub struct TableRow<'a> {
 pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) -> Vec<Option<u16>> {
     let mut widths = vec![None; headers.len()];
     let mut order: Vec<usize> = (0..headers.len()).collect();
-    order.sort_by_key(|&index| headers[index].1.drop_order);
+    order.sort_by_key(|&index| (!headers[index].1.is_major, headers[index].1.drop_order));
     let preferred = |index: usize| natural[index].min(headers[index].1.max);
     let mut remaining = max_width;
     for &index in &order {
@@ -81,7 +81,11 @@ pub fn draw(
             if cells == 0 { 0 } else { saturating_u16(cells.max(width(&title(column)))) }
         })
         .collect();
-    let widths = fit_columns(headers, &natural, area.width.saturating_sub(GUTTER_WIDTH));
+    let available = area.width.saturating_sub(GUTTER_WIDTH);
+    let sized = reserve_room_for_names(style, headers, body, &natural, available);
+    let widths = fit_columns(&sized, &natural, available);
+    let body = &with_fitted_names(style, headers, body, &widths);
+
     let (heading, below) = split_top(area, has_headers.into());
     let titles: Vec<Line<'_>> = headers.iter().map(|column| style.line(Tone::Muted, title(column))).collect();
     draw_cells(style, buf, heading, headers, &widths, &titles);
@@ -97,6 +101,59 @@ pub fn draw(
     }
 }
 
+fn names_in<'a>(body: &'a [TableRow<'_>], column: usize) -> Vec<&'a str> {
+    let spans = body.iter().map(|row| row.cells.get(column).and_then(|cell| cell.spans.first()));
+    spans.map(|span| span.map_or("", |span| &*span.content)).collect()
+}
+
+/// Widens the columns of names as far as the major columns allow: for the whole names, or else for the short ones.
+fn reserve_room_for_names(
+    style: &FrameStyle,
+    headers: &[ColumnHeader],
+    body: &[TableRow<'_>],
+    natural: &[u16],
+    available: u16,
+) -> Vec<ColumnHeader> {
+    let major = headers.iter().zip(natural).filter(|((_, fit), natural)| fit.is_major && **natural > 0);
+    let needed = major.fold(0_u16, |sum, ((_, fit), natural)| {
+        sum.saturating_add(fit.min.min(*natural)).saturating_add(GAP)
+    });
+    let mut spare = (available + GAP).saturating_sub(needed);
+
+    let mut sized = headers.to_vec();
+    for (index, (_, fit)) in
+        sized.iter_mut().enumerate().filter(|(_, (_, fit))| fit.holds_names && fit.is_major)
+    {
+        if natural[index] > (fit.min + spare).min(fit.max) {
+            let short = names_in(body, index).into_iter().map(|name| width(&style.names.short(name)));
+            fit.max = saturating_u16(short.max().unwrap_or(0)).clamp(fit.min, fit.max);
+        }
+        let more = natural[index].min(fit.max).saturating_sub(fit.min).min(spare);
+        fit.min += more;
+        spare -= more;
+    }
+    sized
+}
+
+fn with_fitted_names<'a>(
+    style: &FrameStyle,
+    headers: &[ColumnHeader],
+    body: &[TableRow<'a>],
+    widths: &[Option<u16>],
+) -> Vec<TableRow<'a>> {
+    let mut fitted = body.to_vec();
+    for (index, ((_, fit), columns)) in headers.iter().zip(widths).enumerate() {
+        let Some(columns) = columns.filter(|_| fit.holds_names) else { continue };
+        let names = style.names.fit_column(&names_in(body, index), columns.into());
+        for (row, name) in fitted.iter_mut().zip(names) {
+            if let Some(span) = row.cells.get_mut(index).and_then(|cell| cell.spans.first_mut()) {
+                span.content = name.into();
+            }
+        }
+    }
+    fitted
+}
+
 fn draw_cells(
     style: &FrameStyle,
     buf: &mut Buffer,
@@ -109,14 +166,7 @@ fn draw_cells(
     for (((_, fit), column_width), cell) in headers.iter().zip(widths).zip(cells) {
         let Some(column_width) = *column_width else { continue };
         let cell_area = Rect { x, width: column_width, ..rect }.intersection(rect);
-        let mut cell = cell.clone();
-        if fit.truncate_middle {
-            for span in &mut cell.spans {
-                let cut = truncate_middle(&span.content, usize::from(column_width), style.glyphs.ellipsis)
-                    .into_owned();
-                span.content = cut.into();
-            }
-        }
+        let cell = style.shorten_names(cell.clone(), column_width.into());
         if fit.align_right {
             style.draw_line_right(buf, cell_area, cell);
         } else {

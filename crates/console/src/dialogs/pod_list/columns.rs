@@ -31,16 +31,14 @@ pub const COLUMNS: &[PodColumn] = &[
         let tone = if budget.allowed > 0 { Tone::Muted } else { Tone::Warn };
         text_cell(tone, format!("allows {}: {}", budget.allowed, budget.key.name))
     }),
-    PodColumn::new(
-        "NODE",
-        ColumnWidth { truncate_middle: true, ..ColumnWidth::flexible(5, 8, 30) },
-        |_, pod| text_cell(Tone::Text, node_name(pod)),
-    )
+    PodColumn::new("NODE", ColumnWidth { holds_names: true, ..ColumnWidth::flexible(5, 8, 30) }, |_, pod| {
+        text_cell(Tone::Text, node_name(pod))
+    })
     .filter_by(&["node"], |_, pod| vec![node_name(pod)])
     .sort_by(|_, pod| (0, node_name(pod))),
     PodColumn::new(
         "OWNER",
-        ColumnWidth { truncate_middle: true, ..ColumnWidth::flexible(6, 24, 50) },
+        ColumnWidth { holds_names: true, ..ColumnWidth::flexible(6, 24, 50) },
         |_, pod| text_cell(Tone::Muted, owner_fields(pod).join(" ")),
     )
     .filter_by(&["owner"], |_, pod| owner_fields(pod)),

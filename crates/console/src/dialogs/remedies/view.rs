@@ -11,7 +11,7 @@ use crate::widgets::cell::Tone;
 use crate::widgets::fact::FactTone;
 use crate::widgets::sheet::{Sheet, content_width};
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{truncate, width, wrap};
+use crate::widgets::text::{truncate, width};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::remedy::{BlockClass, NodeChoice, Offer};
 use pitstop_domain::{Analysis, FailureKind, Waiting};
@@ -74,7 +74,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
     };
     let cause = crate::status::cause::unhealthy_pod(model, &page.budget).map(|pod| {
         let text = format!("l logs   d describe and Events   of {}", pod.key.name);
-        style.line(Tone::Accent, truncate(&text, max_width, style.glyphs.ellipsis).into_owned())
+        style.line(Tone::Accent, style.names.fit_sentence(&text, max_width))
     });
     let bottom: Vec<Line<'_>> = cause.into_iter().chain([style.line(Tone::Muted, keys)]).collect();
     // Keep the selected remedy visible.
@@ -116,7 +116,7 @@ fn title(model: &Model, page: &RemedyMenu) -> String {
 }
 
 fn wrapped_lines<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usize) -> Vec<Line<'a>> {
-    wrap(text, max_width).into_iter().map(|part| style.line(tone, part)).collect()
+    style.wrap_sentence(text, max_width).into_iter().map(|part| style.line(tone, part)).collect()
 }
 
 fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize) -> Vec<Line<'a>> {
@@ -140,7 +140,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
         for text in finding.evidence.iter().take(2) {
             // The cause is often at the end of a long message, such as the scheduler's.
-            let parts = wrap(text, max_width.saturating_sub(3).max(1));
+            let parts = style.wrap_sentence(text, max_width.saturating_sub(3).max(1));
             if evidence_left == 0 {
                 break;
             }
@@ -154,7 +154,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
             total => format!(" and {} more", total - 1),
         };
         let text = format!("to evict: {} on {}{more}", first.pod, first.node);
-        lines.push(style.line(Tone::Muted, truncate(&text, max_width, style.glyphs.ellipsis).into_owned()));
+        lines.push(style.line(Tone::Muted, style.names.fit_sentence(&text, max_width)));
     }
     lines
 }
@@ -214,7 +214,7 @@ pub(crate) fn menu_line<'a>(
     Line::from(vec![
         style.span(if is_selected { Tone::Strong } else { Tone::Muted }, cursor),
         style.span(tone, head),
-        style.span(text_tone, truncate(text, rest, glyphs.ellipsis).into_owned()),
+        style.span(text_tone, style.names.fit_sentence(text, rest)),
     ])
 }
 

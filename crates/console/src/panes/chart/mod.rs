@@ -5,7 +5,7 @@ mod cells;
 use super::layout::{first_row, rows, split_bottom};
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{saturating_u16, truncate, truncate_middle, width};
+use crate::widgets::text::{saturating_u16, width};
 use pitstop_domain::Stamp;
 use pitstop_domain::observe::chart::{BarKind, ChartRow, RowState};
 use pitstop_domain::observe::watched_update::format_hour_minute;
@@ -39,22 +39,20 @@ pub fn draw(
     let cells = if has_cells { cells::lines(style, nodes, max_width, capacity / 2) } else { Vec::new() };
     let mut shown = select(nodes, capacity - cells.len());
     shown.extend(apps);
-    let name_width =
-        shown.iter().map(|row| width(row.node.as_str())).max().unwrap_or(0).clamp(8, max_width / 4 + 8);
+    let names: Vec<&str> = shown.iter().map(|row| row.node.as_str()).collect();
+    let names = style.names.fit_column(&names, max_width / 4 + 8);
+    let name_width = names.iter().map(|name| width(name)).max().unwrap_or(0).max(8);
     let note_width = (max_width / 5).clamp(14, 32);
     let scale = Scale::new(&shown, now, max_width.saturating_sub(name_width + note_width + 2));
     let (axis, body) = first_row(area);
     style.draw_line(buf, axis, style.line(Tone::Muted, " ".repeat(name_width + 1) + &scale.labels(now)));
     let mut lines: Vec<Line<'_>> = Vec::new();
-    for row in &shown {
-        let name = truncate_middle(row.node.as_str(), name_width, style.glyphs.ellipsis);
+    for (row, name) in shown.iter().zip(names) {
         let padding = " ".repeat(name_width + 1 - width(&name).min(name_width));
         let (name_tone, note_tone) = tones(row);
         let mut spans = vec![style.span(name_tone, format!("{name}{padding}"))];
         spans.extend(bar_spans(style, row, &scale, now));
-        spans.push(
-            style.span(note_tone, format!(" {}", truncate(&row.note, note_width, style.glyphs.ellipsis))),
-        );
+        spans.push(style.span(note_tone, format!(" {}", style.names.fit_sentence(&row.note, note_width))));
         lines.push(Line::from(spans));
     }
     let omitted = if has_cells { 0 } else { nodes.len() + apps.len() - shown.len() };

@@ -9,7 +9,7 @@ use crate::panes::{self, visible_log};
 use crate::widgets::cell::Tone;
 use crate::widgets::labels::time_of_day;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{shorten_uuids, truncate_middle, width};
+use crate::widgets::text::{shorten_uuids, width};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{Level, LogLine};
 use ratatui::buffer::Buffer;
@@ -17,7 +17,6 @@ use ratatui::text::Line;
 
 /// Below this width, lines do not show the run that they belong to.
 const MIN_WIDTH_FOR_RUN: u16 = 100;
-const MAX_NODE_WIDTH: usize = 18;
 
 /// The column widths of a log line. A width of 0 hides the column.
 #[derive(Debug, Clone, Copy)]
@@ -27,10 +26,13 @@ struct Widths {
 }
 
 impl Widths {
-    fn measure<'l>(lines: impl Iterator<Item = &'l LogLine> + Clone, total: u16) -> Self {
+    fn measure<'l>(style: &FrameStyle, lines: impl Iterator<Item = &'l LogLine> + Clone, total: u16) -> Self {
         let op = lines.clone().filter_map(|line| Some(width(&line.op?.to_string()))).max().unwrap_or(0);
-        let node = lines.filter_map(|line| Some(width(line.node.as_ref()?.as_str()))).max().unwrap_or(0);
-        Self { op: if total < MIN_WIDTH_FOR_RUN { 0 } else { op }, node: node.min(MAX_NODE_WIDTH) }
+        let node = lines
+            .filter_map(|line| Some(width(&style.names.short(line.node.as_ref()?.as_str()))))
+            .max()
+            .unwrap_or(0);
+        Self { op: if total < MIN_WIDTH_FOR_RUN { 0 } else { op }, node }
     }
 }
 
@@ -49,11 +51,12 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         return;
     }
     let cursor = selected.filter(|_| frame::is_focused(model, Pane::Log));
-    let widths = Widths::measure(range.clone().filter_map(|index| Some(lines.get(index)?.1)), body.width);
+    let widths =
+        Widths::measure(style, range.clone().filter_map(|index| Some(lines.get(index)?.1)), body.width);
     for (row, index) in rows(body).zip(range) {
         let Some((_, line)) = lines.get(index) else { continue };
         style.add_click_target(row, MouseTarget::Row(Pane::Log, index));
-        style.draw_line(buf, row, render_line(style, line, widths, cursor == Some(index)));
+        style.draw_sentence(buf, row, render_line(style, line, widths, cursor == Some(index)));
         if cursor == Some(index) {
             style.highlight_row(buf, row);
         }
@@ -103,7 +106,7 @@ fn render_line<'a>(style: &FrameStyle, line: &'a LogLine, widths: Widths, select
         spans.push(style.span(Tone::Muted, format!(" {op:wide$}", wide = widths.op)));
     }
     if widths.node > 0 {
-        let name = truncate_middle(node, widths.node, style.glyphs.ellipsis);
+        let name = style.names.short(node);
         let padding = " ".repeat(widths.node.saturating_sub(width(&name)));
         spans.push(style.span(Tone::Muted, format!(" {name}{padding}")));
     }

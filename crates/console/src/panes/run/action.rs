@@ -192,7 +192,7 @@ impl Action<'_> {
 
     /// Renders `title` with `timing` on the right or, if both do not fit, below it.
     fn headline<'l>(self, title: String, timing: &str, max_width: usize) -> Vec<Line<'l>> {
-        let mut line = self.style.line(Tone::Strong, title);
+        let mut line = self.style.line(Tone::Strong, self.style.names.shorten_in(&title));
         let timing = self.style.span(Tone::Muted, capitalize(timing));
         let padding = max_width.saturating_sub(line_width(&line) + width(&timing.content));
         if padding < 2 {
@@ -256,7 +256,7 @@ impl Action<'_> {
 
 fn draw_section(style: &FrameStyle, buf: &mut Buffer, area: Rect, lines: Vec<Line<'_>>) -> Rect {
     let (used, rest) = split_top(area, saturating_u16(lines.len()));
-    style.draw_lines(buf, used, lines);
+    style.draw_lines(buf, used, lines.into_iter().map(|line| style.shorten_names(line, area.width.into())));
     rest
 }
 

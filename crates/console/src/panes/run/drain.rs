@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 const COLUMNS: [ColumnHeader; 4] = [
     ("POD", ColumnWidth::name(18, 64)),
     ("STATUS", ColumnWidth::fit_content(0)),
-    ("PDB", ColumnWidth::name(10, 48)),
+    // The banner and the PDB pane also name it.
+    ("PDB", ColumnWidth::fit_content(2)),
     ("REASON", ColumnWidth::flexible(0, 28, u16::MAX)),
 ];
 /// Below this width, PDBs are shown without their namespace, which is also the pod's.

@@ -128,7 +128,7 @@ fn draw_step(
         return Action { style, model, run, index }.draw(buf, area);
     };
     let (row, below) = first_row(area);
-    let name = style.span(Tone::Strong, format!("{node}  "));
+    let name = style.span(Tone::Strong, format!("{}  ", style.names.short(node.as_str())));
     let mut line =
         phase_line(style, model, child, usize::from(area.width).saturating_sub(width(&name.content)));
     line.spans.insert(0, name);
@@ -163,7 +163,9 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     let active_runs = model.live_runs().count();
     right.extend((active_runs > 1).then(|| style.span(Tone::Muted, format!("{active_runs} active runs"))));
     Title {
-        name: Some(capitalize(&labels::run_title(run))),
+        name: Some(
+            style.names.shorten_to(&capitalize(&labels::run_title(run)), usize::from(model.size.0 / 3)),
+        ),
         after: std::iter::once(style.badge_span(&badge)).chain(remedy).chain(contact).collect(),
         right,
     }

@@ -7,7 +7,7 @@ use crate::panes::layout::{first_row, rows, split_top};
 use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{saturating_u16, shorten_uuids, truncate_middle, width, wrap};
+use crate::widgets::text::{saturating_u16, shorten_uuids, truncate_middle, width};
 use pitstop_domain::health::checklist::{regressions, summary};
 use pitstop_domain::run::progress::text::step_name;
 use pitstop_domain::{Outcome, PodRow, RunView, StepKind, StepState, StepView};
@@ -40,7 +40,7 @@ pub fn draw_list(
             ..0,
             [style.span(Tone::Accent, cursor), style.span(Tone::Muted, format!("{:>3}", index + 1))],
         );
-        style.draw_line(buf, row, line);
+        style.draw_sentence(buf, row, line);
         if index == selected {
             style.highlight_row(buf, row);
         }
@@ -68,6 +68,7 @@ pub fn step_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, index: us
     let badge = labels::step_badge(style, run, index, view);
     let name_width = if run.nodes.len() == 1 { NAME_WIDTH.0 } else { NAME_WIDTH.1 };
     let name = format!("{}{}", if view.is_undo { "undo: " } else { "" }, step_title(run, view));
+    let name = style.names.shorten_to(&name, name_width);
     let name = truncate_middle(&name, name_width, style.glyphs.ellipsis);
     let name_tone = match view.state {
         _ if run.current() == Some(index) && !run.state.is_terminal() => Tone::Strong,
@@ -146,7 +147,13 @@ fn pending_replacements<'a>(
     let waiting = model.evicted_pods.get(&run.op).into_iter().flat_map(|moved| &moved.waiting);
     let pod_lines = |pod: &PodRow| {
         let reason = pod.waiting.as_deref().unwrap_or(crate::dialogs::pod_list::columns::pod_status(pod).1);
-        let mut lines = labeled_lines(style, Tone::Text, &format!("  {}: ", pod.key), reason, max_width);
+        let mut lines = labeled_lines(
+            style,
+            Tone::Text,
+            &format!("  {}: ", style.names.short(&pod.key.name)),
+            reason,
+            max_width,
+        );
         lines.truncate(2);
         lines
     };
@@ -185,7 +192,8 @@ pub fn labeled_lines<'a>(
     let indent = width(label).min(max_width / 2);
     let label_tone = if tone == Tone::Text { Tone::Muted } else { tone };
     let mut lines = Vec::new();
-    for (index, part) in wrap(&shorten_uuids(text), max_width.saturating_sub(indent)).into_iter().enumerate()
+    for (index, part) in
+        style.wrap_sentence(&shorten_uuids(text), max_width.saturating_sub(indent)).into_iter().enumerate()
     {
         let head = if index == 0 { label.to_owned() } else { " ".repeat(indent) };
         lines.push(Line::from(vec![style.span(label_tone, head), style.span(tone, part)]));

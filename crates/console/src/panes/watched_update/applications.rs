@@ -5,7 +5,6 @@ use crate::model::{Model, Pane};
 use crate::update::msg::Effect;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{truncate, wrap};
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::observe::impact::AppOutage;
 use ratatui::text::Line;
@@ -14,7 +13,7 @@ use ratatui::text::Line;
 pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_width: usize) -> Vec<Line<'a>> {
     let update = &model.watch.update;
     let glyphs = style.glyphs;
-    let line = |tone, text: &str| style.line(tone, truncate(text, max_width, glyphs.ellipsis).into_owned());
+    let line = |tone, text: &str| style.line(tone, style.names.fit_sentence(text, max_width));
     if update.are_applications_unknown() {
         return vec![line(
             Tone::Unknown,
@@ -32,7 +31,8 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
         };
         // Only the worst gets a second line for its reason.
         let text = format!("{} {}", outage.app.path(), outage.status());
-        let parts = if index == 0 { wrap(&text, max_width.saturating_sub(2)) } else { vec![text] };
+        let parts =
+            if index == 0 { style.wrap_sentence(&text, max_width.saturating_sub(2)) } else { vec![text] };
         let Some((first, rest)) = parts.split_first() else { continue };
         lines.push(line(tone, &format!("{glyph} {first}")));
         if !rest.is_empty() {

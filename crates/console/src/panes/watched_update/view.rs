@@ -9,7 +9,7 @@ use crate::panes::{TRACKS, chart, listing, visible_tracks};
 use crate::status::phase::source_state;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{saturating_u16, wrap};
+use crate::widgets::text::saturating_u16;
 use crate::widgets::{labels, source};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::cluster::feed::SourceState;
@@ -51,7 +51,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     facts.splice(1..1, affected);
 
     let (top, below) = split_top(body, saturating_u16(facts.len()) + u16::from(body.height >= 24));
-    style.draw_lines(buf, inset(top, 1), facts);
+    style.draw_lines(buf, inset(top, 1), facts.into_iter().map(|line| style.shorten_names(line, max_width)));
     let enter = if applications::can_open(model) { "Enter pod   " } else { "" };
     if has_chart {
         draw_chart(style, model, buf, below);
@@ -158,7 +158,7 @@ fn summary<'a>(
     first.push(style.span(Tone::Text, format!("  {}", rolling_update.describe_counts())));
     let mut lines = vec![Line::from(first)];
     let mut push_line = |name: &str, tone: Tone, text: String| {
-        let mut parts = wrap(&text, max_width.saturating_sub(LABEL_WIDTH)).into_iter();
+        let mut parts = style.wrap_sentence(&text, max_width.saturating_sub(LABEL_WIDTH)).into_iter();
         let first = parts.next().unwrap_or_default();
         lines.push(Line::from(vec![label(name), style.span(tone, first)]));
         let rest: Vec<String> = parts.collect();
@@ -279,7 +279,7 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     let latest: Vec<&TimelineEntry> =
         model.watch.update.visible_timeline().rev().take(usize::from(body.height)).collect();
     for (row, line) in rows(body).zip(latest.into_iter().rev()) {
-        style.draw_line(buf, row, timeline_line(style, line));
+        style.draw_sentence(buf, row, timeline_line(style, line));
     }
 }
 
