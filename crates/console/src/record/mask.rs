@@ -83,6 +83,7 @@ fn mask_key(model: &Model, key: Key, at: Stamp) -> RecordedEvent {
         Some(InputField::ConfirmName(..)) if ch == ' ' || key.repeat => unmasked,
         // The key is a one-letter answer rather than part of a name.
         Some(InputField::ConfirmName(confirm, _)) if is_answer_key(confirm, ch) => unmasked,
+        Some(InputField::ConfirmName(confirm, _)) if continues_short_name(confirm, ch) => unmasked,
         Some(InputField::ConfirmName(confirm, expected)) => {
             RecordedEvent::Typed { is_right: next_expected_char(confirm, expected) == Some(ch), at }
         }
@@ -107,6 +108,10 @@ fn mask_key(model: &Model, key: Key, at: Stamp) -> RecordedEvent {
             }
         }
     }
+}
+
+fn continues_short_name(confirm: &ConfirmDialog, ch: char) -> bool {
+    confirm.short_name.as_deref().and_then(|name| next_expected_char(confirm, name)) == Some(ch)
 }
 
 fn is_answer_key(confirm: &ConfirmDialog, ch: char) -> bool {
@@ -136,8 +141,8 @@ fn mask_paste(model: &Model, text: &str) -> String {
     let is_known = match focused_field(model) {
         Some(InputField::CommandLine(typed)) => is_known_command(model, &format!("{typed}{line}")),
         Some(InputField::Filter(pane, typed)) => is_known_filter(model, pane, &format!("{typed}{line}")),
-        Some(InputField::ConfirmName(confirm, name)) => {
-            name.starts_with(&format!("{}{line}", confirm.prompt.typed))
+        Some(InputField::ConfirmName(confirm, _)) => {
+            confirm.name_starting_with(&format!("{}{line}", confirm.prompt.typed)).is_some()
         }
         Some(InputField::HostKey(dialog)) => dialog.expects(line),
         Some(InputField::FreeText(_)) | None => false,
@@ -173,7 +178,8 @@ pub(super) fn mask_model(model: &mut Model) {
         match dialog {
             Dialog::Confirm(confirm) => {
                 let typed = confirm.prompt.typed.as_str();
-                let is_correct = confirm.confirmation_name().is_none_or(|name| name.starts_with(typed));
+                let is_correct =
+                    confirm.confirmation_name().is_none() || confirm.name_starting_with(typed).is_some();
                 if !is_correct {
                     confirm.prompt.typed = mask_text(&confirm.prompt.typed);
                 }

@@ -51,6 +51,7 @@ pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Con
         .next()
         .unwrap_or_else(|| Request::new(pitstop_domain::run::kinds::Kind::Resolve, Vec::new()));
     Ok(ConfirmDialog {
+        short_name: super::short_name::find(model, &level),
         level,
         title,
         facts,

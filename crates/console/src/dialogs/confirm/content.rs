@@ -52,6 +52,7 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
     let lock = foreign_lock(model, request.lock);
     let level = required_level(&model.setup.policy, &request, guard_input(model, lock.as_deref()))?;
     Ok(ConfirmDialog {
+        short_name: super::short_name::find(model, &level),
         level,
         title: title(&request),
         facts: facts(model, &request, &tally),

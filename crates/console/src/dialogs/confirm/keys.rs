@@ -38,6 +38,10 @@ impl ConfirmDialog {
         match key.code {
             Code::Esc => return Reply::Close,
             Code::Enter => return self.on_enter(key, now),
+            // The confirmation of a run without the lock has two words.
+            Code::Char(' ') if self.name_starting_with(&format!("{} ", self.prompt.typed)).is_some() => {
+                self.edit(key)
+            }
             Code::Char(' ') => return Reply::Act(Action::Toggle(self.options_to_toggle())),
             Code::Char(letter) if !key.ctrl && self.is_shortcut(letter) => {
                 return self.on_shortcut(letter, key, now);
@@ -60,7 +64,7 @@ impl ConfirmDialog {
 
     /// The name is always accepted, so its first letter is no shortcut. If that letter is `y`, Enter must follow it.
     fn is_shortcut(&self, letter: char) -> bool {
-        self.prompt.typed.is_empty() && self.confirmation_name().is_none_or(|name| !name.starts_with(letter))
+        self.prompt.typed.is_empty() && self.name_starting_with(&letter.to_string()).is_none()
     }
 
     fn on_shortcut(&mut self, letter: char, key: Key, now: Stamp) -> Reply<Action> {
@@ -87,7 +91,7 @@ impl ConfirmDialog {
     /// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and otherwise shows a hint.
     fn on_enter(&mut self, key: Key, now: Stamp) -> Reply<Action> {
         let name = self.confirmation_name().unwrap_or_default();
-        let typed = self.prompt.typed.as_str();
+        let typed = self.typed_name();
         let is_key_enough = self.level == ConfirmLevel::Key;
         if (is_key_enough && typed == "y") || (!name.is_empty() && typed == name) {
             return self.submit_if_armed(key, now);
@@ -96,6 +100,7 @@ impl ConfirmDialog {
         if is_no && self.at.is_none() {
             return Reply::Close;
         }
+        let name = self.short_name.as_deref().unwrap_or(name);
         self.notice = Some(if is_no {
             "Press y to confirm, Space to toggle the option".to_owned()
         } else if typed.is_empty() {

@@ -11,6 +11,7 @@ mod replace;
 pub mod resolve;
 pub mod resume;
 pub mod roll;
+mod short_name;
 mod submit;
 pub(super) mod view;
 
@@ -81,6 +82,9 @@ pub struct ConfirmDialog {
     pub earlier: Option<ResumeAction>,
     #[serde(rename = "rung")]
     pub level: ConfirmLevel,
+    /// A unique part of the name to type, which is accepted in its place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub short_name: Option<String>,
     /// The title, such as `Drain worker-1?`.
     pub title: String,
     /// The targets, impact and equivalent command.
@@ -107,6 +111,21 @@ impl ConfirmDialog {
         }
     }
 
+    /// Returns the short or the whole name, if it starts with `text`.
+    pub fn name_starting_with(&self, text: &str) -> Option<&str> {
+        self.short_name
+            .as_deref()
+            .into_iter()
+            .chain(self.confirmation_name())
+            .find(|name| name.starts_with(text))
+    }
+
+    /// Returns what the user has typed, with the short name expanded.
+    fn typed_name(&self) -> &str {
+        let is_short = self.short_name.as_ref() == Some(&self.prompt.typed);
+        self.confirmation_name().filter(|_| is_short).unwrap_or(&self.prompt.typed)
+    }
+
     /// Returns whether the dialog applies remedies to all PDBs that block a node.
     pub fn is_bulk_resolve(&self) -> bool {
         !self.also.is_empty() || self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods)
@@ -129,7 +148,7 @@ impl ConfirmDialog {
         match self.level {
             ConfirmLevel::Key => Confirmation::Key,
             ConfirmLevel::TypeName(_) | ConfirmLevel::TypeContext(_) => {
-                Confirmation::Typed(self.prompt.typed.clone())
+                Confirmation::Typed(self.typed_name().to_owned())
             }
         }
     }

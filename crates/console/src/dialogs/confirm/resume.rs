@@ -67,6 +67,7 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
     let title = format!("{verb} the {} of {name}?", run.request.kind);
     let approval = review.map(|review| review.digest.clone());
     Ok(ConfirmDialog {
+        short_name: super::short_name::find(model, &level),
         level,
         title,
         facts: facts(run, aborts),

@@ -115,12 +115,13 @@ fn rebuild_request(model: &Model, confirm: &ConfirmDialog) -> Result<Request, Fa
 }
 
 fn start_all(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
-    let ConfirmDialog { request, also, prompt, .. } = confirm;
+    let typed = confirm.typed_name().to_owned();
+    let ConfirmDialog { request, also, .. } = confirm;
     let Some(node) = request.nodes.first().cloned() else { return Vec::new() };
     let requests: Vec<Request> = std::iter::once(request).chain(also).collect();
     let lock = foreign_lock(model, LockChoice::Take);
     let world = guard_input(model, lock.as_deref());
-    let permits = match grant_batch(&model.setup.policy, &node, &requests, world, &prompt.typed) {
+    let permits = match grant_batch(&model.setup.policy, &node, &requests, world, &typed) {
         Ok(permits) => permits,
         Err(failure) => {
             show_denial(model, &failure);

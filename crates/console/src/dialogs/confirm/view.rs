@@ -82,11 +82,15 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         },
     };
     let requires_name = confirm.level != ConfirmLevel::Key;
-    let expected_name =
-        confirm.confirmation_name().filter(|_| requires_name || !confirm.prompt.typed.is_empty());
+    let expected_name = confirm
+        .name_starting_with(&confirm.prompt.typed)
+        .or_else(|| confirm.name_starting_with(""))
+        .filter(|_| requires_name || !confirm.prompt.typed.is_empty());
     if preflight::blocks(model, confirm) {
         bottom.push(withdrawn_button_line(style, action));
     } else if let Some(name) = expected_name {
+        let input_label =
+            if confirm.short_name.as_deref() == Some(name) { "short name" } else { input_label };
         bottom.extend(name_field_lines(style, &confirm.prompt, input_label, name, max_width));
         if !is_compact {
             bottom.push(Line::default());
