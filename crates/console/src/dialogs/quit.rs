@@ -1,6 +1,7 @@
 //! The dialog that confirms quitting while runs are active.
 
-use super::prompt::view::{WIDTH, button_line, draw_prompt, notice_lines, register_buttons};
+use super::prompt::body::Detail;
+use super::prompt::view::{Question, WIDTH, button_line, notice_lines, register_buttons};
 use super::prompt::{Prompt, handle_yes_no_key};
 use super::{Dialog, Reply};
 use crate::input::keymap::Key;
@@ -88,6 +89,14 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, qui
     facts.push(Fact::plain("on quit", text));
     let mut bottom = notice_lines(style, quit.notice.as_deref(), max_width);
     bottom.push(button_line(style, quit.prompt.is_armed(model.now), true, "y", "quit"));
-    let pinned = draw_prompt(style, buf, area, "Quit with work in progress?", &facts, bottom, 0).pinned;
+    let pinned = Question {
+        title: "Quit with work in progress?",
+        facts: &facts,
+        detail: Detail::Everything,
+        bottom,
+        scroll: 0,
+    }
+    .draw(style, model, buf, area)
+    .pinned;
     register_buttons(style, pinned, true);
 }

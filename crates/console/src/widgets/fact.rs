@@ -39,6 +39,8 @@ impl Fact {
 /// The labels of the facts that have a fixed place in a dialog.
 pub const HINT: &str = "hint";
 
+pub const CONTEXT: &str = "context";
+pub const TARGET: &str = "node";
 pub const IMPACT: &str = "impact";
 
 pub const COMMAND: &str = "command";

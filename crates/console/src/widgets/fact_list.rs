@@ -11,11 +11,18 @@ use ratatui::text::{Line, Span};
 /// The maximum width of the label column.
 const MAX_LABEL_WIDTH: usize = 16;
 
+/// Returns the column at which the text of `facts` starts.
+pub fn indent(facts: &[Fact]) -> usize {
+    let labels = facts.iter().filter(|fact| fact.label != VERDICT && !fact.label.is_empty());
+    labels.map(|fact| width(&fact.label).min(MAX_LABEL_WIDTH) + 2).max().unwrap_or(0)
+}
+
 /// Renders `facts` within `max_width` columns. Verdicts come first, without a label.
 pub fn render<'a>(style: &FrameStyle, facts: &[Fact], max_width: usize) -> Vec<Line<'a>> {
+    let indent = indent(facts);
     let (verdicts, facts): (Vec<&Fact>, Vec<&Fact>) = facts.iter().partition(|fact| fact.label == VERDICT);
-    let label_width = facts.iter().map(|fact| width(&fact.label)).max().unwrap_or(0).min(MAX_LABEL_WIDTH);
-    let indent = if label_width == 0 { 0 } else { label_width + 2 };
+    let label_width = indent.saturating_sub(2);
+
     let mut lines = Vec::new();
     for fact in &verdicts {
         let verdict_style = style.theme.style(fact_tone(fact.tone)).add_modifier(Modifier::BOLD);

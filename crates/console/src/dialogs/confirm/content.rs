@@ -6,7 +6,7 @@ use crate::dialogs::etcd_facts;
 use crate::dialogs::prompt::Prompt;
 use crate::model::Model;
 use crate::status::phase::{describe_quorum, node_phase, source_state};
-use crate::widgets::fact::{COMMAND, Fact, FactTone, IMPACT};
+use crate::widgets::fact::{COMMAND, Fact, FactTone, IMPACT, TARGET};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::feed::SourceState;
@@ -212,7 +212,7 @@ fn listed_nodes(request: &Request) -> &[NodeName] {
 fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
     let mut facts: Vec<Fact> = Vec::new();
     for (index, node) in listed_nodes(request).iter().enumerate() {
-        facts.push(Fact::plain(if index == 0 { "node" } else { "" }, summarize_node(model, node)));
+        facts.push(Fact::plain(if index == 0 { TARGET } else { "" }, summarize_node(model, node)));
     }
     match FACT_BUILDERS.iter().find(|(kind, _)| *kind == request.kind) {
         Some((_, add_facts)) => add_facts(model, request, tally, &mut facts),

@@ -6,7 +6,7 @@
 use super::Toggle;
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT};
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, Victim, WarningKind, forecast};
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
@@ -46,6 +46,8 @@ pub struct DrainSummary {
     /// The number of pods whose replacement would be unschedulable, by reason.
     pub unschedulable: BTreeMap<String, usize>,
     pub warnings: Vec<String>,
+    /// The applications that have no Ready pod elsewhere.
+    pub outages: BTreeSet<String>,
     pub victims: BTreeSet<Victim>,
     /// The number of pods with `emptyDir` data.
     pub local_data: usize,
@@ -115,9 +117,16 @@ impl DrainSummary {
     /// Returns a dialog line for each obstacle, most serious first.
     pub fn obstacle_facts(&self) -> Vec<Fact> {
         let mut facts = Vec::new();
-        for (budget, (pods, reason)) in &self.blocked {
+        if !self.outages.is_empty() {
+            facts.push(Fact::with_tone(
+                FactTone::Attention,
+                "goes down",
+                abbreviate(&self.outages, MAX_LISTED_ITEMS),
+            ));
+        }
+        for (index, (budget, (pods, reason))) in self.blocked.iter().enumerate() {
             let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
-            let label = if facts.is_empty() { "blocked" } else { "" };
+            let label = if index == 0 { "blocked" } else { "" };
             facts.push(Fact::with_tone(FactTone::Attention, label, format!("{budget}{pods}: {reason}")));
         }
         let format_pods = |list: &[(PodKey, String)]| -> Vec<String> {
@@ -192,6 +201,10 @@ impl DrainSummary {
     fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
         let key = &expected.pod;
         self.count_for_options(pod, &expected.class, options);
+        if expected.warning(WarningKind::Outage).is_some() {
+            self.outages.insert(format!("{}/{}", key.namespace, pod.application()));
+        }
+
         match expected.expectation {
             Expectation::Moves => self.evictable += usize::from(expected.class != PodClass::Awaited),
             Expectation::Stays => self.skipped += 1,
@@ -225,7 +238,8 @@ impl DrainSummary {
             *self.unschedulable.entry(reason).or_default() += 1;
         }
         let warnings = expected.warnings.into_iter().filter(|warning| {
-            duplicate_warning.as_ref() != Some(&warning.text) && warning.kind != WarningKind::Preemption
+            duplicate_warning.as_ref() != Some(&warning.text)
+                && !matches!(warning.kind, WarningKind::Preemption | WarningKind::Outage)
         });
         self.victims.extend(expected.preempts);
         self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));

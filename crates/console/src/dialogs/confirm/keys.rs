@@ -46,6 +46,7 @@ impl ConfirmDialog {
             Code::Char(letter) if !key.ctrl && self.is_shortcut(letter) => {
                 return self.on_shortcut(letter, key, now);
             }
+            Code::Tab if self.choices.is_empty() => self.prompt.is_expanded ^= true,
             Code::Tab | Code::Down => self.select_next_option(),
             Code::BackTab | Code::Up => self.at = previous_choice(self.at, self.choices.len()),
             _ => self.edit(key),

@@ -61,6 +61,17 @@ pub struct Choice {
     pub is_needed: bool,
 }
 
+impl Choice {
+    /// Returns whether the option is required, removes a protection, or is offered for these pods in particular.
+    fn matters(&self) -> bool {
+        match self.toggle {
+            Toggle::WaitForPods | Toggle::SkipPods => true,
+            Toggle::IgnoreDaemonsets => self.is_needed,
+            Toggle::DeleteEmptydirData | Toggle::Force | Toggle::DisableEviction => self.is_needed || self.on,
+        }
+    }
+}
+
 /// The state of a node when a dialog opened. If it differs on submit, the user must confirm again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSnapshot {
@@ -118,6 +129,16 @@ impl ConfirmDialog {
             .into_iter()
             .chain(self.confirmation_name())
             .find(|name| name.starts_with(text))
+    }
+
+    /// Returns whether all options and details are shown. What a takeover approves is never abridged.
+    fn is_expanded(&self) -> bool {
+        self.prompt.is_expanded || self.at.is_some() || self.earlier.is_some()
+    }
+
+    /// Returns the options on screen, with their indexes.
+    fn shown_choices(&self) -> Vec<(usize, &Choice)> {
+        self.choices.iter().enumerate().filter(|(_, choice)| self.is_expanded() || choice.matters()).collect()
     }
 
     /// Returns what the user has typed, with the short name expanded.

@@ -11,7 +11,7 @@ pub fn simulation_fact(model: &Model, request: &Request) -> Option<Fact> {
     let args = rehearse_args(request)?;
     let cached = model.simulation.as_ref().filter(|(cached, _)| *cached == args);
     Some(match cached.map(|(_, outcome)| outcome) {
-        None => Fact::plain("simulate", "press r to simulate this run"),
+        None => Fact::with_tone(FactTone::Dim, "simulate", "press r to simulate this run"),
         Some(None) => Fact::plain("simulate", "running the simulation…"),
         Some(Some(Err(failure))) => Fact::with_tone(FactTone::Attention, "simulated", failure.to_line()),
         Some(Some(Ok(rehearsal))) => result_fact(rehearsal),

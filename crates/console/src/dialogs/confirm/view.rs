@@ -3,8 +3,9 @@
 use super::rehearsal::simulation_fact;
 use super::resolve::risk;
 use super::{Choice, ConfirmDialog, preflight};
+use crate::dialogs::prompt::body::Detail;
 use crate::dialogs::prompt::view::{
-    COMPACT_HEIGHT, WIDTH, button_line, draw_prompt, name_field_lines, notice_lines, register_buttons,
+    COMPACT_HEIGHT, Question, WIDTH, button_line, name_field_lines, notice_lines, register_buttons,
     withdrawn_button_line,
 };
 use crate::input::mouse::MouseTarget;
@@ -92,9 +93,6 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         let input_label =
             if confirm.short_name.as_deref() == Some(name) { "short name" } else { input_label };
         bottom.extend(name_field_lines(style, &confirm.prompt, input_label, name, max_width));
-        if !is_compact {
-            bottom.push(Line::default());
-        }
         // Once the name is complete, Enter starts the run, so Cancel must not look as if it had the focus.
         bottom.push(button_line(
             style,
@@ -118,26 +116,32 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
     let rehearsed = simulation_fact(model, &confirm.request)
         .filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
     all_facts.splice(0..0, rehearsed);
-    let SheetLayout { frame, pinned, .. } =
-        draw_prompt(style, buf, area, &confirm.title, &all_facts, bottom, confirm.scroll);
+    let SheetLayout { frame, pinned, .. } = Question {
+        title: &confirm.title,
+        facts: &all_facts,
+        detail: Detail::expanded_if(confirm.is_expanded()),
+        bottom,
+        scroll: confirm.scroll,
+    }
+    .draw(style, model, buf, area);
     if is_irreversible(model, confirm) {
         mark_dangerous(style, buf, frame);
     }
     register_buttons(style, pinned, expected_name.is_none());
     // Skip the hint line above the options. The compact layout has no hint, and two options per row.
     let (per_row, skip) = if is_compact { (2, 0) } else { (1, 1) };
-    for index in 0..confirm.choices.len() {
+    for (index, (choice, _)) in confirm.shown_choices().into_iter().enumerate() {
         let row = rows(pinned).nth(first + skip + index / per_row);
         let Some(row) = row else { continue };
         let cell_width = row.width / saturating_u16(per_row);
         let target =
             Rect { x: row.x + cell_width * saturating_u16(index % per_row), width: cell_width, ..row };
-        style.add_click_target(target, MouseTarget::Choice(index));
+        style.add_click_target(target, MouseTarget::Choice(choice));
     }
 }
 
 fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usize) -> Vec<Line<'a>> {
-    let flag_width = confirm.choices.iter().map(|choice| width(&choice.flag)).max().unwrap_or(0);
+    let flag_width = confirm.shown_choices().iter().map(|(_, choice)| width(&choice.flag)).max().unwrap_or(0);
     let line = |(index, choice): (usize, &Choice)| {
         let is_selected = confirm.at == Some(index);
         let cursor = if is_selected { style.glyphs.selected } else { " " };
@@ -153,7 +157,7 @@ fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usiz
             style.span(Tone::Muted, format!("{padding}  {text}")),
         ])
     };
-    let mut lines: Vec<Line<'a>> = confirm.choices.iter().enumerate().map(line).collect();
+    let mut lines: Vec<Line<'a>> = confirm.shown_choices().into_iter().map(line).collect();
     if !lines.is_empty() {
         let is_needed = confirm.at.is_none() && confirm.choices.iter().any(|choice| choice.is_needed);
         let text = if is_needed {
@@ -169,10 +173,10 @@ fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usiz
 
 /// Renders the options two per line, without descriptions.
 fn compact_option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usize) -> Vec<Line<'a>> {
-    let pair = |(pair, chunk): (usize, &[Choice])| {
+    let pair = |chunk: &[(usize, &Choice)]| {
         let mut spans = Vec::new();
-        for (index, choice) in chunk.iter().enumerate() {
-            let is_selected = confirm.at == Some(pair * 2 + index);
+        for (index, choice) in chunk {
+            let is_selected = confirm.at == Some(*index);
             let cursor = if is_selected { style.glyphs.selected } else { " " };
             let switch = if choice.on { "[x]" } else { "[ ]" };
             let text = format!("{switch} {}", choice.flag);
@@ -184,5 +188,5 @@ fn compact_option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_wid
         }
         Line::from(spans)
     };
-    confirm.choices.chunks(2).enumerate().map(pair).collect()
+    confirm.shown_choices().chunks(2).map(pair).collect()
 }

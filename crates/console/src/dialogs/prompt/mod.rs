@@ -1,5 +1,6 @@
 //! The arming delay and the keys that all confirmations share.
 
+pub(crate) mod body;
 pub mod view;
 
 use super::Reply;
@@ -19,6 +20,9 @@ pub struct Prompt {
     /// The arming delay, if it is not `ARMING_DELAY`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
+    /// Whether the user has requested the command and the other details.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_expanded: bool,
 }
 
 impl Prompt {

@@ -3,15 +3,16 @@
 //! Cancel has the focus. The confirming key is spelled out, and dimmed until the dialog is armed.
 
 use super::Prompt;
+use super::body::{self, Detail};
 use crate::input::keymap::{Code, Key};
 use crate::input::mouse::MouseTarget;
-use crate::panes::layout::{rows, split_left};
+use crate::model::Model;
+use crate::panes::layout::{inset, rows, split_bottom, split_left};
 use crate::widgets::cell::Tone;
-use crate::widgets::fact::{COMMAND, Fact, HINT, IMPACT};
-use crate::widgets::fact_list;
+use crate::widgets::fact::{CONTEXT, Fact};
 use crate::widgets::sheet::{Sheet, SheetLayout, content_width};
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{truncate, width, wrap};
+use crate::widgets::text::{line_width, truncate, width, wrap};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -22,6 +23,8 @@ pub(crate) const WIDTH: u16 = 78;
 /// The width of `[ Cancel ] Esc` and the padding after it.
 pub(crate) const CANCEL_WIDTH: u16 = 18;
 
+/// The room for `does not match` and the gaps around the field.
+const MATCH_WIDTH: usize = 20;
 /// Below this height, options are laid out in two columns.
 pub(crate) const COMPACT_HEIGHT: u16 = 22;
 
@@ -35,41 +38,55 @@ pub(crate) fn register_buttons(style: &FrameStyle, pinned: Rect, has_key: bool) 
     }
 }
 
-/// Draws a prompt with a scrollable list of facts above the `bottom` lines.
-pub(crate) fn draw_prompt(
-    style: &FrameStyle,
-    buf: &mut Buffer,
-    area: Rect,
-    title: &str,
-    list: &[Fact],
-    bottom: Vec<Line<'_>>,
-    scroll: usize,
-) -> SheetLayout {
-    let max_width = content_width(area, WIDTH);
-    let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
-    let body = fact_list::render_to_fit(style, &in_reading_order(list), max_width, height);
-    Sheet {
-        title: title.to_owned(),
-        tone: Tone::Accent,
-        body,
-        scroll: Some(scroll),
-        is_prompt: true,
-        bottom,
-        max_width,
-    }
-    .draw(style, buf, area)
+/// The shape of every confirmation: the question and the context, the facts, and the keys.
+pub(crate) struct Question<'a> {
+    pub title: &'a str,
+    pub facts: &'a [Fact],
+    pub detail: Detail,
+    pub bottom: Vec<Line<'a>>,
+    pub scroll: usize,
 }
 
-/// Moves the impact to the top and the command to the end, each with the unlabeled lines that continue it.
-fn in_reading_order(facts: &[Fact]) -> Vec<Fact> {
-    let mut groups: Vec<&[Fact]> = facts.chunk_by(|_, next| next.label.is_empty()).collect();
-    groups.sort_by_key(|group| match group[0].label.as_str() {
-        HINT => 0,
-        IMPACT => 1,
-        COMMAND => 3,
-        _ => 2,
-    });
-    groups.concat()
+impl Question<'_> {
+    pub(crate) fn draw(self, style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) -> SheetLayout {
+        let Self { title, detail, bottom, scroll, .. } = self;
+        let max_width = content_width(area, WIDTH);
+        let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
+
+        // The dialog may cover the header, and many clusters have nodes of the same names.
+        let context = &model.setup.policy.context;
+        let place = format!(" in {context} ");
+        let title_width = max_width.saturating_sub(width(&place) + 1);
+        let title = style.names.shorten_to(title, title_width);
+        let is_in_frame = width(&title) <= title_width;
+        let mut facts = self.facts.to_vec();
+        if !is_in_frame {
+            facts.insert(0, Fact::plain(CONTEXT, context));
+        }
+
+        let body = body::render(style, &facts, detail, max_width, height);
+        let sheet = Sheet {
+            title,
+            tone: Tone::Accent,
+            body,
+            scroll: Some(scroll),
+            is_prompt: true,
+            bottom,
+            max_width,
+        };
+        let layout = sheet.draw(style, buf, area);
+
+        let edges = inset(layout.frame, 2);
+        if is_in_frame && !context.is_empty() {
+            style.draw_line_right(buf, edges, style.line(Tone::Strong, place));
+        }
+        if detail == Detail::Essentials {
+            let hint = split_bottom(edges, 1).1;
+            style.draw_line_right(buf, hint, style.line(Tone::Muted, " Tab more "));
+            style.add_click_target(hint, MouseTarget::Key(Key::new(Code::Tab)));
+        }
+        layout
+    }
 }
 
 /// Renders a warning followed by a blank line, or nothing if there is no notice.
@@ -90,7 +107,7 @@ pub(crate) fn name_field_lines<'a>(
     name: &str,
     max_width: usize,
 ) -> Vec<Line<'a>> {
-    let field_width = (width(name) + 4).max(24).min(max_width);
+    let field_width = (width(name) + 4).max(16).min(max_width);
     let typed = truncate(&prompt.typed, field_width.saturating_sub(2), style.glyphs.ellipsis).into_owned();
     let padding = " ".repeat(field_width.saturating_sub(width(&typed) + 1));
     let tone = if name.starts_with(&prompt.typed) { Tone::Strong } else { Tone::Bad };
@@ -105,13 +122,17 @@ pub(crate) fn name_field_lines<'a>(
     } else if name == prompt.typed {
         spans.push(style.span(Tone::Good, format!("  {} matches", style.glyphs.good)));
     }
-    vec![
-        Line::from(vec![
-            style.span(Tone::Text, format!("Type the {input_label}: ")),
-            style.span(Tone::Strong, name.to_owned()),
-        ]),
-        Line::from(spans),
-    ]
+
+    let mut instruction = Line::from(vec![
+        style.span(Tone::Text, format!("Type the {input_label}: ")),
+        style.span(Tone::Strong, name.to_owned()),
+    ]);
+    if line_width(&instruction) + field_width + MATCH_WIDTH > max_width {
+        return vec![instruction, Line::from(spans)];
+    }
+    instruction.push_span("  ");
+    instruction.extend(spans);
+    vec![instruction]
 }
 
 /// Renders the Cancel button without a confirming key, because a check fails.

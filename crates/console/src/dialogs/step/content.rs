@@ -197,11 +197,41 @@ fn action_facts(
         facts.push(Fact::with_tone(FactTone::Good, "checks", text.as_str()));
     }
     facts.extend(step_facts(Some(view)).into_iter().filter(|fact| !is_irreversible || fact.label != UNDO));
-    let next: Vec<&str> = target.unprompted_after(index).map(StepKind::label).collect();
-    if model.setup.confirms_actions && !next.is_empty() && view.step.kind != StepKind::NodeRun {
-        facts.push(Fact::plain("includes", next.join(", ")));
+    if model.setup.confirms_actions && view.step.kind != StepKind::NodeRun {
+        facts.extend(following_facts(target, index));
     }
     facts
+}
+
+/// Names the changes that follow step `index` without another prompt. The details list every step, with its timeout.
+fn following_facts(run: &RunView, index: usize) -> Vec<Fact> {
+    let changes: Vec<&str> = run.unprompted_after(index).filter_map(change_name).collect();
+    let mut facts = Vec::new();
+    if !changes.is_empty() {
+        facts.push(Fact::plain("then", changes.join(", ")));
+    }
+
+    let with_timeout = |kind: StepKind| {
+        let view = run.steps[index + 1..].iter().find(|view| view.step.kind == kind);
+        match view.map(|view| view.step.timeout).filter(|timeout| !timeout.is_zero()) {
+            Some(timeout) => format!("{} (up to {})", kind.label(), format_duration(timeout)),
+            None => kind.label().to_owned(),
+        }
+    };
+    let steps: Vec<String> = run.unprompted_after(index).map(with_timeout).collect();
+    if !steps.is_empty() {
+        facts.push(Fact::with_tone(FactTone::Dim, "next steps", steps.join(", ")));
+    }
+    facts
+}
+
+/// Names a step that changes more than pitstop's own lock.
+fn change_name(kind: StepKind) -> Option<&'static str> {
+    match kind {
+        StepKind::Lock | StepKind::Unlock => None,
+        StepKind::NodeRun => Some("maintain each node"),
+        kind => kind.is_mutating().then(|| kind.label()),
+    }
 }
 
 /// Describes what the step means for etcd and for the node's pods.
@@ -268,9 +298,13 @@ fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     facts.push(Fact::with_tone(FactTone::Dim, COMMAND, &*step.command));
     facts.extend(step.undo.as_deref().map(|undo| Fact::with_tone(FactTone::Dim, UNDO, undo)));
     if !step.timeout.is_zero() {
-        facts.push(Fact::with_tone(FactTone::Dim, "timeout", format_duration(step.timeout)));
+        facts.push(Fact::with_tone(
+            FactTone::Dim,
+            "timeout",
+            format!("{} for this step", format_duration(step.timeout)),
+        ));
     }
-    facts.extend(labeled_list(FactTone::Attention, "not checked", step.unchecked.clone()));
+    facts.extend(labeled_list(FactTone::Dim, "not checked", step.unchecked.clone()));
     facts
 }
 
@@ -294,9 +328,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
             continue;
         }
         remaining += 1;
-        if step.kind.is_mutating() {
-            changing.push(step.kind.label());
-        }
+        changing.extend(change_name(step.kind));
         for text in &step.unchecked {
             unchecked.push(format!("{}: {text}", step.kind.label()));
         }

@@ -34,6 +34,8 @@ impl StepDialog {
         } else if is_usual_key {
             // The usual keys do not confirm an action that has a key of its own.
             self.notice = Some(format!("Press {} to {}, or Esc to cancel", self.key(), self.verb));
+        } else if key.code == Code::Tab {
+            self.prompt.is_expanded ^= true;
         } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {
             return Reply::Close;
         } else if let Some(command) = command

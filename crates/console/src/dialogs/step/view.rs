@@ -1,8 +1,9 @@
 //! Draws the dialog that confirms a command for a run.
 
 use super::StepDialog;
+use crate::dialogs::prompt::body::Detail;
 use crate::dialogs::prompt::view::{
-    CANCEL_WIDTH, COMPACT_HEIGHT, WIDTH, button_line, draw_prompt, notice_lines, register_buttons,
+    CANCEL_WIDTH, COMPACT_HEIGHT, Question, WIDTH, button_line, notice_lines, register_buttons,
     withdrawn_button_line,
 };
 use crate::input::keymap::{Command, rejection_reason};
@@ -40,7 +41,11 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, que
     // Leave the header, the banner and the message line visible.
     let margin = if area.height < COMPACT_HEIGHT { 0 } else { 2 };
     let area = Rect { y: area.y + margin, height: area.height - 2 * margin, ..area };
-    let layout = draw_prompt(style, buf, area, &question.title, &question.facts, bottom, question.scroll);
+    let detail = Detail::expanded_if(question.prompt.is_expanded);
+    let layout =
+        Question { title: &question.title, facts: &question.facts, detail, bottom, scroll: question.scroll }
+            .draw(style, model, buf, area);
+
     // A click on one of the other hints must not confirm.
     let width = layout.pinned.width.min(CANCEL_WIDTH + saturating_u16(question.verb.len() + 2));
     register_buttons(style, Rect { width, ..layout.pinned }, !question.is_irreversible);

@@ -1,7 +1,8 @@
 //! Draws a prompt that takes free text.
 
 use super::{InputDialog, InputPurpose};
-use crate::dialogs::prompt::view::{button_line, draw_prompt, notice_lines, register_buttons};
+use crate::dialogs::prompt::body::Detail;
+use crate::dialogs::prompt::view::{Question, button_line, notice_lines, register_buttons};
 use crate::model::Model;
 use crate::widgets::cell::Tone;
 use crate::widgets::sheet::content_width;
@@ -30,7 +31,15 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ent
     };
     bottom.push(input_line(style, label, &entry.prompt.typed, max_width));
     bottom.push(button_line(style, armed, false, "Enter", action));
-    let pinned = draw_prompt(style, buf, area, &entry.title, &entry.facts, bottom, entry.scroll).pinned;
+    let pinned = Question {
+        title: &entry.title,
+        facts: &entry.facts,
+        detail: Detail::Everything,
+        bottom,
+        scroll: entry.scroll,
+    }
+    .draw(style, model, buf, area)
+    .pinned;
     register_buttons(style, pinned, false);
 }
 
