@@ -11,7 +11,7 @@ use crate::widgets::glyph::Glyphs;
 use pitstop_domain::cluster::feed::SourceState;
 use pitstop_domain::health::assessment::Problem;
 use pitstop_domain::health::startup::{HostLogLines, Link, LinkState, StartupChain};
-use pitstop_domain::{NodeName, RunView, Source, Stamp, StepKind};
+use pitstop_domain::{NodeName, RunView, Source, Stamp, StepKind, StepView};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -161,16 +161,42 @@ pub fn node_to_explain(model: &Model) -> Option<NodeName> {
 
 /// Renders the links on one line, such as `✓ host ─ ✗ kubelet ─ · Ready`.
 pub fn chain_cell(glyphs: &Glyphs, chain: &StartupChain) -> Cell {
-    let link = |link: &Link| {
-        let (tone, glyph) = match link.state {
+    links_cell(glyphs, chain.links.iter().map(|link| (link.name.as_str(), link.state)))
+}
+
+/// Renders the components that a boot has to start, for as long as their host cannot be read.
+pub fn boot_cell(model: &Model, view: &StepView) -> Option<Cell> {
+    let node =
+        view.step.node.as_ref().filter(|_| matches!(view.step.kind, StepKind::Down | StepKind::Back))?;
+    let cluster = &model.known.cluster;
+    let row = cluster.nodes.get(node)?;
+    let is_host_up = view.progress.as_ref().is_some_and(|progress| progress.is_host_up);
+
+    let mut awaited = vec![row.runtime.split(':').next().unwrap_or_default(), "kubelet"];
+    if cluster.etcd.as_ref().is_some_and(|etcd| etcd.member_on(node).is_some()) {
+        awaited.push("etcd");
+    }
+    if row.is_control_plane() {
+        awaited.push("API server");
+    }
+    awaited.push("Ready");
+
+    let host = ("host", if is_host_up { LinkState::Up } else { LinkState::Waiting });
+    let others = awaited.into_iter().filter(|name| !name.is_empty()).map(|name| (name, LinkState::Waiting));
+    Some(links_cell(model.glyphs(), std::iter::once(host).chain(others)))
+}
+
+fn links_cell<'a>(glyphs: &Glyphs, links: impl Iterator<Item = (&'a str, LinkState)>) -> Cell {
+    let link = |(name, state): (&str, LinkState)| {
+        let (tone, glyph) = match state {
             LinkState::Up => (Tone::Good, glyphs.done),
             LinkState::Waiting => (Tone::Muted, glyphs.pending),
             LinkState::Broken => (Tone::Bad, glyphs.bad),
             LinkState::Unknown => (Tone::Unknown, glyphs.unknown),
         };
-        crate::widgets::cell::StatusBadge::new(glyph, &*link.name, tone).cell()
+        crate::widgets::cell::StatusBadge::new(glyph, name, tone).cell()
     };
-    chain.links.iter().map(link).collect::<Vec<_>>().join(&(Tone::Faint, format!(" {} ", glyphs.rule)))
+    links.map(link).collect::<Vec<_>>().join(&(Tone::Faint, format!(" {} ", glyphs.rule)))
 }
 
 /// Returns the lines below the chain: the first link that is not up, and the evidence.

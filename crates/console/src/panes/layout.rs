@@ -58,6 +58,8 @@ pub struct LayoutInput {
     pub members: usize,
     pub budgets: usize,
     pub has_open_run: bool,
+    /// The rows that the open run has a use for.
+    pub run_height: u16,
     /// Whether the run pane lists all steps instead of showing the current action.
     pub lists_steps: bool,
     /// Whether the open run is a roll, which has a chart.
@@ -77,6 +79,7 @@ impl LayoutInput {
             members: crate::panes::etcd_row_count(model),
             budgets: model.known.cluster.budgets().len(),
             has_open_run: model.open.is_some(),
+            run_height: super::run::MAX_HEIGHT,
             lists_steps: model.lists_steps(),
             has_chart: model.open_run().is_some_and(|run| run.roll.is_some()),
             banners: 0,
@@ -102,17 +105,17 @@ impl LayoutInput {
     }
 }
 
-/// Returns the number of list rows that `pane` has below the given number of banner and status lines.
-fn list_height(model: &Model, pane: Pane, banners: u16, has_status: bool) -> usize {
+/// Returns the number of list rows that `pane` has in the given layout.
+fn list_height(model: &Model, pane: Pane, input: LayoutInput) -> usize {
     let area = Rect::new(0, 0, model.size.0, model.size.1);
-    let input = LayoutInput { banners, has_status, ..LayoutInput::from_model(model) };
     let found = compute_regions(area, &input).panes.into_iter().find(|area| area.pane == pane);
     found.map_or(0, PaneArea::list_height)
 }
 
 /// Returns the number of rows of the focused list that are always visible, for paging.
 pub fn page_size(model: &Model) -> usize {
-    let height = list_height(model, model.focus, MAX_BANNERS, true);
+    let crowded = LayoutInput { banners: MAX_BANNERS, has_status: true, ..LayoutInput::from_model(model) };
+    let height = list_height(model, model.focus, crowded);
     // The content around these lists leaves them at least a third of the pane.
     let is_shared = matches!(model.focus, Pane::Run | Pane::WatchedUpdate);
     if is_shared { height / 3 } else { height }.max(1)
@@ -120,7 +123,7 @@ pub fn page_size(model: &Model) -> usize {
 
 /// Returns the maximum number of node rows on screen.
 pub fn max_visible_nodes(model: &Model) -> usize {
-    list_height(model, Pane::Nodes, 0, false)
+    list_height(model, Pane::Nodes, LayoutInput { run_height: 0, ..LayoutInput::from_model(model) })
 }
 
 /// How a pane is set apart from its neighbors.
@@ -247,7 +250,7 @@ impl Grid<'_> {
             _ if top == Pane::WatchedUpdate => (22, 28),
             (false, _) => (0, 0),
             (true, false) if self.input.has_chart && self.is_large && self.is_tall => (22, 28),
-            (true, false) => (7, 16),
+            (true, false) => (self.input.run_height.min(7), self.input.run_height),
             (true, true) => (7, 28),
         };
         let rects = if self.is_compact() {
@@ -255,7 +258,7 @@ impl Grid<'_> {
                 Pane::Nodes => &[0, 0, 0, 1, 0, 1, 3, 2],
                 Pane::Budgets => &[2, 2, 2, 0, 0, 0, 3, 1],
                 Pane::Log => &[3, 3, 3, 0, 0, 0, 1, 2],
-                _ => &[0, 0, 0, 3, 0, 0, 3, 1, 2],
+                _ => &[0, 0, 0, 3, 0, 0, 2, 1],
             };
             let [run, pair, pdbs, log] = stack(body, [run, beside(nodes, etcd), pdbs, log], turns);
             let (nodes, etcd) = split_left(pair, body.width / 2);

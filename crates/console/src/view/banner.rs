@@ -72,7 +72,7 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
         let abort = key_hints(model, &[(Command::Abort, "abort")]).pop().filter(|_| can_abort);
         Some(Banner { abort, ..run_banner(style, model, run, shown == Some(run.op))? })
     });
-    let finished = model.open_run().and_then(|run| finished_banner(style, model, run));
+    let finished = model.open_run().and_then(|run| finished_banner(style, model, run, shown.is_some()));
     let others = [problem, unfinished_banner(style, model), rolling_update_banner(style, model), finished];
     let mut banners: Vec<Banner> = others.into_iter().flatten().collect();
     banners.sort_by_key(Banner::rank);
@@ -300,7 +300,7 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
 
 /// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong. Good
 /// news expires.
-fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banner> {
+fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) -> Option<Banner> {
     let ended = run.ended.filter(|_| run.state.is_terminal())?;
     let badge = labels::run_state_badge(style, run.state);
     let subject = run.single_node().map_or_else(|| run.operation_name(), ToString::to_string);
@@ -336,7 +336,11 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<B
             let activity = run.operation_name();
             let prefix = if subject == activity { String::new() } else { format!("{subject}: ") };
             let message = format!("{} {prefix}{activity} {} in {elapsed}", badge.glyph, badge.label);
-            (badge.tone, format!("{message}   {}", ending.summary()))
+            if is_shown && ending.problems.is_empty() {
+                (badge.tone, message)
+            } else {
+                (badge.tone, format!("{message}   {}", ending.summary()))
+            }
         }
     };
     Some(Banner::new(tone, text, key_hints(model, &[(Command::Back, "close")])))

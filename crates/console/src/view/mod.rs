@@ -21,6 +21,9 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 use std::cell::RefCell;
 
+/// Most steps need no more, so the panes below stay in place from one step to the next.
+const MIN_RUN_HEIGHT: u16 = 6;
+
 /// Draws the console into `frame`.
 pub fn view(model: &Model, frame: &mut Frame<'_>) {
     let area = frame.area();
@@ -54,7 +57,11 @@ impl ClickTargets {
 
 fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let area = area.intersection(buf.area);
-    let input = LayoutInput::from_model(model);
+    let mut input = LayoutInput::from_model(model);
+    if input.has_open_run && layout::is_large_enough((area.width, area.height)) {
+        input.run_height = run::needed_height(&frame_style(model), model, area.width).max(MIN_RUN_HEIGHT);
+    }
+
     let single_pane = input.single_pane(area);
     let banners = banner::collect(style, model, single_pane);
     let status = header::status_line(style, model, single_pane, area.width.into());

@@ -1,12 +1,11 @@
-//! Draws one step of a run: what it does, what it waits for, how long that typically takes, and why it failed.
+//! Draws one step of a run: what it does, what it waits for, and why it failed.
 //!
-//! Less important details, such as passed checks and the equivalent command, appear only if there is room.
+//! Less important details, such as passed checks and the equivalent command, appear only in the list of steps.
 
-use super::steps::{labeled_lines, step_line};
+use super::steps::labeled_lines;
 use super::{checks, drain};
-use crate::input::keymap::Command;
-use crate::model::list::visible_range;
-use crate::model::startup::{chain_cell, explanation};
+use crate::input::keymap::{Command, rejection_reason};
+use crate::model::startup::{boot_cell, chain_cell, explanation};
 use crate::model::{Model, history};
 use crate::panes::layout::split_top;
 use crate::view::banner;
@@ -21,6 +20,7 @@ use pitstop_domain::{Failure, Outcome, RunView, StepKind, StepState, StepView};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
+use std::time::Duration;
 
 /// A step of a run, as it is being drawn.
 #[derive(Clone, Copy)]
@@ -52,14 +52,15 @@ impl Action<'_> {
         if !pods.is_empty() && rest.height > 1 {
             rest = drain::draw(style, buf, rest, pods, self.is_stalled());
         }
+        if !model.lists_steps() {
+            return hidden;
+        }
+
         let notes = notes(style, view, max_width);
         // Reserve room for the command and for a blank line before each section, if rows are plentiful.
         let gap = usize::from(rest.height > 7);
         let available = usize::from(rest.height).saturating_sub(2 * gap + usize::from(rest.height > 3));
-        let mut context = checks::other_lines(style, view, available);
-        if context.is_empty() && pods.is_empty() && !model.lists_steps() {
-            context = self.phase_steps(available);
-        }
+        let context = checks::other_lines(style, view, available);
         for section in [context, notes].into_iter().filter(|section| !section.is_empty()) {
             rest = draw_section(style, buf, split_top(rest, saturating_u16(gap)).1, section);
         }
@@ -91,16 +92,17 @@ impl Action<'_> {
             lines.extend(labeled_lines(style, tone, "", &text, max_width));
         }
         lines.truncate(height.saturating_sub(1));
-        lines.extend((lines.len() + 1 < height).then(Line::default));
-        let next = if matches!(view.state, StepState::Running(_)) {
-            "The run continues once this is fixed."
-        } else {
-            "Fix this, then press T to retry."
+
+        let next = match self.time_to_timeout(view) {
+            _ if !matches!(view.state, StepState::Running(_)) => {
+                "Fix this, then press T to retry.".to_owned()
+            }
+            Some(left) => format!("The run continues once this is fixed, within {}.", format_timer(left)),
+            None => "The run continues once this is fixed.".to_owned(),
         };
-        lines.push(Line::from(vec![
-            style.span(Tone::Text, next),
-            style.span(Tone::Accent, "   v log   x shell"),
-        ]));
+        let has_shell = rejection_reason(self.model, Command::Shell).is_none();
+        let keys = if has_shell { "   v log   x shell" } else { "   v log" };
+        lines.push(Line::from(vec![style.span(Tone::Text, next), style.span(Tone::Accent, keys)]));
         Some(lines)
     }
 
@@ -133,11 +135,15 @@ impl Action<'_> {
         if let Some((done, total)) = progress.and_then(|p| p.done.zip(p.total)).filter(|_| is_drain) {
             activity.push_str(&format!(": {done}/{total} pods"));
         }
-        let mut lines = self.headline(activity, &self.timing(view, is_drain), max_width);
+        let mut lines = self.headline(activity, &self.timing(view), max_width);
         if is_drain {
             return lines;
         }
-        lines.extend(self.chain(view).map(|chain| style.cell_line(chain_cell(style.glyphs, chain))));
+        let chain = self
+            .chain(view)
+            .map(|chain| chain_cell(style.glyphs, chain))
+            .or_else(|| boot_cell(self.model, view));
+        lines.extend(chain.map(|chain| style.cell_line(chain)));
         if has_status {
             let status = progress.map(|progress| &progress.text).filter(|text| !text.is_empty());
             let status = status.unwrap_or(&view.step.what);
@@ -195,7 +201,7 @@ impl Action<'_> {
         let mut line = self.style.line(Tone::Strong, self.style.names.shorten_in(&title));
         let timing = self.style.span(Tone::Muted, capitalize(timing));
         let padding = max_width.saturating_sub(line_width(&line) + width(&timing.content));
-        if padding < 2 {
+        if padding < 2 && !timing.content.is_empty() {
             return [vec![line], labeled_lines(self.style, Tone::Muted, "", &timing.content, max_width)]
                 .concat();
         }
@@ -208,49 +214,45 @@ impl Action<'_> {
     }
 
     fn typical(self, view: &StepView) -> String {
+        if !self.model.lists_steps() {
+            return String::new();
+        }
         let typical = history::typical_duration(self.model, self.run, view);
         format!("typically {}{}", typical.rounded(), if typical.is_measured { "" } else { " (default)" })
     }
 
-    /// Describes a running step's duration, such as `12s so far, typically 40s. Times out in 9m48s (+ adds 5m)`.
-    /// If `is_brief`, it is shortened to share a line with the title.
-    fn timing(self, view: &StepView, is_brief: bool) -> String {
-        let (model, elapsed) = (self.model, view.elapsed(self.model.now));
-        // The pace is that of another tool, and the step's timeout moves with it.
-        if self.run.keeps_surge() && view.step.kind == StepKind::Remedy {
-            return format!("{} so far", format_timer(elapsed));
+    fn time_to_timeout(self, view: &StepView) -> Option<Duration> {
+        let now = self.model.now;
+        match view.progress.as_ref().and_then(|progress| progress.deadline) {
+            Some(deadline) => Some(deadline.since(now)),
+            None if view.step.timeout.is_zero() => None,
+            None => Some(view.step.timeout.saturating_sub(view.elapsed(now))),
         }
-        let is_stalled = self.is_stalled();
-        let deadline = view.progress.as_ref().and_then(|progress| progress.deadline);
-        let remaining = deadline.map(|deadline| deadline.since(model.now));
-        let remaining =
-            remaining.or((!view.step.timeout.is_zero()).then(|| view.step.timeout.saturating_sub(elapsed)));
-        let extend = crate::status::phase::extendable_step(model)
-            .filter(|_| self.run.parent.is_none() && (is_stalled || !is_brief))
-            .and_then(|_| banner::key_label(model, Command::Extend))
-            .map(|key| format!(" ({key} adds 5m)"));
-        let limit = remaining.map(format_timer).map(|remaining| match view.step.kind {
-            StepKind::Settle if deadline.is_some() => format!("Final check in {remaining}"),
-            _ => format!("Times out in {remaining}{}", extend.unwrap_or_default()),
-        });
-        let so_far = if is_brief { String::new() } else { format!("{} so far, ", format_timer(elapsed)) };
-        // A typical duration is meaningless for a drain that needs the user.
-        let pace = (!is_stalled).then(|| so_far + &self.typical(view));
-        pace.into_iter().chain(limit).collect::<Vec<_>>().join(". ")
     }
 
-    /// Lists the steps of this step's phase, or nothing if it has only one or fewer than three lines are available.
-    fn phase_steps<'l>(self, height: usize) -> Vec<Line<'l>> {
-        let Self { style, model, run, index } = self;
-        let phase = run.phases(model.now).into_iter().find(|phase| phase.span.steps.contains(&index));
-        let applies = |other: &usize| run.steps[*other].step.not_applicable.is_none();
-        let steps: Vec<usize> =
-            phase.into_iter().flat_map(|phase| phase.span.steps).filter(applies).collect();
-        if steps.len() < 2 || height < steps.len().min(3) {
-            return Vec::new();
+    /// Describes the timeout of a running step if it is near, or if the step is slow or blocked.
+    fn timing(self, view: &StepView) -> String {
+        let model = self.model;
+        // The pace is that of another tool, and the step's timeout moves with it.
+        let is_paced = self.run.keeps_surge() && view.step.kind == StepKind::Remedy;
+        let Some(left) = self.time_to_timeout(view).filter(|_| !is_paced) else { return String::new() };
+        if view.step.kind == StepKind::Settle
+            && view.progress.as_ref().is_some_and(|progress| progress.deadline.is_some())
+        {
+            return format!("Final check in {}", format_timer(left));
         }
-        let range = visible_range(steps.iter().position(|other| *other == index), steps.len(), height);
-        steps[range].iter().map(|other| step_line(style, model, run, *other)).collect()
+
+        let is_near = left < view.elapsed(model.now) / 2;
+        let is_troubled = self.is_stalled() || history::slow_step_warning(model, self.run, view).is_some();
+        if !is_near && !is_troubled && !model.lists_steps() {
+            return String::new();
+        }
+
+        let can_extend = self.run.parent.is_none() && crate::status::phase::extendable_step(model).is_some();
+        let extend = banner::key_label(model, Command::Extend)
+            .filter(|_| can_extend)
+            .map(|key| format!(" ({key} adds 5m)"));
+        format!("Times out in {}{}", format_timer(left), extend.unwrap_or_default())
     }
 }
 

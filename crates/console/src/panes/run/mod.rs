@@ -9,8 +9,8 @@ mod steps;
 
 use super::chart;
 use super::frame::{self, Title};
-use super::layout::{PaneArea, first_row, inset, split_bottom, split_top};
-use crate::model::Model;
+use super::layout::{Border, PaneArea, first_row, inset, rows, split_bottom, split_top};
+use crate::model::{Model, Pane};
 use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
@@ -24,9 +24,8 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-const MAX_BAR_WIDTH: usize = 60;
-/// From this height, blank lines separate the parts of the pane.
-const SPACIOUS_HEIGHT: u16 = 12;
+/// The most rows that a run without a chart takes from the other panes, including its frame.
+pub(super) const MAX_HEIGHT: u16 = 16;
 /// The rows that the current action keeps beside a chart.
 const ACTION_HEIGHT: u16 = 9;
 
@@ -55,8 +54,19 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     frame::dim(style, buf, body);
 }
 
+/// Returns the height at which the pane shows all of the open run, by drawing it off screen.
+pub fn needed_height(style: &FrameStyle, model: &Model, width: u16) -> u16 {
+    let rect = Rect::new(0, 0, width, MAX_HEIGHT);
+    let area = PaneArea { pane: Pane::Run, rect, border: Border::Frame };
+    let mut buf = Buffer::empty(rect);
+    draw(style, model, &mut buf, area);
+
+    let is_blank = |row: &Rect| row.positions().all(|position| buf[position].symbol() == " ");
+    MAX_HEIGHT - saturating_u16(rows(area.body()).filter(is_blank).count())
+}
+
 fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea, body: Rect, run: &RunView) {
-    let (max_width, is_spacious) = (usize::from(body.width), body.height >= SPACIOUS_HEIGHT);
+    let max_width = usize::from(body.width);
     let probes = if run.state.is_terminal() { &[] } else { run.watched.probes.as_slice() };
     let (body, strip) = split_bottom(body, probes::height(probes, usize::from(body.height)));
     probes::draw(style, buf, strip, probes);
@@ -66,10 +76,14 @@ fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea
         (0, "Enter details   Esc back")
     } else {
         let mut summary = vec![phase_line(style, model, run, max_width)];
-        summary.extend((!run.state.is_terminal()).then(|| progress_line(style, model, run, max_width)));
+        if run.keeps_surge() && run.state == RunState::Running {
+            summary.push(
+                style.line(Tone::Text, "lasts until the update has passed these pods; 6 shows the update"),
+            );
+        }
         summary.extend(roll::summary(style, model, run, max_width));
-        let (top, body) = split_top(body, saturating_u16(summary.len()) + u16::from(is_spacious));
-        style.draw_lines(buf, top, summary);
+        let (top, body) = split_top(body, saturating_u16(summary.len()));
+        style.draw_lines(buf, top, summary.into_iter().map(|line| style.shorten_names(line, max_width)));
         let body = draw_chart(style, model, buf, body, run);
         (draw_current(style, model, buf, body, run), "j all steps")
     };
@@ -94,11 +108,8 @@ fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, r
 /// Draws the current action or the result, and returns the number of lines that did not fit.
 fn draw_current(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, run: &RunView) -> usize {
     if run.state.is_terminal() {
-        let mut lines = steps::result_lines(style, model, run, area.width.into());
+        let lines = steps::result_lines(style, model, run, area.width.into());
         let hidden = lines.len().saturating_sub(area.height.into());
-        let phases = run.phases(model.now).into_iter().filter(|phase| phase.span.phase != RunPhase::Nodes);
-        let started = phases.filter(|phase| phase.state != PhaseState::Pending);
-        lines.extend(started.map(|phase| steps::step_line(style, model, run, phase.span.action)));
         style.draw_lines(buf, area, lines);
         return hidden;
     }
@@ -160,6 +171,7 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     let contact = contact.filter(|_| !is_stale).map(|contact| style.span(Tone::Text, contact.label()));
     let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
     let mut right = vec![style.span(Tone::Text, elapsed)];
+    right.extend(time_left(style, model, run));
     let active_runs = model.live_runs().count();
     right.extend((active_runs > 1).then(|| style.span(Tone::Muted, format!("{active_runs} active runs"))));
     Title {
@@ -171,29 +183,21 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
     }
 }
 
-/// Renders the progress bar of the whole run and the time it has left.
-fn progress_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
-    if run.keeps_surge() && run.state == RunState::Running {
-        return style.line(Tone::Text, "lasts until the update has passed these pods; 6 shows the update");
+/// Estimates the time left, unless that depends on the user or on another tool.
+fn time_left<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Span<'a>> {
+    let is_stopped = run.state == RunState::Failed || model.stalled_drains.contains_key(&run.op);
+    if run.state.is_terminal() || run.keeps_surge() || is_stopped {
+        return None;
     }
+    if crate::model::history::has_outrun_estimate(model, run) {
+        return Some(style.span(Tone::Warn, "time left unknown"));
+    }
+
     let estimate = model.known.history.typical.of_run(run, model.now);
-    let condition = match run.state {
-        _ if model.stalled_drains.contains_key(&run.op) => " once unblocked",
-        RunState::Failed => " after a retry",
-        _ => "",
-    };
-    let basis = if estimate.remaining.is_measured { "" } else { " (default estimate)" };
-    let mut spans = style.gauge(estimate.percent.into(), 100, (max_width / 3).min(MAX_BAR_WIDTH));
-    if condition.is_empty() && crate::model::history::has_outrun_estimate(model, run) {
-        spans.push(style.span(Tone::Warn, "  time left unknown"));
-        return Line::from(spans);
-    }
-    spans.push(style.span(Tone::Text, format!("  about {} left{condition}", estimate.remaining.rounded())));
-    spans.push(style.span(Tone::Muted, basis));
-    Line::from(spans)
+    Some(style.span(Tone::Muted, format!("about {} left", estimate.remaining.rounded())))
 }
 
-/// Renders the phases on one line. If they do not fit, drops the durations of finished phases, then the connecting
+/// Renders the phases on one line. If they do not fit, drops the connecting
 /// lines, and then the phases that are furthest from the current one.
 fn phase_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: usize) -> Line<'a> {
     let mut phases = run.phases(model.now);
@@ -203,23 +207,22 @@ fn phase_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: u
     }
     let current = phases.iter().rposition(|phase| phase.state != PhaseState::Pending).unwrap_or(0);
     let connector = format!(" {} ", style.glyphs.rule);
-    let render = |range: std::ops::Range<usize>, has_durations: bool, separator: &str| {
+    let render = |range: std::ops::Range<usize>, separator: &str| {
         let count =
             |number: usize| (number > 0).then(|| vec![style.span(Tone::Muted, format!("{number} more"))]);
-        let items = phases[range.clone()].iter().map(|phase| phase_spans(style, phase, has_durations));
+        let items = phases[range.clone()].iter().map(|phase| phase_spans(style, phase));
         let items: Vec<_> =
             count(range.start).into_iter().chain(items).chain(count(phases.len() - range.end)).collect();
         Line::from(items.join(&style.span(Tone::Faint, separator.to_owned())))
     };
     let around = |count: usize| crate::model::list::visible_range(Some(current), phases.len(), count);
     let count = phases.len().min(max_width / 8);
-    let complete =
-        [true, false].into_iter().map(|has_durations| render(around(count), has_durations, &connector));
-    let mut candidates = complete.chain((1..=count).rev().map(|count| render(around(count), false, "  ")));
-    candidates.find(|line| line_width(line) <= max_width).unwrap_or_else(|| render(around(1), false, "  "))
+    let complete = std::iter::once(render(around(count), &connector));
+    let mut candidates = complete.chain((1..=count).rev().map(|count| render(around(count), "  ")));
+    candidates.find(|line| line_width(line) <= max_width).unwrap_or_else(|| render(around(1), "  "))
 }
 
-fn phase_spans<'a>(style: &FrameStyle, phase: &PhaseView, has_duration: bool) -> Vec<Span<'a>> {
+fn phase_spans<'a>(style: &FrameStyle, phase: &PhaseView) -> Vec<Span<'a>> {
     let glyphs = style.glyphs;
     let (glyph, tone, name_tone) = match phase.state {
         PhaseState::Pending => (glyphs.pending, Tone::Muted, Tone::Muted),
@@ -231,9 +234,5 @@ fn phase_spans<'a>(style: &FrameStyle, phase: &PhaseView, has_duration: bool) ->
         PhaseState::Failed => (glyphs.bad, Tone::Bad, Tone::Bad),
         PhaseState::Stopped => (glyphs.stopped, Tone::Warn, Tone::Warn),
     };
-    let mut spans = vec![style.span(tone, format!("{glyph} ")), style.span(name_tone, phase.title.clone())];
-    if phase.elapsed.as_secs() > 0 && (has_duration || phase.state == PhaseState::Running) {
-        spans.push(style.span(Tone::Muted, format!(" {}", format_timer(phase.elapsed))));
-    }
-    spans
+    vec![style.span(tone, format!("{glyph} ")), style.span(name_tone, style.names.shorten_in(&phase.title))]
 }
