@@ -33,8 +33,8 @@ use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::run::attention::{AttentionTracker, BlockedDrain};
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
-    Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
-    LockChoice, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunView, Source,
+    Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Kind, Level, Liveness,
+    LockChoice, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunState, RunView, Source,
     SshPrompt, Stamp,
 };
 use serde::{Deserialize, Serialize};
@@ -380,6 +380,10 @@ pub struct Model {
     pub is_quitting: bool,
 }
 
+pub fn is_instant(kind: Kind) -> bool {
+    matches!(kind, Kind::Cordon | Kind::Uncordon)
+}
+
 impl Model {
     /// Creates the initial state, with no cluster data.
     pub fn new(setup: Setup, size: (u16, u16), now: Stamp) -> Self {
@@ -436,6 +440,16 @@ impl Model {
     /// Returns the run that the run pane shows.
     pub fn open_run(&self) -> Option<&RunView> {
         self.runs.iter().find(|run| Some(run.op) == self.open)
+    }
+
+    /// Returns whether `run` is a cordon or an uncordon that goes well, which gets a message instead of a pane.
+    pub fn is_quiet(&self, run: &RunView) -> bool {
+        let goes_well = match run.state {
+            RunState::Running | RunState::Done => true,
+            RunState::Waiting => run.steps.iter().all(|step| step.attempts == 0),
+            _ => false,
+        };
+        is_instant(run.kind) && goes_well && !(self.focus == Pane::Run && self.open == Some(run.op))
     }
 
     /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is showing or no

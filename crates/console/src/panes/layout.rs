@@ -78,7 +78,7 @@ impl LayoutInput {
             nodes: model.known.cluster.nodes.len(),
             members: crate::panes::etcd_row_count(model),
             budgets: model.known.cluster.budgets().len(),
-            has_open_run: model.open.is_some(),
+            has_open_run: model.open.is_some() && !model.open_run().is_some_and(|run| model.is_quiet(run)),
             run_height: super::run::MAX_HEIGHT,
             lists_steps: model.lists_steps(),
             has_chart: model.open_run().is_some_and(|run| run.roll.is_some()),

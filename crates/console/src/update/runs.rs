@@ -8,6 +8,8 @@ use crate::input::keymap::Command;
 use crate::model::evicted::EvictedPods;
 use crate::model::{Model, Pane};
 use crate::status::blocks;
+use crate::status::outcome::summarize_run;
+use pitstop_domain::run::result::RunResult;
 use pitstop_domain::run::undo::{descriptions, summarize_changes, unfinished_run_leftovers};
 use pitstop_domain::{
     Failure, Kind, Level, LogLine, OpId, Origin, RunChange, RunCommand, RunEvent, RunState, RunView, StepKind,
@@ -45,7 +47,9 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         model.runs.retain(|existing| existing.id != run.id);
         let is_remedy_for_open_run =
             run.kind == Kind::Resolve && model.open_run().is_some_and(|open| is_unblocked_by(open, &run));
-        if !is_remedy_for_open_run {
+        let is_aside = model.is_quiet(&run)
+            && model.open_run().is_some_and(|open| !open.state.is_terminal() && !model.is_quiet(open));
+        if !is_remedy_for_open_run && !is_aside {
             model.open = Some(event.op);
             model.lists.run.selected = None;
         }
@@ -59,10 +63,26 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
         show_waiting_step(model, event);
         reopen_blocked_run(model, event);
         announce_handover(model, event);
+        if is_last {
+            announce_quiet_result(model, event.op);
+        }
     }
     super::needs::handle_run_event(model, event);
     run_log::log_event(model, event);
     notices::handle_event(model, event).into_iter().chain(takeover).collect()
+}
+
+fn announce_quiet_result(model: &mut Model, op: OpId) {
+    let Some(run) = model.run(op).filter(|run| model.is_quiet(run)) else { return };
+    // The run has seen its change succeed, which the watch may not have delivered yet.
+    let done = RunResult::with_cordons(run, |_| Some(run.kind == Kind::Cordon)).summary().to_owned();
+    let problems = summarize_run(model, run).problems;
+
+    if problems.is_empty() {
+        flash(model, Level::Info, done);
+    } else {
+        flash(model, Level::Warn, format!("{done}, but {}", problems.join(", ")));
+    }
 }
 
 /// Shows how a colleague resumes a run that has just been handed over.

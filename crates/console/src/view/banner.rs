@@ -66,13 +66,16 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
         Banner::new(tone, format!("{glyph} {text}"), keys.into_iter().map(str::to_owned).collect())
     });
     let shown = model.open.filter(|_| single_pane.is_none_or(|pane| pane == Pane::Run));
-    let active = featured_run(model).and_then(|run| {
+    let active = featured_run(model).filter(|run| !model.is_quiet(run)).and_then(|run| {
         let can_abort =
             model.open == Some(run.op) && keymap::rejection_reason(model, Command::Abort).is_none();
         let abort = key_hints(model, &[(Command::Abort, "abort")]).pop().filter(|_| can_abort);
         Some(Banner { abort, ..run_banner(style, model, run, shown == Some(run.op))? })
     });
-    let finished = model.open_run().and_then(|run| finished_banner(style, model, run, shown.is_some()));
+    let finished = model
+        .open_run()
+        .filter(|run| !model.is_quiet(run))
+        .and_then(|run| finished_banner(style, model, run, shown.is_some()));
     let others = [problem, unfinished_banner(style, model), rolling_update_banner(style, model), finished];
     let mut banners: Vec<Banner> = others.into_iter().flatten().collect();
     banners.sort_by_key(Banner::rank);
