@@ -82,6 +82,14 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
     banners.truncate(usize::from(MAX_BANNERS) - usize::from(active.is_some()));
     banners.extend(active);
     banners.sort_by_key(Banner::rank);
+
+    // An open dialog receives the keys.
+    if !model.dialogs.is_empty() {
+        for banner in &mut banners {
+            banner.keys.clear();
+            banner.abort = None;
+        }
+    }
     banners
 }
 
@@ -296,7 +304,7 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         _ if model.focus == Pane::Run => (Command::Details, "details"),
         _ => (Command::Focus(Pane::Run), "details"),
     };
-    let cause = crate::status::cause::current(model).map(|_| (Command::Cause, "cause"));
+    let cause = crate::status::cause::current(model).map(|_| (Command::Cause, "log"));
     Banner::new(Tone::Warn, text, key_hints(model, &std::iter::once(remedy).chain(cause).collect::<Vec<_>>()))
         .urgent()
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// Shorter blocks are normal during a drain, and are not recorded.
 pub const MIN_BLOCK: Duration = Duration::from_secs(10);
+/// A pod does not count as waiting while its eviction is being tried again, but it is the same block.
+const RETRY_GAP: Duration = Duration::from_secs(5);
 const CAPACITY: usize = 1_000;
 
 /// A period in which a PDB refused the evictions from one node.
@@ -38,8 +40,8 @@ impl BlockLog {
     pub fn record(&mut self, block: PdbBlock) {
         let overlaps = |other: &&mut PdbBlock| {
             (&other.budget, &other.node) == (&block.budget, &block.node)
-                && other.since <= block.until
-                && block.since <= other.until
+                && other.since <= block.until.plus(RETRY_GAP)
+                && block.since <= other.until.plus(RETRY_GAP)
         };
         if let Some(known) = self.0.iter_mut().rfind(overlaps) {
             (known.since, known.until) = (known.since.min(block.since), known.until.max(block.until));

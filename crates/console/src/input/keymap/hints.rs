@@ -118,6 +118,7 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Reconnect if model.own_live_runs().next().is_some() => {
             Some("an operation is in progress".to_owned())
         }
+        C::Shell if model.setup.demo.is_some() => Some("simulated hosts have no shell".to_owned()),
         C::Answer if model.known.ssh_prompts.is_empty() => Some("no pending SSH prompts".to_owned()),
         C::Unfinished if model.known.unfinished.is_empty() => Some("no interrupted runs".to_owned()),
         C::Moved if model.open.is_none_or(|op| !model.evicted_pods.contains_key(&op)) => {

@@ -88,7 +88,7 @@ fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea
         (draw_current(style, model, buf, body, run), "j all steps")
     };
     let more = (hidden > 0).then(|| format!("{}{hidden} more: Enter   ", style.glyphs.down));
-    if model.focus == area.pane {
+    if frame::is_focused(model, area.pane) {
         frame::draw_hint(style, buf, area, &format!("{}{hint}", more.unwrap_or_default()));
     }
 }
