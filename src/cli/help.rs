@@ -12,13 +12,15 @@ const TEXT: &str = include_str!("help.txt");
 /// The headings and commands of the main help, most important first.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Core tasks", &["reboot", "watch", "resolve"]),
-    ("Before a change", &["check", "plan", "rehearse", "explain"]),
-    ("Nodes", &["cordon", "uncordon", "drain", "roll", "upgrade", "replace", "power-cycle", "power-off"]),
-    ("etcd and migration", &["snapshot", "defrag", "compare", "move"]),
-    ("Earlier and detached runs", &["runs", "replay"]),
-    ("Practice", &["demo", "sim", "capture"]),
-    ("Setup", &["info", "options", "completions", "man"]),
+    ("Everyday", &["check", "plan", "cordon", "uncordon", "drain", "roll", "runs", "demo"]),
+    ("Preparation", &["rehearse", "explain", "capture", "sim"]),
+    ("Machines", &["upgrade", "replace", "power-cycle", "power-off"]),
+    ("etcd", &["snapshot", "defrag"]),
+    ("Migration", &["compare", "move"]),
+    ("Setup and support", &["info", "options", "completions", "man", "replay"]),
 ];
+/// The commands of the other groups are only named.
+const DESCRIBED_GROUPS: usize = 2;
 
 const GLOBAL_FLAGS_NOTE: &str = "For global flags such as --context and --read-only, run pitstop options.";
 
@@ -79,7 +81,8 @@ fn list_commands(root: &Command) -> String {
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
     let mut text = String::new();
-    for (title, names) in COMMAND_GROUPS {
+    let (described, named) = COMMAND_GROUPS.split_at(DESCRIBED_GROUPS);
+    for (title, names) in described {
         text.push_str(&format!("{header}{title}:{header:#}\n"));
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
@@ -89,7 +92,12 @@ fn list_commands(root: &Command) -> String {
         }
         text.push('\n');
     }
-    text
+
+    text.push_str(&format!("{header}More commands, each with --help:{header:#}\n"));
+    for (title, names) in named {
+        text.push_str(&format!("  {title:19}{literal}{}{literal:#}\n", names.join(", ")));
+    }
+    text + "\n"
 }
 
 /// Limits the help of `command` and its subcommands to their own flags, in one layout for `-h` and `--help`.

@@ -12,8 +12,36 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-/// Draws the help dialog, filtered by the current search.
+const COLUMN_WIDTH: usize = 22;
+
+/// Draws the keys that apply now or, after scrolling or a search, all keys.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scroll: usize) {
+    if scroll == 0 && model.searching.is_none() {
+        draw_current(style, model, buf, area);
+    } else {
+        draw_all(style, model, buf, area, scroll.saturating_sub(1));
+    }
+}
+
+fn draw_current(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
+    let max_width = content_width(area, 68);
+    let keys = keymap::current_keys(model);
+    let height = keys.len().div_ceil((max_width / COLUMN_WIDTH).max(1));
+
+    let mut body = vec![Line::default(); height];
+    for (index, (key, label)) in keys.into_iter().enumerate() {
+        let label = format!("{label:0$}", COLUMN_WIDTH - 7);
+        body[index % height]
+            .extend([style.span(Tone::Accent, format!("{key:>6} ")), style.span(Tone::Text, label)]);
+    }
+
+    let bottom = vec![style.line(Tone::Muted, "j all keys, explained   / search   Esc close")];
+    let title = "Keys that apply now".to_owned();
+    Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(0), bottom, max_width }
+        .draw(style, buf, area);
+}
+
+fn draw_all(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scroll: usize) {
     let max_width = content_width(area, 96);
     let query = model.searching.as_deref().unwrap_or_default().to_lowercase();
     let matches_query = |hint: &Hint| {

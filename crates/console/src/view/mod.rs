@@ -1,6 +1,7 @@
 //! Draws a frame: the header, the banner and the footer, around the panes and the topmost dialog.
 
 pub(crate) mod banner;
+mod demo_tips;
 mod footer;
 mod header;
 pub mod title;
@@ -112,6 +113,7 @@ fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &R
     for area in &regions.panes {
         match area.pane {
             Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area),
+            Pane::Log if demo_tips::apply(model) => demo_tips::draw(style, model, buf, *area),
             Pane::Log => log::view::draw(style, model, buf, *area),
             Pane::Run => run::draw(style, model, buf, *area),
             Pane::WatchedUpdate => watched_update::view::draw(style, model, buf, *area),

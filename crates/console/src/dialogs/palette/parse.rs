@@ -1,7 +1,7 @@
 //! Parses and completes input in the command palette.
 
 use crate::dialogs::pod_list::BrowseScope;
-use crate::input::keymap::Command;
+use crate::input::keymap::{Command, bindings};
 use crate::model::{Model, Pane, Theme};
 use crate::panes;
 use ArgumentKind as T;
@@ -282,7 +282,9 @@ pub fn suggestions(model: &Model, text: &str) -> Vec<PaletteSuggestion> {
     let completions = match text.split_once(char::is_whitespace) {
         None => COMMANDS
             .iter()
-            .filter(|spec| spec.name.starts_with(text))
+            .filter(
+                |spec| if text.is_empty() { !is_duplicate(model, spec) } else { spec.name.starts_with(text) },
+            )
             .map(|spec| PaletteSuggestion {
                 text: if spec.argument == T::Nothing {
                     spec.name.to_owned()
@@ -299,6 +301,13 @@ pub fn suggestions(model: &Model, text: &str) -> Vec<PaletteSuggestion> {
         },
     };
     completions.into_iter().take(MAX_SUGGESTIONS).collect()
+}
+
+/// Returns whether a key or another command does the same. Such a command is listed only once its name is being typed.
+fn is_duplicate(model: &Model, spec: &PaletteCommand) -> bool {
+    let has_key = bindings(model.setup.preset).any(|binding| Some(binding.command) == spec.command);
+    has_key && spec.argument == T::Nothing
+        || ["ns", "logs", "run", "interrupted", "filter", "describe", "yaml"].contains(&spec.name)
 }
 
 fn complete_argument(model: &Model, spec: &PaletteCommand, rest: &str) -> Vec<PaletteSuggestion> {

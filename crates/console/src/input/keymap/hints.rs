@@ -45,6 +45,36 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
         .collect()
 }
 
+/// Returns the keys that apply now with their short labels, for the first screen of the help.
+pub fn current_keys(model: &Model) -> Vec<(String, String)> {
+    let mut keys = Vec::new();
+    for binding in bindings(model.setup.preset) {
+        let label = match binding.command {
+            Command::Problem => "problems",
+            Command::Lock => "lock",
+            Command::Needs => "needs reboot?",
+            Command::Extend => "extend timeout",
+            Command::Answer => "SSH prompt",
+            Command::Zoom => "zoom",
+            Command::Back => "back",
+            Command::Down => "down",
+            Command::Up => "up",
+            Command::Focus(pane) => pane.label(),
+            Command::Help => "",
+            _ => binding.label,
+        };
+        let applies =
+            binding.scope.applies_to(model.focus) && rejection_reason(model, binding.command).is_none();
+        if applies
+            && !label.is_empty()
+            && let Some(key) = usable_keys(model, binding).next()
+        {
+            keys.push((key.to_string(), label.to_owned()));
+        }
+    }
+    keys
+}
+
 /// Returns the keys of `binding`, except those that the preset rebinds in the focused pane.
 fn usable_keys(model: &Model, binding: &Binding) -> impl Iterator<Item = Key> {
     binding.keys.iter().copied().filter(|key| {
