@@ -2,7 +2,7 @@
 
 use super::text::{check_label, width, wrap_labeled};
 use crate::backend::clock::now;
-use crate::domain::base::text::pluralize;
+use crate::domain::base::text::{abbreviate, pluralize};
 use crate::domain::cluster::etcd::discovery::Distribution;
 use crate::domain::health::upgrade::{describe_previous_upgrade, summarize_changes};
 use crate::domain::{Expectation, NodeName, Plan, PodClass, Replacement, RollAction, RollGroup, RollNode};
@@ -12,6 +12,7 @@ use crate::engine::{Backends, DrainForecast, UpgradePlan};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_PODS: usize = 20;
+const LABEL_WIDTH: usize = 17;
 
 /// Formats the forecast for a roll. Returns no lines if `plan` is not a roll.
 pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
@@ -27,18 +28,26 @@ pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: boo
             continue;
         }
         let names: Vec<&str> = roll_nodes.iter().map(|roll_node| roll_node.node.as_str()).collect();
-        lines.extend(wrap_labeled(&format!("  {:<14} ", group.name()), &names.join(" "), width()));
+        lines.extend(wrap_labeled(
+            &format!("  {:<14} ", group.name()),
+            &list_nodes(&names, is_verbose),
+            width(),
+        ));
     }
     if !skipped.is_empty() {
         let names: Vec<&str> = skipped.iter().map(|roll_node| roll_node.node.as_str()).collect();
-        lines.extend(wrap_labeled("  up to date     ", &names.join(" "), width()));
+        lines.extend(wrap_labeled("  up to date     ", &list_nodes(&names, is_verbose), width()));
     }
     let mut alone: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for entry in &roll.left_alone {
         alone.entry(&entry.why).or_default().push(entry.node.as_str());
     }
     for (reason, nodes) in alone {
-        lines.extend(wrap_labeled("  excluded       ", &format!("{}: {reason}", nodes.join(", ")), width()));
+        lines.extend(wrap_labeled(
+            "  excluded       ",
+            &format!("{}: {reason}", abbreviate(&nodes, if is_verbose { usize::MAX } else { 3 })),
+            width(),
+        ));
     }
     if is_verbose {
         lines.extend(impact(forecast));
@@ -56,6 +65,19 @@ pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: boo
     };
     lines.extend(wrap_labeled("  rollback       ", rollback, width()));
     lines
+}
+
+/// Names the first nodes of a group that fit on its line, and counts the others.
+fn list_nodes(names: &[&str], is_verbose: bool) -> String {
+    let room = width().saturating_sub(LABEL_WIDTH);
+    let all = names.join(" ");
+    if is_verbose || all.len() <= room || names.len() == 1 {
+        return all;
+    }
+
+    let lists = (1..names.len())
+        .map(|count| format!("{} and {} more", names[..count].join(" "), names.len() - count));
+    lists.take_while(|list| list.len() <= room).last().unwrap_or_else(|| pluralize(names.len(), "node"))
 }
 
 /// Formats what the drains block, lose or interrupt. Each section lists at most [`MAX_LISTED_PODS`] pods.

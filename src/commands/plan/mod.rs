@@ -295,8 +295,8 @@ fn print_plan_text(
     }
     result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
     // The steps around a drain are always the same, and would push its impact off the screen.
-    let is_routine =
-        prepared.forecast.is_some() && prepared.estimate.is_none() && !prepared.plan.kind.rules().cuts_power;
+    let is_routine = (prepared.forecast.is_some() || prepared.plan.roll.is_some())
+        && !prepared.plan.kind.rules().cuts_power;
     let lists_steps = is_verbose || !is_routine;
     let steps = prepared
         .plan

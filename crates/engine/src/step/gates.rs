@@ -62,11 +62,20 @@ pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
     }
 
     let message = summarize_failing(&failing);
-    let cause = |gate: &&Gate| {
-        let is_in_message = message.contains(&gate.evidence);
-        if is_in_message { gate.name.to_string() } else { format!("{}: {}", gate.name, gate.evidence) }
-    };
-    let failure = Failure::new(FailureKind::Denied, &message).with_causes(failing.iter().map(cause));
+    let mut causes: Vec<String> = Vec::new();
+    let mut already_explained = Vec::new();
+    for gate in &failing {
+        if causes.iter().chain([&message]).any(|text| text.contains(&gate.evidence)) {
+            already_explained.push(gate.name.to_string());
+        } else {
+            causes.push(format!("{}: {}", gate.name, gate.evidence));
+        }
+    }
+    if !already_explained.is_empty() {
+        causes.insert(0, format!("{} did not pass", already_explained.join(", ")));
+    }
+
+    let failure = Failure::new(FailureKind::Denied, &message).with_causes(causes);
     let offenders = failing.iter().flat_map(|gate| &gate.offenders);
     let hint = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
     // A check with an unknown result already includes its own hint.

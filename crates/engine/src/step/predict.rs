@@ -4,7 +4,7 @@ use crate::check::forecast::{
     DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
 };
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::health::drain_findings::findings;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
@@ -193,6 +193,17 @@ pub(crate) fn ensure_pods_movable<'a>(pods: impl IntoIterator<Item = &'a Forecas
     }
     let failure =
         failure!(Denied, "{} cannot be evicted with these options", pluralize(refused.len(), "pod"));
-    let failure = failure.with_causes(refused.into_iter().take(MAX_LISTED).map(format_pod_line));
+
+    let mut by_reason: BTreeMap<&String, Vec<&Forecast>> = BTreeMap::new();
+    for pod in refused {
+        let PodClass::Refuse(reasons) = &pod.class else { continue };
+        for reason in reasons {
+            by_reason.entry(reason).or_default().push(pod);
+        }
+    }
+    let lines = by_reason
+        .iter()
+        .map(|(reason, pods)| format!("{}: {reason}", abbreviate(pods.iter().map(|pod| &pod.pod), 1)));
+    let failure = failure.with_causes(lines.take(MAX_LISTED));
     Err(failure.with_hint("rerun with the listed flags, or move these pods manually"))
 }

@@ -36,13 +36,17 @@ pub fn digest(
     match &verdict {
         DrainVerdict::Blocked { by } => {
             let blocks: Vec<DrainBlock> = by.iter().filter(|block| !block.refused).cloned().collect();
-            add("Blocked", shorten(DrainBlock::lines(&blocks), 2 * MAX_DESCRIBED));
+            add("Blocked", blocked_lines(&blocks));
             let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
             let command = |budget: &&crate::base::ids::BudgetKey| match nodes {
                 [only] => crate::cmd!("pitstop plan resolve {} --node {}", budget, only.node),
                 _ => crate::cmd!("pitstop plan resolve {}", budget),
             };
-            add("Remedies", shorten(budgets.iter().map(command).collect(), 2 * MAX_DESCRIBED));
+            let mut commands: Vec<String> = budgets.iter().map(command).collect();
+            if commands.len() > 2 {
+                commands.splice(1.., ["and the same for each other PDB".to_owned()]);
+            }
+            add("Remedies", commands);
         }
         DrainVerdict::Unclear { why } => add("Unknown", shorten(why.clone(), MAX_DESCRIBED)),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
@@ -78,6 +82,25 @@ pub fn digest(
     }
     add("Warning", first_and_count(minor));
     rows
+}
+
+/// Describes a few blocks in full. Many are grouped by whether waiting can help.
+fn blocked_lines(blocks: &[DrainBlock]) -> Vec<String> {
+    let lines = DrainBlock::lines(blocks);
+    if lines.len() <= MAX_DESCRIBED {
+        return lines;
+    }
+
+    let others: Vec<DrainBlock> = blocks.iter().filter(|block| block.budget.is_none()).cloned().collect();
+    let mut lines = shorten(DrainBlock::lines(&others), MAX_DESCRIBED);
+    for (may_pass, outlook) in [(false, "waiting will not help"), (true, "waiting may not help")] {
+        let group = blocks.iter().filter(|block| block.helps.is_some() == may_pass);
+        let budgets: BTreeSet<_> = group.filter_map(|block| block.budget.as_ref()).collect();
+        if !budgets.is_empty() {
+            lines.push(format!("by PDB {}; {outlook}", abbreviate(budgets, 2 * MAX_DESCRIBED)));
+        }
+    }
+    lines
 }
 
 /// Describes the outages that users would notice first, and counts the others.

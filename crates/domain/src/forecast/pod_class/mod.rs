@@ -88,8 +88,7 @@ fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
         return refused;
     }
     if !pod.empty_dirs.is_empty() && !options.delete_emptydir_data {
-        let dirs = pod.empty_dirs.join(", ");
-        refused.push(format!("has local data in emptyDir {dirs} (use --delete-emptydir-data to evict)"));
+        refused.push("has local data in emptyDir (use --delete-emptydir-data to evict)".to_owned());
     }
     if pod.owner.is_none() && !options.force {
         let fate = if pod.is_guard() { ", but OpenShift recreates it" } else { " and will not be recreated" };
