@@ -164,7 +164,14 @@ fn compare(actual: &[Period], account: &Value, exit: Exit) -> Vec<String> {
 
 /// Plays the update of a seed, and describes each violation.
 pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
-    let scenario = scenario(&mut Dice::new(seed));
+    let mut dice = Dice::new(seed);
+    let mut scenario = scenario(&mut dice);
+    if dice.chance(30) {
+        scenario = scenario
+            .replace("workers = 4", "workers = 0")
+            .replace("worker-", "gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-6hm");
+    }
+
     let played = in_virtual_time(seed, || async {
         let env = TestEnv::new(&scenario);
         let mut availability = Availability::new(env.sim.store());

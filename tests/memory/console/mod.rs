@@ -5,6 +5,7 @@ mod browse;
 mod handover;
 mod impact;
 mod incident;
+mod long_names;
 mod needs;
 mod remedies;
 mod safeguards;

@@ -172,7 +172,7 @@ pub fn boot_cell(model: &Model, view: &StepView) -> Option<Cell> {
     let row = cluster.nodes.get(node)?;
     let is_host_up = view.progress.as_ref().is_some_and(|progress| progress.is_host_up);
 
-    let mut awaited = vec![row.runtime.split(':').next().unwrap_or_default(), "kubelet"];
+    let mut awaited = vec!["runtime", "kubelet"];
     if cluster.etcd.as_ref().is_some_and(|etcd| etcd.member_on(node).is_some()) {
         awaited.push("etcd");
     }
@@ -182,7 +182,7 @@ pub fn boot_cell(model: &Model, view: &StepView) -> Option<Cell> {
     awaited.push("Ready");
 
     let host = ("host", if is_host_up { LinkState::Up } else { LinkState::Waiting });
-    let others = awaited.into_iter().filter(|name| !name.is_empty()).map(|name| (name, LinkState::Waiting));
+    let others = awaited.into_iter().map(|name| (name, LinkState::Waiting));
     Some(links_cell(model.glyphs(), std::iter::once(host).chain(others)))
 }
 

@@ -367,6 +367,7 @@ mod tests {
             members: 5,
             budgets: 8,
             has_open_run,
+            run_height: 16,
             lists_steps: false,
             banners: MAX_BANNERS,
             has_status: true,

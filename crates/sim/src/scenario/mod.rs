@@ -49,6 +49,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("roll-lost", include_str!("../../assets/scenarios/roll-lost.toml")),
     ("roll-flapping", include_str!("../../assets/scenarios/roll-flapping.toml")),
     ("fleet", include_str!("../../assets/scenarios/fleet.toml")),
+    ("long-names", include_str!("../../assets/scenarios/long-names.toml")),
     ("minimal", include_str!("../../assets/scenarios/minimal.toml")),
 ];
 

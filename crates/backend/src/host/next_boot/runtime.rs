@@ -115,7 +115,7 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
             "reinstall its package",
         );
     }
-    compare_runtime_programs(out, dump, values("default_runtime_name").last().unwrap_or("runc"));
+    compare_runtime_programs(out, dump, values("default_runtime_name").next_back().unwrap_or("runc"));
     if values("conf_dir").any(|directory| directory == CNI_CONFIG)
         && let Some(directory) = values("bin_dir").next()
     {

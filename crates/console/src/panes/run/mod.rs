@@ -68,7 +68,8 @@ pub fn needed_height(style: &FrameStyle, model: &Model, width: u16) -> u16 {
 fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea, body: Rect, run: &RunView) {
     let max_width = usize::from(body.width);
     let probes = if run.state.is_terminal() { &[] } else { run.watched.probes.as_slice() };
-    let (body, strip) = split_bottom(body, probes::height(probes, usize::from(body.height)));
+    let (body, strip) =
+        split_bottom(body, probes::height(probes, usize::from(body.height.max(model.size.1 / 3))));
     probes::draw(style, buf, strip, probes);
     let (hidden, hint) = if let Some(selected) = model.lists.run.selected.filter(|_| model.lists_steps()) {
         let below = steps::draw_list(style, model, buf, body, run, selected);

@@ -1,0 +1,136 @@
+//! The console at 80x24, with the names of a cloud cluster.
+
+use crossterm::event::{KeyCode, KeyModifiers};
+use pitstop::domain::RunState;
+use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const WORKER: &str = "gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-6hm5";
+const PDB: &str = "payments-production/checkout-orchestrator-api";
+
+/// Types into the console, and counts the keys.
+struct Typist<'a> {
+    console: &'a mut ConsoleDriver,
+    context: &'a str,
+    keys: usize,
+}
+
+impl Typist<'_> {
+    async fn press(&mut self, keys: &str) {
+        for key in keys.chars() {
+            let code = match key {
+                '\n' => KeyCode::Enter,
+                '\x1b' => KeyCode::Esc,
+                '\t' => KeyCode::Tab,
+                other => KeyCode::Char(other),
+            };
+            self.console.press(code, KeyModifiers::NONE).await;
+            self.keys += 1;
+        }
+    }
+
+    async fn see(&mut self, text: &str) -> String {
+        let shown = timeout(Duration::from_mins(3), self.console.wait_for(text)).await;
+        assert!(shown.is_ok(), "{text:?} is not shown:\n{}", self.console.wait_for("").await);
+        sleep(Duration::from_secs(1)).await;
+        self.console.wait_for("").await
+    }
+
+    /// Asserts that a dialog shows its context and `essentials` without scrolling, and answers it with `keys`.
+    async fn answer(&mut self, essentials: &[&str], keys: &str) {
+        let screen = self.see(essentials[0]).await;
+        let below_header =
+            if screen.starts_with("\"╭") { &screen } else { screen.split_once('\n').expect("a header").1 };
+        for text in essentials.iter().chain([&self.context, &"Esc"]) {
+            assert!(below_header.contains(text), "{text:?} is missing:\n{screen}");
+        }
+        assert!(!screen.contains("PgDn") && !screen.contains("not required"), "{screen}");
+        self.press(keys).await;
+    }
+}
+
+/// Runs `script`, and returns the states of its runs.
+fn play(script: impl AsyncFnOnce(&mut Typist<'_>)) -> Vec<RunState> {
+    let model = with_console_sized((80, 24), "long-names", async |console, env| {
+        let mut user = Typist { console, context: &env.backends.settings.context, keys: 0 };
+        user.see("3/3").await;
+        script(&mut user).await;
+        console.hang_up();
+    });
+    model.runs.iter().map(|run| run.state).collect()
+}
+
+#[test]
+fn blocked_drain_and_its_remedy_take_few_keys() {
+    let states = play(async |user| {
+        user.press("/6hm5\nD").await;
+        user.answer(&["will not finish", WORKER, PDB, "short name: 6hm5", "Enter drain"], "6hm5\n").await;
+        let screen = user.see("B resolve").await;
+        assert!(screen.contains("checkout-orchestrator-api…"), "{screen}");
+
+        user.press("B").await;
+        user.see("Recommended").await;
+        user.press("\n").await;
+        user.answer(&["surge?", PDB, "6hm5"], "y").await;
+        user.see("drain done").await;
+        sleep(Duration::from_secs(30)).await;
+        assert!(user.keys <= 25, "{}", user.keys);
+    });
+    assert_eq!(states, [RunState::Done; 2]);
+}
+
+#[test]
+fn control_plane_reboot_takes_eleven_keys() {
+    let states = play(async |user| {
+        user.press("R").await;
+        user.answer(
+            &["checks passed", "control-plane-europe-west4-a-x7k2", "will finish", "quorum"],
+            "x7k2\n",
+        )
+        .await;
+        for key in ["y snapshot", "y cordon", "y drain", "R reboot now", "y uncordon"] {
+            user.answer(&[key, "x7k2"], &key[..1]).await;
+        }
+        user.see("reboot done").await;
+        assert!(user.keys <= 11, "{}", user.keys);
+    });
+    assert_eq!(states, [RunState::Done]);
+}
+
+#[test]
+fn other_confirmations_show_their_essentials() {
+    play(async |user| {
+        let dialogs: [(&str, &[&str], &str); 11] = [
+            ("S", &["y snapshot"], "\x1b"),
+            ("2D", &["Enter defragment"], "\x1b1"),
+            ("/spot\ng   R", &["will not finish", "3 nodes", "6hm5", PDB], "\x1b\x1b\x1b"),
+            ("/6hm5\nC", &["y cordon", WORKER], "y"),
+            ("U", &["y uncordon", WORKER], "y"),
+            ("R", &["will not finish", WORKER, PDB, "Enter reboot"], &format!("{WORKER}\n")),
+            ("", &["y cordon", "6hm5", PDB], "\x1b"),
+            ("A", &["automatically?", "y run"], "\x1b"),
+            ("X", &["y abort", "6hm5"], "\x1b"),
+            ("I", &["final check"], "\x1b"),
+            ("q", &["Quit with", "6hm5"], "\x1b"),
+        ];
+        for (opening, essentials, closing) in dialogs {
+            user.press(opening).await;
+            user.answer(essentials, closing).await;
+            sleep(Duration::from_secs(2)).await;
+        }
+    });
+}
+
+#[test]
+fn cordon_leaves_the_panes_in_place() {
+    let titles = |screen: &str| {
+        ["1 Nodes", "2 etcd", "4 Log"].map(|title| screen.lines().position(|line| line.contains(title)))
+    };
+    play(async |user| {
+        let before = user.see("").await;
+        user.press("GC").await;
+        user.answer(&["y cordon"], "y").await;
+        assert_eq!(titles(&user.see("is cordoned").await), titles(&before));
+    });
+}
