@@ -407,7 +407,7 @@ mod tests {
             nodes in 0usize..600, members in 0usize..9, budgets in 0usize..90,
         ) {
             let area = Rect::new(0, 0, width, height);
-            let wants = LayoutInput { nodes, members, budgets, has_status, lists_steps, has_chart: lists_steps, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
+            let wants = LayoutInput { nodes, members, budgets, has_status, run_height: 16, lists_steps, has_chart: lists_steps, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
             let regions = compute_regions(area, &wants);
             let mut all: Vec<Rect> = regions.panes.iter().map(|area| area.rect).collect();
             all.extend(regions.tabs);

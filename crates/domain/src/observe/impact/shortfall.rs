@@ -11,6 +11,7 @@ use std::time::Duration;
 
 /// A successor that fails again this soon has not recovered. Without a probe, a crashing pod is briefly Ready.
 pub(super) const PROBATION: Duration = Duration::from_secs(45);
+pub(super) const UNSTABLE_RELAPSES: u32 = 2;
 /// How long a loss waits for the desired size, which may show that it was a scale-down.
 const SIZE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a loss is remembered if nothing shows that the replica is wanted.
@@ -46,6 +47,8 @@ pub(super) struct LostReplica {
     pub has_had_successor: bool,
     /// Whether the application is known to want the replica.
     pub is_wanted: bool,
+    /// How often its successor has failed again soon after becoming Ready.
+    pub relapses: u32,
 }
 
 impl LostReplica {
@@ -60,6 +63,7 @@ impl LostReplica {
             pod: is_there.then(|| pod.key.clone()),
             has_had_successor: false,
             is_wanted: is_there,
+            relapses: 0,
         }
     }
 
@@ -93,6 +97,17 @@ pub(super) struct Recovery {
     pub at: Stamp,
     pub blame: Blame,
     pub has_restarted: bool,
+    pub relapses: u32,
+}
+
+impl Recovery {
+    /// Returns the node that the pod was moved from, if it is probably only between two failures.
+    pub fn unstable_after(&self) -> Option<&NodeName> {
+        match &self.blame {
+            Blame::Node(node) if self.relapses >= UNSTABLE_RELAPSES => Some(node),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -146,8 +161,21 @@ impl Shortfall {
         }
         self.changed_at = self.changed_at.max(replica.since);
         self.vacated_at = now;
+        self.recoveries.retain(|recovery| replica.pod.as_ref() != Some(&recovery.pod));
         self.before = None;
         self.lost.push(replica);
+    }
+
+    /// Forgets the pods that have stayed Ready or are gone. Returns whether one of them was unstable.
+    pub fn end_probations(&mut self, sample: &Sample<'_>) -> bool {
+        let is_over =
+            |it: &mut Recovery| sample.now.since(it.at) >= PROBATION || !sample.pods.contains_key(&it.pod);
+        let unstable =
+            self.recoveries.extract_if(.., is_over).filter(|it| it.unstable_after().is_some()).count();
+        if unstable > 0 {
+            self.changed_at = sample.now;
+        }
+        unstable > 0
     }
 
     pub fn replica_of(&self, pod: &PodKey) -> Option<&LostReplica> {
@@ -309,7 +337,7 @@ impl Shortfall {
         let Some(index) = self.lost.iter().position(|replica| replica.pod.as_ref() == Some(&pod.key)) else {
             return;
         };
-        let mut blame = self.lost.remove(index).blame;
+        let LostReplica { mut blame, relapses, .. } = self.lost.remove(index);
 
         // If a pod that was already Pending takes the place of the evicted one, the application is as it was.
         if blame == Blame::Earlier
@@ -319,20 +347,56 @@ impl Shortfall {
             std::mem::swap(&mut blame, &mut displaced.blame);
         }
 
-        self.recoveries.push(Recovery { pod: pod.key.clone(), at, blame, has_restarted: pod.restarts > 1 });
+        self.recoveries.push(Recovery {
+            pod: pod.key.clone(),
+            at,
+            blame,
+            has_restarted: pod.restarts > 1,
+            relapses,
+        });
+    }
+
+    /// Keeps an application degraded while a moved pod that keeps failing happens to be Ready.
+    fn unstable_state(&self, ready: usize, now: Stamp) -> Option<AppOutage> {
+        let (recovery, node) = self.recoveries.iter().find_map(|it| Some((it, it.unstable_after()?)))?;
+        let event = self.reading.as_ref().and_then(|it| it.event.as_ref()).map(|event| format!(" ({event})"));
+        Some(AppOutage {
+            app: self.app.clone(),
+            from: recovery.at,
+            until: now,
+            is_over: false,
+            ready,
+            desired: ready + self.lost.len(),
+            displaced: 1,
+            node: Some(node.clone()),
+            is_earlier: false,
+            is_overdue: true,
+            prospect: Prospect::Failing,
+            why: Some(format!("a moved pod keeps failing{}", event.unwrap_or_default())),
+            pod: Some(recovery.pod.clone()),
+        })
     }
 
     fn state(&mut self, ready: usize, pods: &[&PodRow], sample: &Sample<'_>) -> Option<AppOutage> {
         let wanted: Vec<&LostReplica> = self.lost.iter().filter(|replica| replica.is_wanted).collect();
         let displaced: Vec<&LostReplica> =
             wanted.iter().copied().filter(|replica| replica.node().is_some()).collect();
+        if displaced.is_empty()
+            && let Some(unstable) = self.unstable_state(ready, sample.now)
+        {
+            return Some(unstable);
+        }
+
+        // Of several pods that a drain evicts together, the last may not be confirmed yet.
+        let evicted =
+            self.lost.iter().filter(|it| !it.is_wanted && it.node().is_some() && !displaced.is_empty());
         let relevant = if displaced.is_empty() { &wanted } else { &displaced };
 
         // An application is degraded by its first loss, and down by its last.
         let decisive = if ready == 0 {
-            relevant.iter().max_by_key(|replica| replica.since)?
+            relevant.iter().copied().chain(evicted.clone()).max_by_key(|replica| replica.since)?
         } else {
-            relevant.iter().min_by_key(|replica| replica.since)?
+            relevant.iter().copied().min_by_key(|replica| replica.since)?
         };
         let reasons =
             relevant.iter().rev().map(|replica| (self.explain(replica, pods, sample), &replica.pod));
@@ -344,7 +408,7 @@ impl Shortfall {
             until: sample.now,
             is_over: false,
             ready,
-            desired: self.desired().unwrap_or(ready + wanted.len()),
+            desired: self.desired().unwrap_or(ready + wanted.len() + evicted.count()),
             displaced: displaced.len(),
             node: decisive.node().cloned(),
             is_earlier: wanted.iter().all(|replica| replica.blame == Blame::Earlier),
@@ -377,7 +441,8 @@ impl Shortfall {
             return (Prospect::Starting, text);
         };
 
-        let event = reading.filter(|it| it.query.pod == replica.pod).and_then(|it| it.event.as_deref());
+        let event =
+            self.reading.as_ref().filter(|it| it.query.pod == replica.pod).and_then(|it| it.event.as_deref());
         let (prospect, why) = reason::explain(pod, sample.maintenance.cluster(), event);
         if replica.loss == Loss::Preempted {
             return (prospect, format!("preempted by a pod with a higher priority; {why}"));
@@ -394,7 +459,9 @@ impl Shortfall {
 
         let is_urgent = is_vacant && now.since(self.vacated_at) < PROBATION;
         Some(match self.queried_at.filter(|at| *at >= self.vacated_at) {
-            None if is_urgent => self.vacated_at.plus(Duration::from_millis(300)),
+            None if is_urgent || self.prospect == Prospect::Failing => {
+                self.vacated_at.plus(Duration::from_millis(300))
+            }
             None => self.vacated_at.plus(READ_INTERVAL),
             Some(at) => at.plus(if is_urgent { VACANT_READ_INTERVAL } else { READ_INTERVAL }),
         })
@@ -402,7 +469,10 @@ impl Shortfall {
 
     pub fn query(&mut self, now: Stamp) -> AppQuery {
         self.queried_at = Some(now);
-        let pod = self.suspect.clone().filter(|_| now.since(self.vacated_at) >= READ_INTERVAL);
+        let pod = self
+            .suspect
+            .clone()
+            .filter(|_| now.since(self.vacated_at) >= READ_INTERVAL || self.prospect == Prospect::Failing);
         AppQuery { app: self.app.clone(), api_version: self.api_version.clone(), pod, at: now }
     }
 }

@@ -193,3 +193,25 @@ fn member_that_recovers_is_not_the_replacement_of_another() {
 
     assert_eq!(case.impact.apps.current()[0].pod, Some(unready("db-0").key));
 }
+
+#[test]
+fn moved_pod_that_keeps_failing_is_degraded_until_it_stays_ready() {
+    let mut case = Case::new(&[pod("web-1", "worker-1")]);
+    case.replace("web-1", pod("web-2", "worker-2"));
+    for _ in 0..3 {
+        case.set(unready("web-2"));
+        case.set(pod("web-2", "worker-2"));
+    }
+    assert_eq!(case.impact.apps.current()[0].prospect, Prospect::Failing);
+
+    case.wait(45);
+    assert!(case.impact.apps.current().is_empty());
+}
+
+#[test]
+fn pods_that_are_evicted_together_are_counted_together() {
+    let mut case = Case::new(&[pod("web-1", "worker-1"), pod("web-2", "worker-1")]);
+    case.replace("web-1", unready("web-3"));
+    case.apply(Delta::Remove(unready("web-2")));
+    assert_eq!(case.impact.apps.outages[0].desired, 2);
+}

@@ -1,7 +1,7 @@
 //! Finds the pods that were lost between two versions of the pod table. Only their applications are followed,
 //! so the cost does not depend on the size of the cluster.
 
-use super::shortfall::{Blame, LostReplica, PROBATION, Shortfall, is_serving};
+use super::shortfall::{Blame, LostReplica, PROBATION, Recovery, Shortfall, UNSTABLE_RELAPSES, is_serving};
 use super::{AppOutage, AppQuery, AppReading, AppRecord, Loss, Maintenance, Prospect};
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::table::Table;
@@ -114,7 +114,8 @@ impl ImpactTracker {
 
         let mut changed = BTreeSet::new();
         for (old, new) in pods.changes_since(earlier) {
-            let was_serving = old.filter(|old| old.is_active() && old.ready && !self.is_closed);
+            let was_serving =
+                old.filter(|old| old.is_active() && old.ready && (!self.is_closed || self.is_unstable(old)));
             if let Some(old) = was_serving.filter(|_| !new.is_some_and(is_serving)) {
                 self.lose(old, new, &sample, record);
             }
@@ -129,10 +130,11 @@ impl ImpactTracker {
             self.evaluated_at = now;
         }
         for (app, shortfall) in &mut self.apps {
-            if !shortfall.lost.is_empty() && (is_due || changed.contains(app)) {
+            if shortfall.end_probations(&sample)
+                || !shortfall.lost.is_empty() && (is_due || changed.contains(app))
+            {
                 shortfall.update(&sample, record);
             }
-            shortfall.recoveries.retain(|recovery| now.since(recovery.at) < PROBATION);
         }
 
         self.apps.retain(|_, shortfall| !shortfall.lost.is_empty() || !shortfall.recoveries.is_empty());
@@ -194,9 +196,7 @@ impl ImpactTracker {
             return;
         }
 
-        let shortfall = workload_of(old).and_then(|app| self.apps.get(&app));
-        let recovery =
-            shortfall.and_then(|it| it.recoveries.iter().rfind(|recovery| recovery.pod == old.key));
+        let recovery = self.recovery_of(old);
         let node = sample
             .maintenance
             .cluster()
@@ -206,7 +206,10 @@ impl ImpactTracker {
         let is_flapping =
             old.restarts > 2 && old.ready_changed.is_some_and(|at| sample.now.since(at) < PROBATION);
         replica.blame = match recovery {
-            Some(recovery) if is_flapping || loss == Loss::Failed && is_node_up => recovery.blame.clone(),
+            Some(recovery) if is_flapping || loss == Loss::Failed && is_node_up => {
+                replica.relapses = recovery.relapses + u32::from(loss == Loss::Failed);
+                recovery.blame.clone()
+            }
             // The pod of a DaemonSet is expected to go down with its node.
             _ if old.is_daemon() => return,
             _ if is_flapping => Blame::Earlier,
@@ -234,6 +237,14 @@ impl ImpactTracker {
                 .or_insert_with(|| Shortfall::new(app, Some(pod)))
                 .add(replica, since);
         }
+    }
+
+    fn recovery_of(&self, pod: &PodRow) -> Option<&Recovery> {
+        self.apps.get(&workload_of(pod)?)?.recoveries.iter().rfind(|recovery| recovery.pod == pod.key)
+    }
+
+    fn is_unstable(&self, pod: &PodRow) -> bool {
+        self.recovery_of(pod).and_then(Recovery::unstable_after).is_some()
     }
 
     fn replica_of(&self, pod: &PodRow) -> Option<&LostReplica> {
@@ -271,7 +282,11 @@ impl ImpactTracker {
             });
             let is_unproven = shortfall.recoveries.iter().any(|recovery| {
                 let is_recent = recovery.has_restarted || now.since(recovery.at) < SETTLING_TIME;
-                is_recent && matches!(recovery.blame, Blame::Node(_))
+                let is_hopeless = recovery.relapses > UNSTABLE_RELAPSES
+                    && now.since(ended) >= recovery_timeout(Duration::ZERO);
+                (is_recent || recovery.relapses > 0)
+                    && !is_hopeless
+                    && matches!(recovery.blame, Blame::Node(_))
             });
             is_awaited || is_unproven && now.since(ended) < usual.max(MIN_START_TIMEOUT) + PROBATION
         })
@@ -320,6 +335,7 @@ fn resume(outage: &AppOutage, sample: &Sample<'_>) -> Shortfall {
         pod: None,
         has_had_successor: true,
         is_wanted: true,
+        relapses: 0,
     };
 
     let mut shortfall =
