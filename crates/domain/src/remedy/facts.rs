@@ -9,6 +9,7 @@ use crate::base::ids::{PodKey, Text};
 use crate::base::shared::Shared;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
+use crate::cluster::apps::{AppPods, recovery_timeout};
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
 use crate::cluster::node::{NodeRow, Readiness};
@@ -241,8 +242,21 @@ impl BudgetFacts {
     pub(super) fn is_overdue(&self, pod: &CoveredPod) -> bool {
         let mut owners = self.workloads.iter().flatten().filter(|workload| workload.owns(&pod.row));
         let is_past_deadline = owners.any(|owner| matches!(owner.rollout.progressing, Some((false, _))));
-        let grace = if is_past_deadline { Duration::from_mins(1) } else { STARTUP_GRACE };
+        let grace = if is_past_deadline { Duration::from_mins(1) } else { self.startup_grace(pod) };
         pod.is_starting() && pod.row.starting_since().is_some_and(|at| self.now.since(at) >= grace)
+    }
+
+    /// Returns how long a pod may take to become Ready. If it is running, its Ready siblings are the measure.
+    fn startup_grace(&self, pod: &CoveredPod) -> Duration {
+        let siblings = self.pods.iter().filter(|other| other.row.ready && other.row.owner == pod.row.owner);
+        let usual =
+            AppPods { ready: siblings.map(|other| -> &PodRow { &other.row }).collect(), unready: Vec::new() }
+                .startup_time();
+        if usual.is_zero() || pod.row.started.is_none() {
+            STARTUP_GRACE
+        } else {
+            recovery_timeout(usual).min(STARTUP_GRACE)
+        }
     }
 
     pub(super) fn is_past_termination(&self, pod: &PodRow) -> bool {

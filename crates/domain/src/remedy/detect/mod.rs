@@ -165,8 +165,11 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     } else {
         "rolling out".into()
     };
-    let is_certain =
-        |pod: &CoveredPod| predict_health(&pod.row, facts.node_of(&pod.row), facts.now) == Health::Ready;
+    let is_certain = |pod: &CoveredPod| {
+        // A container that has run for this long may be waiting for a person, as a sealed Vault does.
+        let is_slow = pod.row.started.is_some_and(|at| facts.now.since(at) > Duration::from_mins(1));
+        !is_slow && predict_health(&pod.row, facts.node_of(&pod.row), facts.now) == Health::Ready
+    };
     let waiting = if facts.reachable_pods().filter(|pod| pod.is_starting()).all(is_certain) {
         Waiting::Helps
     } else {
