@@ -3,6 +3,8 @@
 use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
+use crate::cluster::node::NodeRow;
+use crate::cluster::node::pool::POOL_LABELS;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Forecast, Replacement};
@@ -65,6 +67,26 @@ pub(super) fn has_local_volume(cluster: &ClusterState, pod: &PodRow) -> bool {
             .any(|volume| volume.is_claimed_by(pod) && pinned_host(&volume.terms).is_some())
 }
 
+/// Returns a label that the pod selects, if its node has it and none of the newer nodes of that pool does.
+fn manual_label(cluster: &ClusterState, pod: &PodRow) -> Option<String> {
+    let own = cluster.nodes.get(pod.node.as_ref()?)?;
+    let is_in_pool =
+        |row: &&NodeRow| POOL_LABELS.iter().all(|key| row.labels.get(key) == own.labels.get(key));
+    let newer: Vec<&NodeRow> =
+        cluster.nodes.values().filter(|row| row.created > own.created).filter(is_in_pool).collect();
+    if newer.is_empty() {
+        return None;
+    }
+
+    // Zones and machine types differ within a pool.
+    let mut custom = pod
+        .node_selector
+        .iter()
+        .filter(|(key, _)| !key.contains("kubernetes.io/") && !key.starts_with("karpenter."));
+    let (key, value) = custom.find(|(key, _)| newer.iter().all(|row| row.labels.get(key).is_none()))?;
+    Some(format!("{key}={value}"))
+}
+
 /// Judges the forecast of one pod.
 pub(super) fn expected_loss(
     cluster: &ClusterState,
@@ -84,6 +106,10 @@ pub(super) fn expected_loss(
         }
         _ if has_volume => (false, format!("will lack a pod until {node} is back: its volume is there")),
         Replacement::CannotStart { why } => (true, format!("will not start after it leaves {node}: {why}")),
+        Replacement::Nowhere { .. } if is_replaced && let Some(label) = manual_label(cluster, pod) => (
+            true,
+            format!("may have no node when {node} is replaced: the newer nodes lack the label {label}"),
+        ),
         // A new node may have the capacity or the labels that are missing now.
         Replacement::Nowhere { returns: true, .. } if fate == NodeFate::Surged => return None,
         Replacement::Nowhere { why, returns: true, .. } => {
