@@ -421,7 +421,7 @@ impl Watcher {
         if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
             return Ok(());
         }
-        let key = status_key(&status, self.format);
+        let key = status_key(&status, self.format, at);
         if key == self.last_status {
             return Ok(());
         }
@@ -507,10 +507,10 @@ impl Watcher {
     }
 }
 
-/// Returns a key that changes only when the status changes meaningfully, not as time passes.
-fn status_key(status: &WatchStatus, format: Format) -> String {
+/// Returns a key that changes only when the status changes meaningfully, and once a minute during a stall.
+fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
     let stuck = match &status.pace {
-        UpdatePace::Stuck(stall) => stall.why.clone(),
+        UpdatePace::Stuck(stall) => format!("{} {}", stall.why, at.since(stall.since).as_secs() / 60),
         UpdatePace::Blind(_) => "blind".to_owned(),
         UpdatePace::Quiet(_) => status.unwell.join(" "),
         _ => String::new(),

@@ -13,10 +13,25 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_LINE_CHARS: usize = 200;
 
+/// Drops the middle of a long chain of errors, whose cause is at its end.
+fn without_wrappers(event: &str) -> String {
+    const MAX_LENGTH: usize = 130;
+    let redacted = redact(&sanitize(event));
+    let mut parts: Vec<&str> = redacted.split(": ").collect();
+    while parts.len() > 3 && parts.concat().len() > MAX_LENGTH {
+        parts.remove(1);
+    }
+    redact_and_truncate(&parts.join(": "))
+}
+
 impl Cluster {
     /// Fetches the newest Event for an object as one line, such as `BackOff shop/web-1: restarting failed container
     /// (x12)`. For pods, warnings take precedence, and Events about a state that the pod has left are skipped.
     pub async fn fetch_last_event(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
+        Ok(self.fetch_event_text(kind, namespace, name).await?.as_deref().map(redact_and_truncate))
+    }
+
+    async fn fetch_event_text(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
         let url =
             if namespace.is_empty() { "/api/v1/events".into() } else { core_path(namespace, &["events"]) };
         let request = ApiRequest::get("list events for", name, url)
@@ -32,7 +47,23 @@ impl Cluster {
         let events = events.into_iter().filter(|event| event.reason != "Scheduled");
         let lines = events.filter_map(EventWire::into_row).map(|row| row.line);
         let priority = |line: &LogLine| (kind == "Pod" && line.level == Level::Warn, line.at);
-        Ok(lines.max_by_key(priority).map(|line| redact_and_truncate(&line.text)))
+        Ok(lines.max_by_key(priority).map(|line| line.text))
+    }
+
+    /// Returns how a pod's failing container last ended, and its latest Event.
+    pub(super) async fn explain_unready(&self, pod: &pitstop_domain::PodKey) -> Option<String> {
+        let (detail, event) = futures::join!(
+            self.fetch_pod_detail(pod),
+            self.fetch_event_text("Pod", &pod.namespace, &pod.name)
+        );
+        let mut containers =
+            detail.into_iter().flat_map(|detail| detail.containers).filter(|container| !container.ready);
+        // The message after the status is the application's own output, which is never stored.
+        let exit = containers.find_map(|container| Some(container.last?.split(": ").next()?.to_owned()));
+        let event = event.ok().flatten().map(|text| without_wrappers(&text.replace(&format!(" {pod}"), "")));
+
+        let parts: Vec<String> = exit.into_iter().chain(event).collect();
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 
     /// Fetches the newest Event about a pod that one of `apps`, or one of their ReplicaSets, could not create.

@@ -115,10 +115,7 @@ impl Cluster {
 
     /// Reads what the record of impact needs to know about an application. What cannot be read is left out.
     pub async fn read_app(&self, query: AppQuery) -> AppReading {
-        let event = async {
-            let pod = query.pod.as_ref()?;
-            self.fetch_last_event("Pod", &pod.namespace, &pod.name).await.ok()?
-        };
+        let event = async { self.explain_unready(query.pod.as_ref()?).await };
         let (size, event) =
             futures::join!(self.fetch_app_size(&query.app, query.api_version.as_deref()), event);
 

@@ -45,7 +45,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     let has_chart =
         rolling_update.is_recognized() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
     let max_width = usize::from(inset(body, 1).width);
-    let affected = applications::lines(style, model, usize::from(body.height / 6).max(1), max_width);
+    let affected = applications::lines(style, model, usize::from(body.height / 4).max(1), max_width);
     // The applications say more than the counts of pods.
     let mut facts = summary(style, model, has_chart, body.height >= 14 && affected.is_empty(), max_width);
     facts.splice(1..1, affected);

@@ -22,6 +22,7 @@ use std::time::Duration;
 const LOOKBACK: Duration = Duration::from_secs(2);
 /// How long another failure must last to be mentioned.
 const MIN_UNRELATED: Duration = Duration::from_secs(5);
+const MIN_REASON_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the timeline has last said about an application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,20 @@ struct Announced {
     app: Application,
     event: TimelineEvent,
     prospect: Prospect,
+    #[serde(default)]
+    why: Option<String>,
+    #[serde(default)]
+    at: Stamp,
+}
+
+impl Announced {
+    /// A new reason is announced less and less often, because those of a failing pod alternate.
+    fn is_current(&self, outage: &AppOutage, now: Stamp) -> bool {
+        let is_recent = now.since(self.at) < MIN_REASON_INTERVAL.max(outage.duration() / 2);
+        self.event == event_of(outage)
+            && self.prospect >= outage.prospect
+            && (self.why == outage.why || is_recent)
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -135,13 +150,20 @@ impl Applications {
             if previous.is_none() && !outage.is_notable() {
                 continue;
             }
-            let event = event_of(outage);
-            let previous = previous.filter(|it| it.event == event).map(|it| it.prospect);
-            if previous < Some(outage.prospect) {
-                entries.push(entry_about(outage, now, event, describe_state(outage)));
+            if let Some(previous) = previous.filter(|it| it.is_current(outage, now)) {
+                self.announced.push(previous);
+                continue;
             }
-            let prospect = outage.prospect.max(previous.unwrap_or_default());
-            self.announced.push(Announced { app: outage.app.clone(), event, prospect });
+
+            let event = event_of(outage);
+            entries.push(entry_about(outage, now, event, describe_state(outage)));
+            self.announced.push(Announced {
+                app: outage.app.clone(),
+                event,
+                prospect: outage.prospect,
+                why: outage.why.clone(),
+                at: now,
+            });
         }
 
         for ended in earlier {

@@ -6,7 +6,7 @@
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
-use crate::cluster::pod::PodRow;
+use crate::cluster::pod::{DisruptionMarker, PodRow};
 use crate::cluster::state::ClusterState;
 use crate::forecast::eviction;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,15 @@ impl BlockingBudget {
     }
 }
 
+/// A pod that could be evicted, and has not been.
+#[derive(Debug, Clone)]
+pub struct Holdout {
+    pub pod: PodKey,
+    pub marker: Option<DisruptionMarker>,
+}
+
+impl_display!(Holdout, |it| "{}{}", it.pod, crate::base::text::prefixed(", which is marked ", it.marker));
+
 /// The pods that a drain must evict from one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainProgress {
@@ -66,6 +75,9 @@ pub struct DrainProgress {
     /// The pod that is furthest past its grace period, and when that period ended.
     pub lingering: Option<(PodKey, Stamp)>,
     pub block: Option<BlockingBudget>,
+    /// One of the `free` pods, preferably one that autoscalers are told to leave alone.
+    #[serde(skip)]
+    pub holdout: crate::base::shared::Unstored<Option<Box<Holdout>>>,
     /// Whether `block` stops the drain even if other pods can still be evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
@@ -115,9 +127,15 @@ impl DrainProgress {
                 continue;
             }
             let budgets: Vec<&BudgetRow> = cluster.budgets_covering(pod).collect();
-            match budgets.first().filter(|_| eviction::check(pod, &budgets).is_err()) {
-                Some(budget) => blocked.push((pod, budget, budgets.get(1).copied())),
-                None => progress.free += 1,
+            if let Some(budget) = budgets.first().filter(|_| eviction::check(pod, &budgets).is_err()) {
+                blocked.push((pod, budget, budgets.get(1).copied()));
+                continue;
+            }
+
+            progress.free += 1;
+            if progress.holdout.is_none() || pod.do_not_disrupt.is_some() {
+                *progress.holdout =
+                    Some(Box::new(Holdout { pod: pod.key.clone(), marker: pod.do_not_disrupt }));
             }
         }
         progress.total = progress.total.max(progress.left);

@@ -100,7 +100,11 @@ impl WatchedUpdate {
             Some(track) => {
                 let span = format_duration(track.time_in_phase(now));
                 let typical = typically(self.phase_duration(track.phase));
-                format!("{} has been {} for {span}{typical}", track.name, track.phase)
+                let left = prefixed(
+                    "; not evicted: ",
+                    track.load.holdout.as_ref().filter(|_| track.phase == NodePhase::Draining),
+                );
+                format!("{} has been {} for {span}{typical}{left}", track.name, track.phase)
             }
         };
         let observed = if busy.is_empty() && !self.unwell.is_empty() { "" } else { " observed" };
@@ -182,6 +186,21 @@ impl WatchedUpdate {
                 format!("{name} is draining; {pod} is still Terminating {overdue} after its grace period");
             return Some(stall(*deadline, reason));
         }
+        let holdout = track
+            .load
+            .holdout
+            .as_ref()
+            .filter(|_| may_drain && track.load.leaving == 0 && !track.is_only_cordoned());
+        if let Some(holdout) = holdout
+            && holdout.marker.is_some()
+            && track.is_disrupted
+            && now.since(track.moved) > QUIET_AFTER
+        {
+            return Some(stall(
+                track.moved,
+                format!("{name} waits for {holdout}; let it finish, or remove that annotation"),
+            ));
+        }
         if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
             return Some(stall(lapsed, format!("{name} is flapping: {}", describe_flapping(track))));
         }
@@ -193,7 +212,7 @@ impl WatchedUpdate {
         if self.sight.observed_time(since, now) <= self.stall_timeout(track.phase) {
             return None;
         }
-        let activity = self.status_detail(track, now);
+        let activity = self.status_detail(track, now) + &prefixed(", such as ", holdout);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
         Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
     }

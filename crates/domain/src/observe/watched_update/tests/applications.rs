@@ -107,3 +107,32 @@ fn late_watch_attributes_a_pod_that_the_current_drain_has_displaced() {
 
     assert_eq!(sim.rolling_update.worst_outage().unwrap().node, Some("worker-1".into()));
 }
+
+#[test]
+fn timeline_corrects_a_reason_that_has_changed() {
+    let mut sim = Simulation::new(0, 1);
+    sim.desired = Some(1);
+    sim.cordon("worker-1", "kubectl");
+    sim.drain("worker-1", 2);
+    sim.advance(5);
+    sim.put(PodRow { waiting: None, ..sim.homeless(0) });
+    sim.advance(30);
+
+    let update = &sim.rolling_update;
+    let announced = update.visible_timeline().rev().find_map(|entry| entry.application.as_ref());
+    assert_eq!(announced.unwrap().why, update.worst_outage().unwrap().why);
+}
+
+#[test]
+fn stall_names_the_pod_that_is_not_evicted() {
+    let mut sim = Simulation::new(0, 2);
+    let marked = PodRow {
+        do_not_disrupt: Some(crate::cluster::pod::DisruptionMarker::DoNotDisrupt),
+        ..web_pod("worker-1", 9)
+    };
+    sim.cordon("worker-1", "kubectl");
+    sim.drain("worker-1", 2);
+    sim.put(marked.clone());
+    sim.advance(320);
+    assert!(sim.rolling_update.stalls(sim.now)[0].why.contains(marked.key.name.as_str()));
+}
