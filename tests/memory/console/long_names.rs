@@ -72,7 +72,7 @@ fn blocked_drain_and_its_remedy_take_few_keys() {
         user.press("B").await;
         user.see("Recommended").await;
         user.press("\n").await;
-        user.answer(&["surge?", PDB, "6hm5"], "y").await;
+        user.answer(&["surge?", PDB, "6hm5"], "checkout\n").await;
         user.see("drain done").await;
         sleep(Duration::from_secs(30)).await;
         assert!(user.keys <= 25, "{}", user.keys);
@@ -107,7 +107,7 @@ fn other_confirmations_show_their_essentials() {
             ("/spot\ng   R", &["will not finish", "3 nodes", "6hm5", PDB], "\x1b\x1b\x1b"),
             ("/6hm5\nC", &["y cordon", WORKER], "y"),
             ("U", &["y uncordon", WORKER], "y"),
-            ("R", &["will not finish", WORKER, PDB, "Enter reboot"], &format!("{WORKER}\n")),
+            ("R", &["will not finish", WORKER, PDB, "Enter start"], &format!("{WORKER}\n")),
             ("", &["y cordon", "6hm5", PDB], "\x1b"),
             ("A", &["automatically?", "y run"], "\x1b"),
             ("X", &["y abort", "6hm5"], "\x1b"),

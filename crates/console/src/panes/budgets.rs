@@ -40,7 +40,7 @@ pub const COLUMNS: &[PdbColumn] = &[
         text_cell(Tone::Muted, row.demand.to_string())
     })
     .filter_by(&["asks"], |_, row| vec![row.demand.to_string()]),
-    PdbColumn::new("NODES", ColumnWidth::flexible(5, 10, 40), nodes_cell)
+    PdbColumn::new("NODES", ColumnWidth::flexible(5, 24, 40), nodes_cell)
         .filter_by(&["node"], |model, row| {
             budget_nodes(model, row).into_keys().map(|node| node.0.into()).collect()
         }),

@@ -233,7 +233,8 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
     }
     Some(match run.state {
         RunState::Waiting => {
-            let description = step.map(|view| view.step.what.clone()).unwrap_or_default();
+            let description =
+                step.filter(|_| !is_shown).map(|view| view.step.what.clone()).unwrap_or_default();
             let previous = run.current().and_then(|index| run.steps.get(index.checked_sub(1)?));
             match previous.map(|step| &step.state) {
                 Some(StepState::Ended(Outcome::Warned(reason), _)) if run.held.is_none() => {

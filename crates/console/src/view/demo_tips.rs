@@ -27,5 +27,11 @@ pub(super) fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Pa
     let line = |(job, how)| {
         Line::from(vec![style.span(Tone::Strong, format!("{job:25}")), style.span(Tone::Text, how)])
     };
-    style.draw_lines(buf, inset(body, 2), TIPS.map(line));
+
+    if usize::from(body.height) < TIPS.len() {
+        let brief = "R reboots; --scenario kured-roll shows an update, and roll-stuck a PDB";
+        style.draw_line(buf, inset(body, 2), style.line(Tone::Text, brief));
+    } else {
+        style.draw_lines(buf, inset(body, 2), TIPS.map(line));
+    }
 }

@@ -78,7 +78,7 @@ async fn wait_for_new_boot(
             Ok(boot) if boot != before => return Ok(boot.clone()),
             Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
             Err(error) if error.kind.is_transient() && has_ssh(ctx, row) => {
-                format!("waiting for SSH on {}, {elapsed}", row.name)
+                format!("waiting for SSH on {}", row.name)
             }
             // sshd may refuse connections just after boot, and until then another machine may respond at one of the
             // host's addresses. A host key mismatch that persists is fatal.

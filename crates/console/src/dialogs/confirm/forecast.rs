@@ -126,7 +126,7 @@ impl DrainSummary {
         }
         for (index, (budget, (pods, reason))) in self.blocked.iter().enumerate() {
             let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
-            let label = if index == 0 { "blocked" } else { "" };
+            let label = if index == 0 { "PDB blocks" } else { "" };
             facts.push(Fact::with_tone(FactTone::Attention, label, format!("{budget}{pods}: {reason}")));
         }
         let format_pods = |list: &[(PodKey, String)]| -> Vec<String> {
@@ -201,7 +201,9 @@ impl DrainSummary {
     fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
         let key = &expected.pod;
         self.count_for_options(pod, &expected.class, options);
-        if expected.warning(WarningKind::Outage).is_some() {
+        if expected.warning(WarningKind::Outage).is_some()
+            && !matches!(expected.expectation, Expectation::Blocked { budget: Some(_), .. })
+        {
             self.outages.insert(format!("{}/{}", key.namespace, pod.application()));
         }
 

@@ -114,7 +114,7 @@ fn cut(name: &str, columns: usize) -> String {
         return match columns.saturating_sub(width(rest) + 1) {
             0 => cut(rest, columns),
             1..=3 => format!("{ELLIPSIS}/{rest}"),
-            room => format!("{}/{rest}", truncate_middle(namespace, room, ELLIPSIS)),
+            room => format!("{}/{rest}", truncate(namespace, room, ELLIPSIS)),
         };
     }
     match name.rsplit_once(['…', '-']) {
