@@ -12,13 +12,13 @@ fn blocked_drain_leads_to_the_log_of_the_crashing_pod() {
         console.type_text(" ").await;
         console.wait_for_dialog("[x] --force").await;
         console.type_line("worker-2").await;
-        console.wait_for("v cause").await;
+        console.wait_for("v log").await;
         console.type_text("v").await;
         console.wait_for("logs for search/ranker-").await;
         console.type_text("d").await;
         console.wait_for("CrashLoopBackOff").await;
         console.press(KeyCode::Esc, KeyModifiers::NONE).await;
-        console.wait_for("v cause").await;
+        console.wait_for("v log").await;
         console.type_text("v").await;
         console.wait_for("logs for search/ranker-").await;
         console.wait_for("level=fatal").await;

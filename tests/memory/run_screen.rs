@@ -6,7 +6,6 @@ use crate::screens::{
 };
 use pitstop::console::{Code, Key, Model, Msg};
 use pitstop::domain::health::finding::Finding;
-use pitstop::domain::run::progress::TypicalDurations;
 use pitstop::domain::{
     Delta, Failure, FailureKind, Kind, Liveness, MemberHealth, NodeName, Observation, Offender, Outcome,
     Plan, Roll, RollGroup, RollNode, RollOptions, RunChange, RunState, Severity, Source, Step, StepKind,
@@ -48,7 +47,7 @@ fn drain_and_all_panes_fit_80x24_with_five_etcd_members() {
     let screen = screen(&model);
     assert_shows(
         &screen,
-        &["✓ Snapshot", "▶ Drain", "· Uncordon", "━", "left", "5/12 pods", "1 Nodes", "3 PDBs", "4 Log"],
+        &["✓ Snapshot", "▶ Drain", "· Uncordon", "left", "5/12 pods", "1 Nodes", "3 PDBs", "4 Log"],
     );
     assert_eq!(screen.matches("● healthy").count(), 5, "{screen}");
     assert_eq!(line_of(&screen, "✗ Blocked"), line_of(&screen, "REASON") + 1, "{screen}");
@@ -70,7 +69,7 @@ fn blocked_drain_has_one_count_and_lists_its_pdb_first() {
         driver.type_line("worker-1").await;
         driver.wait_for("1 pod blocked by PDB shop/ledger").await;
         let screen = driver.wait_for("1 blocks this drain").await;
-        assert_shows(&screen, &["X abort", "0 disruptions allowed", "once unblocked"]);
+        assert_shows(&screen, &["X abort", "0 disruptions allowed", "Times out in"]);
         assert_eq!(screen.matches("✗ Blocked").count(), 1, "{screen}");
         let pdb = screen.lines().nth(line_of(&screen, "3 PDBs") + 1).unwrap();
         assert!(pdb.contains("shop/ledger"), "{screen}");
@@ -79,21 +78,19 @@ fn blocked_drain_has_one_count_and_lists_its_pdb_first() {
 }
 
 #[test]
-fn every_running_step_shows_its_activity_and_typical_duration() {
+fn every_running_step_shows_its_activity_and_only_a_near_timeout() {
     for step in 0..16 {
         let mut model = runs::after_steps(step);
         runs::emit(&mut model, ago(2), RunChange::StepStarted { step, attempt: 1 });
         let activity =
             pitstop::domain::run::progress::phase::describe_activity(&model.runs[0].steps[step].step);
-        assert_shows(
-            &screen(&model),
-            &[&activity, "2s so far, typically", "(default)", "Times out in 29m58s"],
-        );
+        assert_shows(&screen(&model), &[&activity]);
+        assert!(!screen(&model).contains("Times out"));
+
+        model.now = NOW.plus(Duration::from_mins(25));
+        assert_shows(&screen(&model), &["Times out in 4m58s"]);
     }
-    let mut model = runs::rebooting();
-    model.known.history.typical = TypicalDurations::learn(&runs::finished().runs);
-    let screen = screen(&model);
-    assert!(screen.contains("typically 80s.") && !screen.contains("default"), "{screen}");
+    assert_shows(&screen(&runs::rebooting()), &["host ─", "kubelet ─"]);
 }
 
 #[test]
@@ -109,7 +106,9 @@ fn one_key_lists_all_steps_and_escape_returns() {
 
 #[test]
 fn failed_checks_come_before_passed_ones() {
-    let screen = frame_text(&render_frame(&runs::failed(), 160, 45));
+    let mut model = runs::failed();
+    model.lists.run.selected = model.runs[0].current();
+    let screen = frame_text(&render_frame(&model, 160, 60));
     let order = ["✗ etcd keeps its quorum", "? etcd has settled", "✓ every other control-plane node"];
     assert!(order.map(|text| line_of(&screen, text)).is_sorted(), "{screen}");
 }
@@ -235,12 +234,9 @@ fn large_roll_is_summarized_and_estimated_from_its_finished_nodes() {
     let roll = Roll { options, nodes: nodes.collect(), left_alone: Vec::new(), place: None };
     let plan = Plan { roll: Some(Box::new(roll)), ..Plan::new(Kind::Roll, names, steps) };
     runs::emit(&mut model, ago(40), RunChange::Planned { plan });
-    assert_shows(&screen(&model), &["(default estimate)"]);
+    assert_shows(&frame_text(&render_frame(&model, 160, 45)), &["(default estimate)"]);
     runs::emit(&mut model, ago(40), RunChange::StepStarted { step: 0, attempt: 1 });
     let outcome = Outcome::Done(String::new());
     runs::emit(&mut model, ago(10), RunChange::StepEnded { step: 0, outcome, took_ms: 12_000, caveat: None });
-    assert_shows(
-        &screen(&model),
-        &["about 25h left  ", "workers 1/5000", "next worker-2, worker-3", " more"],
-    );
+    assert_shows(&screen(&model), &["about 25h left", "workers 1/5000", "next worker-2, worker-3", " more"]);
 }

@@ -66,9 +66,9 @@ fn missing_kubeconfig_is_shown_without_exiting() {
     let mut terminal = Terminal::start(home.path(), 100, 30, &["--kubeconfig", "/nonexistent"]);
     terminal.wait_for_text("could not read the kubeconfig /nonexistent");
     terminal.send_keys("?");
-    terminal.wait_for_text("Available");
+    terminal.wait_for_text("Keys that apply now");
     terminal.send_keys("q");
-    terminal.wait_until_gone("Available");
+    terminal.wait_until_gone("Keys that apply now");
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
     assert!(!terminal.is_alternate_screen());

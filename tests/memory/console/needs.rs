@@ -26,6 +26,7 @@ fn host_pods_fill_the_column_after_a_confirmation_and_w_rolls_its_nodes() {
             assert!(env.host_pods().is_empty());
             driver.type_text("W").await;
             driver.wait_for_dialog("Reboot 1 node").await;
+            driver.press(crossterm::event::KeyCode::Tab, crossterm::event::KeyModifiers::NONE).await;
             driver.wait_for("worker-2 --if-needed").await;
             driver.hang_up();
         })

@@ -29,7 +29,7 @@ pub struct Hint {
 /// unavailable pane keys are dimmed.
 pub fn footer_hints(model: &Model) -> Vec<Hint> {
     bindings(model.setup.preset)
-        .filter(|binding| !binding.label.is_empty() && binding.scope.applies_to(model.focus))
+        .filter(|binding| !binding.label.is_empty() && is_offered(model, binding))
         .filter(|binding| {
             let is_optional = binding.scope == KeyScope::OpenRun
                 || matches!(binding.command, Command::Block | Command::Cause | Command::RollNeeded);
@@ -43,6 +43,11 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
             disabled_reason: rejection_reason(model, binding.command),
         })
         .collect()
+}
+
+/// The hosts of the demo have no shell.
+fn is_offered(model: &Model, binding: &Binding) -> bool {
+    binding.scope.applies_to(model.focus) && (binding.command != Command::Shell || model.setup.demo.is_none())
 }
 
 /// Returns the keys that apply now with their short labels, for the first screen of the help.
@@ -63,8 +68,7 @@ pub fn current_keys(model: &Model) -> Vec<(String, String)> {
             Command::Help => "",
             _ => binding.label,
         };
-        let applies =
-            binding.scope.applies_to(model.focus) && rejection_reason(model, binding.command).is_none();
+        let applies = is_offered(model, binding) && rejection_reason(model, binding.command).is_none();
         if applies
             && !label.is_empty()
             && let Some(key) = usable_keys(model, binding).next()
@@ -148,7 +152,6 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         C::Reconnect if model.own_live_runs().next().is_some() => {
             Some("an operation is in progress".to_owned())
         }
-        C::Shell if model.setup.demo.is_some() => Some("simulated hosts have no shell".to_owned()),
         C::Answer if model.known.ssh_prompts.is_empty() => Some("no pending SSH prompts".to_owned()),
         C::Unfinished if model.known.unfinished.is_empty() => Some("no interrupted runs".to_owned()),
         C::Moved if model.open.is_none_or(|op| !model.evicted_pods.contains_key(&op)) => {

@@ -4,7 +4,7 @@
 
 use super::steps::labeled_lines;
 use super::{checks, drain};
-use crate::input::keymap::{Command, rejection_reason};
+use crate::input::keymap::Command;
 use crate::model::startup::{boot_cell, chain_cell, explanation};
 use crate::model::{Model, history};
 use crate::panes::layout::split_top;
@@ -100,7 +100,7 @@ impl Action<'_> {
             Some(left) => format!("The run continues once this is fixed, within {}.", format_timer(left)),
             None => "The run continues once this is fixed.".to_owned(),
         };
-        let has_shell = rejection_reason(self.model, Command::Shell).is_none();
+        let has_shell = self.model.setup.demo.is_none();
         let keys = if has_shell { "   v log   x shell" } else { "   v log" };
         lines.push(Line::from(vec![style.span(Tone::Text, next), style.span(Tone::Accent, keys)]));
         Some(lines)

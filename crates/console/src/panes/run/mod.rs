@@ -195,7 +195,8 @@ fn time_left<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Spa
     }
 
     let estimate = model.known.history.typical.of_run(run, model.now);
-    Some(style.span(Tone::Muted, format!("about {} left", estimate.remaining.rounded())))
+    let basis = if estimate.remaining.is_measured || model.size.0 < 100 { "" } else { " (default estimate)" };
+    Some(style.span(Tone::Muted, format!("about {} left{basis}", estimate.remaining.rounded())))
 }
 
 /// Renders the phases on one line. If they do not fit, drops the connecting
