@@ -103,7 +103,7 @@ fn other_confirmations_show_their_essentials() {
     play(async |user| {
         let dialogs: [(&str, &[&str], &str); 11] = [
             ("S", &["y snapshot"], "\x1b"),
-            ("2D", &["Enter defragment"], "\x1b1"),
+            ("2D", &["Enter start", "Defragment"], "\x1b1"),
             ("/spot\ng   R", &["will not finish", "3 nodes", "6hm5", PDB], "\x1b\x1b\x1b"),
             ("/6hm5\nC", &["y cordon", WORKER], "y"),
             ("U", &["y uncordon", WORKER], "y"),

@@ -33,7 +33,7 @@ use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::run::attention::{AttentionTracker, BlockedDrain};
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
-    Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Kind, Level, Liveness,
+    Analysis, BudgetKey, ClusterState, DrainOptions, Failure, Generation, HostFacts, Level, Liveness,
     LockChoice, NodeName, Notice, OpId, PodKey, Policy, Rehearsal, Request, RunId, RunState, RunView, Source,
     SshPrompt, Stamp,
 };
@@ -380,10 +380,6 @@ pub struct Model {
     pub is_quitting: bool,
 }
 
-pub fn is_instant(kind: Kind) -> bool {
-    matches!(kind, Kind::Cordon | Kind::Uncordon)
-}
-
 impl Model {
     /// Creates the initial state, with no cluster data.
     pub fn new(setup: Setup, size: (u16, u16), now: Stamp) -> Self {
@@ -449,7 +445,9 @@ impl Model {
             RunState::Waiting => run.steps.iter().all(|step| step.attempts == 0),
             _ => false,
         };
-        is_instant(run.kind) && goes_well && !(self.focus == Pane::Run && self.open == Some(run.op))
+        run.kind.rules().only_schedulability
+            && goes_well
+            && !(self.focus == Pane::Run && self.open == Some(run.op))
     }
 
     /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is showing or no

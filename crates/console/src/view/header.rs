@@ -1,7 +1,7 @@
 //! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active runs.
 
 use super::banner;
-use crate::model::{Model, Pane, is_instant};
+use crate::model::{Model, Pane};
 use crate::status::phase::{describe_quorum, quorum_tone};
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
@@ -209,10 +209,12 @@ fn run_items<'a>(style: &FrameStyle, model: &Model, shown: Option<OpId>) -> Vec<
     let needs_input = |run: &RunView| matches!(run.state, RunState::Waiting | RunState::Failed);
     active.sort_by_key(|run| !(needs_input(run) || model.stalled_drains.contains_key(&run.op)));
     let mut lines: Vec<Line<'a>> = active.into_iter().map(|run| run_item(style, model, run)).collect();
-    lines.extend(model.starting.values().filter(|request| !is_instant(request.kind)).map(|request| {
-        let node = request.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();
-        style.line(Tone::Busy, format!("{}{node} starting", request.kind))
-    }));
+    lines.extend(model.starting.values().filter(|request| !request.kind.rules().only_schedulability).map(
+        |request| {
+            let node = request.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();
+            style.line(Tone::Busy, format!("{}{node} starting", request.kind))
+        },
+    ));
     lines
 }
 

@@ -35,7 +35,7 @@ pub(super) fn render<'a>(
     facts.retain(|fact| fact.tone != FactTone::Dim);
     let text_width = max_width.saturating_sub(fact_list::indent(&facts));
     for fact in facts.iter_mut().filter(|fact| !is_identity(fact)) {
-        fact.text = style.names.shorten_to(&fact.text, text_width);
+        fact.text = style.names.shorten_in(&fact.text);
     }
     let lines = fact_list::render(style, &facts, max_width);
     if lines.len() <= height {

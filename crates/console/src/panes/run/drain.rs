@@ -17,7 +17,7 @@ const COLUMNS: [ColumnHeader; 4] = [
     ("STATUS", ColumnWidth::fit_content(0)),
     // The banner and the PDB pane also name it.
     ("PDB", ColumnWidth::fit_content(2)),
-    ("REASON", ColumnWidth::flexible(0, 32, u16::MAX)),
+    ("REASON", ColumnWidth::flexible(0, 28, u16::MAX)),
 ];
 /// Below this width, PDBs are shown without their namespace, which is also the pod's.
 const MIN_WIDTH_FOR_NAMESPACE: u16 = 100;

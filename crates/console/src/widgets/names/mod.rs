@@ -7,6 +7,7 @@ pub use nodes::{NodeNameCache, ShortNodeNames};
 use std::sync::Arc;
 
 const ELLIPSIS: &str = "…";
+const MIN_NAME_WIDTH: usize = 14;
 /// What follows one of these words is meant to be copied.
 const PROGRAMS: [&str; 5] = ["pitstop", "kubectl", "ssh", "kubeadm", "etcdctl"];
 
@@ -23,7 +24,7 @@ impl Names {
         let mut words = name.rsplitn(3, '-');
         match (words.next(), words.next(), words.next()) {
             (Some(suffix), Some(hash), Some(app))
-                if suffix.len() == 5 && is_generated(suffix) && is_hash(hash) =>
+                if suffix.len() == 5 && hash.len() >= 8 && is_generated(hash) =>
             {
                 format!("{app}{ELLIPSIS}{suffix}")
             }
@@ -63,8 +64,10 @@ impl Names {
 
         for name in names {
             let excess = width(&text).saturating_sub(columns);
+            // A sentence that is too long in any case keeps at least the name itself.
             let bare = name.rsplit('/').next().map_or(0, width) + 2;
-            text = text.replace(&name, &cut(&name, width(&name).saturating_sub(excess).max(bare)));
+            let needed = width(&name).checked_sub(excess).filter(|left| *left >= MIN_NAME_WIDTH);
+            text = text.replace(&name, &cut(&name, needed.unwrap_or(bare)));
         }
         truncate(&text, columns, ELLIPSIS).into_owned()
     }

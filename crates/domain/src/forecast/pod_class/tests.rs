@@ -72,7 +72,7 @@ fn keeps_all_refusal_reasons() {
         panic!("not refused")
     };
     assert_eq!(reasons.len(), 2, "{reasons:?}");
-    assert!(reasons[0].contains("a, b") && reasons[1].contains("--force"));
+    assert!(reasons[0].contains("--delete-emptydir-data") && reasons[1].contains("--force"));
 }
 
 #[test]
