@@ -204,6 +204,14 @@ impl PodRow {
         self.runs_to_completion() && self.owner_kind() != "Job"
     }
 
+    /// Returns `true` for a pod that only reserves capacity for an autoscaler, going by its priority and its name.
+    pub fn is_placeholder(&self) -> bool {
+        const WORDS: [&str; 6] =
+            ["overprovision", "placeholder", "balloon", "pause", "headroom", "capacity-res"];
+        self.priority < 0
+            && WORDS.iter().any(|word| self.key.name.contains(word) || self.priority_class.contains(word))
+    }
+
     /// Returns `true` if only a readiness gate keeps the pod from being Ready.
     pub fn awaits_readiness_gate(&self) -> bool {
         self.waiting.as_deref().is_some_and(|reason| reason.starts_with(READINESS_GATES_NOT_READY))

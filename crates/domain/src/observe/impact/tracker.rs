@@ -219,7 +219,11 @@ impl ImpactTracker {
     }
 
     fn add(&mut self, pod: &PodRow, replica: LostReplica, sample: &Sample<'_>) {
-        let Some(app) = workload_of(pod).filter(|app| sample.maintenance.follows(app)) else { return };
+        let Some(app) =
+            workload_of(pod).filter(|app| sample.maintenance.follows(app) && !pod.is_placeholder())
+        else {
+            return;
+        };
         if replica.node().is_some() || self.apps.len() < MAX_UNRELATED || self.apps.contains_key(&app) {
             self.apps
                 .entry(app.clone())

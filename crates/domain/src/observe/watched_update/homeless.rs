@@ -6,6 +6,7 @@ use crate::cluster::apps::Application;
 use crate::cluster::node::NodeRow;
 use crate::cluster::node::pool::POOL_LABELS;
 use crate::cluster::pod::PodRow;
+use crate::cluster::scheduling::ResourceAmounts;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Forecast, Replacement};
 use crate::observe::impact::pinned_host;
@@ -67,8 +68,8 @@ pub(super) fn has_local_volume(cluster: &ClusterState, pod: &PodRow) -> bool {
             .any(|volume| volume.is_claimed_by(pod) && pinned_host(&volume.terms).is_some())
 }
 
-/// Returns a label that the pod selects, if its node has it and none of the newer nodes of that pool does.
-fn manual_label(cluster: &ClusterState, pod: &PodRow) -> Option<String> {
+/// Returns why the pod would not run on the newer nodes of its pool, even if they were empty.
+fn flaw_of_newer_nodes(cluster: &ClusterState, pod: &PodRow) -> Option<String> {
     let own = cluster.nodes.get(pod.node.as_ref()?)?;
     let is_in_pool =
         |row: &&NodeRow| POOL_LABELS.iter().all(|key| row.labels.get(key) == own.labels.get(key));
@@ -78,13 +79,24 @@ fn manual_label(cluster: &ClusterState, pod: &PodRow) -> Option<String> {
         return None;
     }
 
+    // Karpenter sizes each node for its pods.
+    let is_too_small = |row: &&NodeRow| {
+        let lacks_room = |size: &ResourceAmounts| {
+            size.memory < pod.requests.memory || size.cpu_milli < pod.requests.cpu_milli
+        };
+        row.allocatable.as_ref().is_some_and(lacks_room) && !row.labels.contains_key("karpenter.sh/nodepool")
+    };
+    if newer.iter().all(is_too_small) {
+        return Some("are too small for its requests".to_owned());
+    }
+
     // Zones and machine types differ within a pool.
     let mut custom = pod
         .node_selector
         .iter()
         .filter(|(key, _)| !key.contains("kubernetes.io/") && !key.starts_with("karpenter."));
     let (key, value) = custom.find(|(key, _)| newer.iter().all(|row| row.labels.get(key).is_none()))?;
-    Some(format!("{key}={value}"))
+    Some(format!("lack the label {key}={value}"))
 }
 
 /// Judges the forecast of one pod.
@@ -93,8 +105,22 @@ pub(super) fn expected_loss(
     forecast: &Forecast,
     fate: NodeFate,
 ) -> Option<ExpectedLoss> {
-    let pod = cluster.pods().rows().get(&forecast.pod).filter(|pod| pod.ready && pod.needs_eviction())?;
+    let pod = cluster
+        .pods()
+        .rows()
+        .get(&forecast.pod)
+        .filter(|pod| pod.ready && pod.needs_eviction() && !pod.is_placeholder())?;
     let node = pod.node.clone()?;
+    if pod.owner.is_none() && !pod.is_guard() {
+        let app = Application {
+            namespace: pod.key.namespace.clone(),
+            kind: "Pod".into(),
+            name: pod.key.name.clone(),
+        };
+        let why = format!("has no controller, so a drain of {node} stops at it or deletes it for good");
+        return Some(ExpectedLoss { app, node, is_lasting: true, why });
+    }
+
     let is_replaced = matches!(fate, NodeFate::Replaced | NodeFate::Surged);
     let has_volume = has_local_volume(cluster, pod);
     let is_pinned = pod.node_selector.contains_key("kubernetes.io/hostname");
@@ -106,10 +132,9 @@ pub(super) fn expected_loss(
         }
         _ if has_volume => (false, format!("will lack a pod until {node} is back: its volume is there")),
         Replacement::CannotStart { why } => (true, format!("will not start after it leaves {node}: {why}")),
-        Replacement::Nowhere { .. } if is_replaced && let Some(label) = manual_label(cluster, pod) => (
-            true,
-            format!("may have no node when {node} is replaced: the newer nodes lack the label {label}"),
-        ),
+        Replacement::Nowhere { .. } if is_replaced && let Some(flaw) = flaw_of_newer_nodes(cluster, pod) => {
+            (true, format!("may have no node when {node} is replaced: the newer nodes {flaw}"))
+        }
         // A new node may have the capacity or the labels that are missing now.
         Replacement::Nowhere { returns: true, .. } if fate == NodeFate::Surged => return None,
         Replacement::Nowhere { why, returns: true, .. } => {
