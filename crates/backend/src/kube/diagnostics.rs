@@ -56,13 +56,24 @@ impl Cluster {
             self.fetch_pod_detail(pod),
             self.fetch_event_text("Pod", &pod.namespace, &pod.name)
         );
-        let mut containers =
-            detail.into_iter().flat_map(|detail| detail.containers).filter(|container| !container.ready);
+        let containers: Vec<_> = detail
+            .into_iter()
+            .flat_map(|detail| detail.containers)
+            .filter(|container| !container.ready)
+            .collect();
+
         // The message after the status is the application's own output, which is never stored.
-        let exit = containers.find_map(|container| Some(container.last?.split(": ").next()?.to_owned()));
+        let exit = containers
+            .iter()
+            .find_map(|container| Some(container.last.as_ref()?.split(": ").next()?.to_owned()));
+        // The kubelet says why it cannot create a container, also after the Events have expired.
+        let mut never_started =
+            containers.iter().filter(|container| container.since.is_none() && container.last.is_none());
+        let obstacle =
+            never_started.find_map(|container| container.state.splitn(3, ": ").nth(2)).map(without_wrappers);
         let event = event.ok().flatten().map(|text| without_wrappers(&text.replace(&format!(" {pod}"), "")));
 
-        let parts: Vec<String> = exit.into_iter().chain(event).collect();
+        let parts: Vec<String> = exit.into_iter().chain(obstacle.or(event)).collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 

@@ -16,7 +16,7 @@ pub(super) fn explain(
     if let Some(message) = pod.unschedulable_reason() {
         let known =
             cluster.and_then(|cluster| explain_volume(pod, cluster).or_else(|| explain_pin(pod, cluster)));
-        return known.unwrap_or_else(|| (Prospect::Failing, message.trim_end_matches(['.', ' ']).to_owned()));
+        return known.unwrap_or_else(|| (Prospect::Failing, scheduler_reasons(message)));
     }
 
     let Some(node) = &pod.node else {
@@ -33,6 +33,12 @@ pub(super) fn explain(
     };
     let event = event.map(|event| format!(" ({event})")).unwrap_or_default();
     (prospect, format!("{state} on {node}{event}"))
+}
+
+/// Keeps the sentence of the scheduler's message that says why nodes were rejected.
+fn scheduler_reasons(message: &str) -> String {
+    let Some((_, reasons)) = message.split_once("nodes are available: ") else { return message.to_owned() };
+    format!("unschedulable: {}", reasons.split(". ").next().unwrap_or(reasons).trim_end_matches(['.', ' ']))
 }
 
 /// Describes a volume that no schedulable node can reach.

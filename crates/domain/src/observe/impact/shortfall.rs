@@ -402,6 +402,8 @@ impl Shortfall {
             relevant.iter().rev().map(|replica| (self.explain(replica, pods, sample), &replica.pod));
         let ((prospect, why), pod) = reasons.max_by_key(|((prospect, _), pod)| (*prospect, pod.is_some()))?;
 
+        let terminating =
+            decisive.original.as_ref().map(|pod| &pod.key).filter(|key| sample.pods.contains_key(key));
         let outage = AppOutage {
             app: self.app.clone(),
             from: decisive.since,
@@ -415,7 +417,7 @@ impl Shortfall {
             is_overdue: false,
             prospect,
             why: Some(why),
-            pod: pod.clone(),
+            pod: pod.as_ref().or(terminating).cloned(),
         };
         self.prospect = prospect;
         self.suspect =
@@ -429,10 +431,16 @@ impl Shortfall {
             if let Some(failure) = reading.and_then(|reading| reading.failure.clone()) {
                 return (Prospect::Failing, failure);
             }
-            let original = replica.original.as_ref().filter(|pod| sample.pods.contains_key(&pod.key));
+            let original = replica.original.as_ref().and_then(|pod| sample.pods.get(&pod.key));
             let unready = pods.iter().find(|pod| !pod.ready && self.app.kind == "StatefulSet");
             let text = match (original, unready) {
-                (Some(pod), _) => format!("{} is still terminating", pod.key.name),
+                (Some(pod), _) => {
+                    format!("{} is still terminating", pod.key.name)
+                        + &crate::base::text::prefixed(
+                            ", with the finalizer ",
+                            pod.custom_finalizers().first(),
+                        )
+                }
                 (None, Some(pod)) => {
                     format!("no replacement has been created, and {} is not Ready", pod.key.name)
                 }

@@ -9,6 +9,7 @@ use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::feed::TableKind;
+use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::observe::impact::{
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 /// The first evictions can be seen before their cordon, so an update starts from pods that are this old.
 const LOOKBACK: Duration = Duration::from_secs(2);
+const SURGE_LEAD: Duration = Duration::from_mins(10);
 /// How long another failure must last to be mentioned.
 const MIN_UNRELATED: Duration = Duration::from_secs(5);
 const MIN_REASON_INTERVAL: Duration = Duration::from_secs(10);
@@ -102,11 +104,22 @@ impl Applications {
     }
 
     fn note_broken_daemon_sets(&mut self, work: &UpdateWork<'_>) {
+        // A surge adds its first nodes before anything shows that an update has begun.
+        let oldest = work.cluster.nodes.values().filter_map(|row| row.created).min();
+        let is_surge = |row: &NodeRow| {
+            row.created > oldest.map(|at| at.plus(LOOKBACK))
+                && row.created.map(|at| at.plus(SURGE_LEAD)) > work.update.began()
+        };
+
         for pod in work.cluster.pods().unready().filter(|pod| pod.is_daemon()) {
             let node = pod.node.as_ref().and_then(|node| work.cluster.nodes.get(node));
             let is_old = unready_since(pod).map(|at| at.plus(NODE_POD_GRACE)) < work.update.began();
             let is_broken = is_old || pod.container_error().is_some();
-            if is_broken && node.is_some_and(|row| row.is_ready() && work.returned_at(&row.name).is_none()) {
+            if is_broken
+                && node.is_some_and(|row| {
+                    row.is_ready() && !is_surge(row) && work.returned_at(&row.name).is_none()
+                })
+            {
                 self.broken_daemon_sets.extend(pod.owner.as_ref().map(|owner| owner.uid.clone()));
             }
         }
@@ -179,6 +192,15 @@ impl Applications {
                     rest.ready,
                     rest.desired
                 ),
+                None if let Some(down) =
+                    periods.iter().find(|it| it.is_down() && it.until == last.from && !last.is_down()) =>
+                {
+                    format!(
+                        "{} has recovered; it was down for {}",
+                        last.app.path(),
+                        whole_seconds(down.duration())
+                    )
+                }
                 None => format!(
                     "{} is no longer {} after {}",
                     last.app.path(),

@@ -199,6 +199,7 @@ impl WatchedUpdate {
             NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),
             NodePhase::Down | NodePhase::Failed => self.describe_down(track, now),
             NodePhase::Back | NodePhase::Ready if track.lapses > 0 => describe_flapping(track),
+            NodePhase::Back if let Some(message) = &*track.ready_message => format!("not Ready: {message}"),
             NodePhase::Back => {
                 let changes = track.baseline.describe_changes(&track.now);
                 format!("not Ready yet: {changes}{}", self.typical_duration_suffix(track))

@@ -4,6 +4,7 @@
 //! and the API server would refuse its eviction.
 
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::pod::{DisruptionMarker, PodRow};
@@ -74,10 +75,13 @@ pub struct DrainProgress {
     pub grace_ends: Option<Stamp>,
     /// The pod that is furthest past its grace period, and when that period ended.
     pub lingering: Option<(PodKey, Stamp)>,
+    /// The finalizer that holds that pod.
+    #[serde(skip)]
+    pub finalizer: Unstored<Option<Box<str>>>,
     pub block: Option<BlockingBudget>,
     /// One of the `free` pods, preferably one that autoscalers are told to leave alone.
     #[serde(skip)]
-    pub holdout: crate::base::shared::Unstored<Option<Box<Holdout>>>,
+    pub holdout: Unstored<Option<Box<Holdout>>>,
     /// Whether `block` stops the drain even if other pods can still be evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
@@ -116,13 +120,17 @@ impl DrainProgress {
         let total = self.total.saturating_sub(completed.saturating_sub(self.completed));
         let mut progress = Self { is_known: true, total, completed, ..Self::default() };
         let mut blocked: Vec<(&PodRow, &BudgetRow, Option<&BudgetRow>)> = Vec::new();
-        for pod in cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()) {
+        // A drain waits until a pod is gone, even if it has stopped.
+        let is_held =
+            |pod: &PodRow| pod.deleting.is_some() && !pod.is_daemon() && !pod.custom_finalizers().is_empty();
+        for pod in cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction() || is_held(pod)) {
             progress.left += 1;
             if let Some(deadline) = pod.deleting {
                 progress.leaving += 1;
                 progress.grace_ends = progress.grace_ends.max(Some(deadline));
                 if deadline < progress.lingering.as_ref().map_or(now, |(_, earliest)| *earliest) {
                     progress.lingering = Some((pod.key.clone(), deadline));
+                    *progress.finalizer = pod.custom_finalizers().first().map(|name| (*name).into());
                 }
                 continue;
             }

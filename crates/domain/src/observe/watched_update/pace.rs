@@ -97,6 +97,9 @@ impl WatchedUpdate {
         };
         let activity = match busy.first() {
             None => format!("between nodes{}{}", typically(self.interval(None)), self.delay_suffix()),
+            Some(track) if track.phase == NodePhase::Back => {
+                format!("{} is {}", track.name, self.status_detail(track, now))
+            }
             Some(track) => {
                 let span = format_duration(track.time_in_phase(now));
                 let typical = typically(self.phase_duration(track.phase));
@@ -184,7 +187,10 @@ impl WatchedUpdate {
             let overdue = format_duration(now.since(*deadline));
             let reason =
                 format!("{name} is draining; {pod} is still Terminating {overdue} after its grace period");
-            return Some(stall(*deadline, reason));
+            return Some(stall(
+                *deadline,
+                reason + &prefixed(", held by the finalizer ", track.load.finalizer.as_ref()),
+            ));
         }
         let holdout = track
             .load

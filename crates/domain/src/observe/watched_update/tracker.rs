@@ -70,6 +70,9 @@ pub struct NodeTracker {
     /// Whether the Node object was deleted.
     pub is_gone: bool,
     pub readiness: Readiness,
+    /// The kubelet's reason for not being Ready.
+    #[serde(skip)]
+    pub ready_message: crate::base::shared::Unstored<Option<String>>,
     /// Whether the node was cordoned before the rolling update began.
     pub was_cordoned: bool,
     /// Whether the node was not Ready before the rolling update began.
@@ -160,6 +163,7 @@ impl NodeTracker {
         self.marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
         self.is_unschedulable = row.cordoned || self.marks.blocks_scheduling;
         self.readiness = row.readiness;
+        *self.ready_message = row.ready_message.clone();
     }
 
     /// Returns whether the state of `row` has been observed.

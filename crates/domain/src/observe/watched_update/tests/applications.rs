@@ -136,3 +136,28 @@ fn stall_names_the_pod_that_is_not_evicted() {
     sim.advance(320);
     assert!(sim.rolling_update.stalls(sim.now)[0].why.contains(marked.key.name.as_str()));
 }
+
+#[test]
+fn agent_that_crashes_on_the_first_surge_node_was_not_broken_before() {
+    let mut sim = Simulation::new(0, 3);
+    let now = sim.now;
+    sim.update_node("worker-1", |row| row.created = Some(Stamp(now.0 - 86_400_000)));
+    sim.update_node("worker-3", |row| row.created = Some(now));
+    sim.put(sim.crashing_agent("worker-3"));
+
+    sim.reboot("worker-1", "kubectl");
+    sim.put(sim.crashing_agent("worker-1"));
+    sim.advance(40);
+    assert!(sim.rolling_update.has_harmed_applications());
+}
+
+#[test]
+fn node_is_not_drained_while_a_finalizer_holds_a_stopped_pod() {
+    let mut sim = Simulation::new(0, 2);
+    sim.cordon("worker-1", "kubectl");
+    sim.drain("worker-1", 2);
+    let stopped = PodRow { phase: PodPhase::Succeeded, deleting: Some(sim.now), ..web_pod("worker-1", 9) };
+    sim.put(stopped.with_spec(|spec| spec.finalizers = vec!["example.com/backup".into()]));
+    sim.advance(70);
+    assert!(sim.rolling_update.stalls(sim.now)[0].why.contains("example.com/backup"));
+}
