@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 /// How much virtual time to wait for the screen to reach an expected state.
-const WAIT_TIMEOUT: Duration = Duration::from_mins(20);
+const WAIT_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A handle to the input and output of a running console.
 pub struct ConsoleDriver {

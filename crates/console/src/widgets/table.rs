@@ -82,7 +82,7 @@ pub fn draw(
         })
         .collect();
     let available = area.width.saturating_sub(GUTTER_WIDTH);
-    let sized = reserve_room_for_names(style, headers, body, &natural, available);
+    let sized = widen_name_columns(style, headers, body, &natural, available);
     let widths = fit_columns(&sized, &natural, available);
     let body = &with_fitted_names(style, headers, body, &widths);
 
@@ -107,7 +107,7 @@ fn names_in<'a>(body: &'a [TableRow<'_>], column: usize) -> Vec<&'a str> {
 }
 
 /// Widens the columns of names as far as the major columns allow: for the whole names, or else for the short ones.
-fn reserve_room_for_names(
+fn widen_name_columns(
     style: &FrameStyle,
     headers: &[ColumnHeader],
     body: &[TableRow<'_>],

@@ -206,10 +206,12 @@ impl PodRow {
 
     /// Returns `true` for a pod that only reserves capacity for an autoscaler, going by its priority and its name.
     pub fn is_placeholder(&self) -> bool {
-        const WORDS: [&str; 6] =
+        const USUAL_NAMES: [&str; 6] =
             ["overprovision", "placeholder", "balloon", "pause", "headroom", "capacity-res"];
         self.priority < 0
-            && WORDS.iter().any(|word| self.key.name.contains(word) || self.priority_class.contains(word))
+            && USUAL_NAMES
+                .iter()
+                .any(|word| self.key.name.contains(word) || self.priority_class.contains(word))
     }
 
     /// Returns `true` if only a readiness gate keeps the pod from being Ready.

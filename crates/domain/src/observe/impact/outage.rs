@@ -18,7 +18,7 @@ const USUAL_MOVE: Duration = Duration::from_mins(1);
 const USUAL_FAILURE: Duration = Duration::from_secs(10);
 const MAX_LISTED: usize = 5;
 
-/// Whether an application is likely to recover by itself, from best to worst.
+/// Whether an application is likely to recover without help, from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Prospect {

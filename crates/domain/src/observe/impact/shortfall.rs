@@ -182,7 +182,7 @@ impl Shortfall {
         self.lost.iter().find(|replica| replica.pod.as_ref() == Some(pod))
     }
 
-    /// Returns whether one pod cannot stand in for another.
+    /// Returns whether one pod cannot substitute for another.
     fn has_identities(&self) -> bool {
         matches!(self.app.kind.as_str(), "StatefulSet" | "DaemonSet")
     }

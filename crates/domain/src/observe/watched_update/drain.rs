@@ -79,7 +79,7 @@ pub struct DrainProgress {
     #[serde(skip)]
     pub finalizer: Unstored<Option<Box<str>>>,
     pub block: Option<BlockingBudget>,
-    /// One of the `free` pods, preferably one that autoscalers are told to leave alone.
+    /// One of the `free` pods, preferably one that autoscalers must not evict.
     #[serde(skip)]
     pub holdout: Unstored<Option<Box<Holdout>>>,
     /// Whether `block` stops the drain even if other pods can still be evicted.

@@ -117,7 +117,7 @@ pub(super) fn expected_loss(
             kind: "Pod".into(),
             name: pod.key.name.clone(),
         };
-        let why = format!("has no controller, so a drain of {node} stops at it or deletes it for good");
+        let why = format!("has no controller, so a drain of {node} stops at it or deletes it permanently");
         return Some(ExpectedLoss { app, node, is_lasting: true, why });
     }
 
