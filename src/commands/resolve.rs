@@ -399,7 +399,7 @@ pub async fn run(
         let warnings = offer.traps.iter().map(|warning| ("Warning", warning.clone()));
         [("Effect", offer.effect.clone()), ("After", offer.restores.clone())].into_iter().chain(warnings)
     });
-    super::run::run_with_rows(backends, policy, request, options, rows.collect()).await
+    Box::pin(super::run::run_with_rows(backends, policy, request, options, rows.collect())).await
 }
 
 /// Returns the failure for a remedy that only a missing RBAC permission makes unavailable.

@@ -109,11 +109,12 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
 fn track_evicted_pods(model: &mut Model, event: &RunEvent) {
     let Some(run) = model.run(event.op) else { return };
     match &event.change {
-        RunChange::StepStarted { step, .. } if !model.evicted_pods.contains_key(&event.op) => {
-            if run.steps.get(*step).is_some_and(|view| view.step.kind == StepKind::Drain) {
-                let moved = EvictedPods::capture(model, run, &run.nodes);
-                model.evicted_pods.insert(event.op, moved);
-            }
+        RunChange::StepStarted { step, .. }
+            if !model.evicted_pods.contains_key(&event.op)
+                && run.steps.get(*step).is_some_and(|view| view.step.kind == StepKind::Drain) =>
+        {
+            let moved = EvictedPods::capture(model, run, &run.nodes);
+            model.evicted_pods.insert(event.op, moved);
         }
         RunChange::Finished { .. } => refresh_evicted_pods(model),
         _ => {}

@@ -40,7 +40,7 @@ impl ConfirmDialog {
             Code::Enter => return self.on_enter(key, now),
             // The confirmation of a run without the lock has two words.
             Code::Char(' ') if self.name_starting_with(&format!("{} ", self.prompt.typed)).is_some() => {
-                self.edit(key)
+                self.edit(key);
             }
             Code::Char(' ') => return Reply::Act(Action::Toggle(self.options_to_toggle())),
             Code::Char(letter) if !key.ctrl && self.is_shortcut(letter) => {

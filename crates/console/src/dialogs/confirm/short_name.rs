@@ -32,11 +32,11 @@ fn unique_part<'a>(name: &str, all: impl Iterator<Item = &'a str> + Clone) -> Op
     let mut parts: Vec<&str> = ends.chain(starts).filter(|part| part.len() >= MIN_LENGTH).collect();
     parts.sort_by_key(|part| part.len());
 
-    let is_unique = |part: &&str| all.clone().filter(|other| contains_words(other, part)).count() == 1;
+    let is_unique = |part: &&str| all.clone().filter(|other| contains_part(other, part)).count() == 1;
     parts.into_iter().find(is_unique).map(str::to_owned)
 }
 
-fn contains_words(name: &str, words: &str) -> bool {
+fn contains_part(name: &str, words: &str) -> bool {
     name.match_indices(words).any(|(at, _)| {
         !name[..at].ends_with(char::is_alphanumeric)
             && !name[at + words.len()..].starts_with(char::is_alphanumeric)
