@@ -11,6 +11,7 @@ use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Forecast, Replacement};
 use crate::observe::impact::pinned_host;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The tools that never reuse a machine.
 const REPLACING_TOOLS: [&str; 3] = ["kops", "Cluster API", "Karpenter"];
@@ -88,6 +89,16 @@ fn flaw_of_newer_nodes(cluster: &ClusterState, pod: &PodRow) -> Option<String> {
     };
     if newer.iter().all(is_too_small) {
         return Some("are too small for its requests".to_owned());
+    }
+
+    // A pool that spans zones may still add a node in this one.
+    let zones: BTreeSet<_> = newer.iter().map(|row| row.labels.get("topology.kubernetes.io/zone")).collect();
+    let mut volumes = cluster.volumes.values().filter(|volume| volume.is_claimed_by(pod));
+    if newer.len() > 1
+        && zones.len() == 1
+        && volumes.any(|volume| !newer.iter().any(|row| volume.is_accessible_from(row)))
+    {
+        return Some("cannot reach its volume".to_owned());
     }
 
     // Zones and machine types differ within a pool.
