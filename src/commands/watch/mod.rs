@@ -386,7 +386,10 @@ impl Watcher {
             return Ok(Some(Exit::Done));
         }
         let message = format!("{}; waiting for a rolling update", self.rolling_update.describe_idle());
-        if message != self.last_idle_message {
+        // A tool's marks disappear between two nodes.
+        let is_between_nodes =
+            self.rolling_update.is_rolling() && !self.last_status.is_empty() && done < total;
+        if message != self.last_idle_message && !is_between_nodes {
             self.emit_at(at, "waiting", &message)?;
             self.last_idle_message = message;
         }

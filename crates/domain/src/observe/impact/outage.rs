@@ -160,7 +160,8 @@ impl AppRecord {
 
     /// Returns the periods that a summary has to mention, worst first.
     pub fn notable(&self) -> Vec<&AppOutage> {
-        worst_first(self.caused().filter(|outage| outage.is_notable()))
+        let was_brief = |it: &AppOutage| it.is_over && !it.is_down() && it.duration() < USUAL_MOVE;
+        worst_first(self.caused().filter(|outage| outage.is_notable() && !was_brief(outage)))
     }
 
     /// Returns one statement per notable period, worst first. Many short ones of an application become one.

@@ -304,7 +304,13 @@ impl Shortfall {
                         last_ready.filter(|at| *at > self.changed_at).map_or(now, |at| at.min(now));
                 }
                 Some(original) => {
-                    if replica.is_wanted {
+                    // The deletion of a namespace can remove the pods before their owner.
+                    let is_teardown = self.desired() == Some(0)
+                        && replica.blame == Blame::Unexplained
+                        && replica.loss == Loss::Removed
+                        && !replica.has_had_successor
+                        && now.since(replica.since) < PROBATION;
+                    if replica.is_wanted && !is_teardown {
                         self.changed_at = now;
                     }
                     if matches!(replica.blame, Blame::Node(_)) {

@@ -215,3 +215,13 @@ fn pods_that_are_evicted_together_are_counted_together() {
     case.apply(Delta::Remove(unready("web-2")));
     assert_eq!(case.impact.apps.outages[0].desired, 2);
 }
+
+#[test]
+fn application_that_is_deleted_after_its_pod_was_not_down() {
+    let mut case = Case::new(&[pod("web-1", "worker-2")]);
+    case.apply(Delta::Remove(unready("web-1")));
+    case.wait(7);
+    case.desired = 0;
+    case.wait(5);
+    assert_eq!(spans(&case.impact.apps.unrelated), []);
+}

@@ -23,7 +23,7 @@ use std::time::Duration;
 const LOOKBACK: Duration = Duration::from_secs(2);
 const SURGE_LEAD: Duration = Duration::from_mins(10);
 /// How long another failure must last to be mentioned.
-const MIN_UNRELATED: Duration = Duration::from_secs(5);
+const MIN_UNRELATED: Duration = Duration::from_secs(15);
 const MIN_REASON_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the timeline has last said about an application.
