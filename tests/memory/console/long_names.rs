@@ -109,7 +109,7 @@ fn other_confirmations_show_their_essentials() {
             ("U", &["y uncordon", WORKER], "y"),
             ("R", &["will not finish", WORKER, PDB, "Enter start"], &format!("{WORKER}\n")),
             ("", &["y cordon", "6hm5", PDB], "\x1b"),
-            ("A", &["automatically?", "y run"], "\x1b"),
+            ("A", &["automatically?", "y run", WORKER], "\x1b"),
             ("X", &["y abort", "6hm5"], "\x1b"),
             ("I", &["final check"], "\x1b"),
             ("q", &["Quit with", "6hm5"], "\x1b"),

@@ -72,7 +72,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, qui
     for run in model.live_runs().chain(background).filter(|run| run.contact.is_none()) {
         let state = labels::run_state_badge(style, run.state);
         let text = format!("{} {}, step {}", state.glyph, state.label, labels::step_counter(run));
-        facts.push(Fact::plain(&labels::run_title(run), text));
+        facts
+            .push(Fact::plain("run", format!("{}: {text}", style.names.shorten_in(&labels::run_title(run)))));
         let changed = summarize_changes(run);
         facts.push(if changed.is_empty() {
             Fact::plain("changes", "none")

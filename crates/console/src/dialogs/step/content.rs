@@ -7,7 +7,7 @@ use crate::dialogs::prompt::Prompt;
 use crate::input::keymap::Command;
 use crate::model::Model;
 use crate::widgets::fact::labeled_list;
-use crate::widgets::fact::{COMMAND, Fact, FactTone, VERDICT};
+use crate::widgets::fact::{COMMAND, Fact, FactTone, TARGET, VERDICT};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::kinds::Kind;
@@ -189,6 +189,10 @@ fn action_facts(
             .push("A reboot was already requested; it is not repeated if the boot ID has changed".to_owned());
     }
     facts.extend(impact_facts(model, target, view, is_irreversible));
+    // The forecast is usually also the warning.
+    warnings.retain(|warning| {
+        !facts.iter().any(|fact| fact.tone == FactTone::Attention && warning.ends_with(&fact.text))
+    });
     facts.extend(warnings.into_iter().map(|text| Fact::with_tone(FactTone::Attention, "warning", text)));
     let previous = target.steps[..index].iter().rfind(|view| view.attempts > 0);
     if let Some(StepView { step, state: StepState::Ended(Outcome::Done(text), _), .. }) = previous
@@ -273,14 +277,11 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
     let mut facts = vec![Fact::with_tone(tone, "forecast", text)];
     let items = predict.progress.as_ref().map_or(&[][..], |progress| &progress.items);
     facts.extend(
-        items
-            .iter()
-            .take(MAX_FORECAST_ITEMS)
-            .map(|item| Fact::with_tone(FactTone::Attention, "", item.clone())),
+        items.iter().take(MAX_FORECAST_ITEMS).map(|item| Fact::with_tone(FactTone::Dim, "", item.clone())),
     );
     if items.len() > MAX_FORECAST_ITEMS {
         facts.push(Fact::with_tone(
-            FactTone::Attention,
+            FactTone::Dim,
             "",
             format!("and {} more", items.len() - MAX_FORECAST_ITEMS),
         ));
@@ -345,6 +346,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
             if changing.is_empty() { "none".to_owned() } else { changing.join(", ") },
         ),
     ];
+    facts.extend(run.single_node().map(|node| Fact::plain(TARGET, node.as_str())));
     if is_undoing {
         facts.push(Fact::plain("stops", "never; a failed undo step does not stop the others"));
         facts.push(Fact::plain("keys", "P pause after this step"));

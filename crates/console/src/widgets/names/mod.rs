@@ -32,7 +32,7 @@ impl Names {
         }
     }
 
-    /// Shortens the names in a sentence, up to the first command.
+    /// Shortens the names in a sentence, except in commands.
     pub fn shorten_in(&self, sentence: &str) -> String {
         let is_in_name = |character: char| character.is_ascii_alphanumeric() || "-./".contains(character);
         let mut result = String::new();
@@ -43,6 +43,7 @@ impl Names {
             is_command |= PROGRAMS.contains(&word) && part.ends_with(' ');
             if is_command || word.starts_with('/') {
                 result.push_str(part);
+                is_command &= !part.ends_with(';');
             } else {
                 result.push_str(&self.short(word));
                 result.push_str(&part[word.len()..]);
