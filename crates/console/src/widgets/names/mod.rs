@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_lose_what_does_not_tell_them_apart() {
+    fn short_node_names_are_unique() {
         let cases = [
             ("gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-6hm5", "spot-e2-std-4…6hm5"),
             ("gke-prod-europe-west4-web-7f3a9c21-0gcs", "…web-7f3a9c21-0gcs"),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_never_look_alike() {
+    fn fitted_rows_are_distinct() {
         let rows = [
             "payments-production/checkout-orchestrator-api",
             "payments-staging/checkout-orchestrator-api",

@@ -41,7 +41,7 @@ impl ShortNodeNames {
     }
 }
 
-fn host_words(name: &str) -> Vec<&str> {
+fn host_parts(name: &str) -> Vec<&str> {
     name.split('.').next().unwrap_or(name).split('-').collect()
 }
 
@@ -49,7 +49,7 @@ fn host_words(name: &str) -> Vec<&str> {
 fn shared_prefixes<'a>(names: &BTreeSet<&'a str>) -> HashMap<&'a str, Vec<&'a str>> {
     let mut prefixes: HashMap<&str, Vec<&str>> = HashMap::new();
     for name in names {
-        let words = host_words(name);
+        let words = host_parts(name);
         let prefix = prefixes.entry(words[0]).or_insert_with(|| words.clone());
         let shared = prefix.iter().zip(&words).take_while(|(first, second)| first == second).count();
         prefix.truncate(shared);
@@ -59,7 +59,7 @@ fn shared_prefixes<'a>(names: &BTreeSet<&'a str>) -> HashMap<&'a str, Vec<&'a st
 
 /// Returns the shorter forms of `name`, the shortest first.
 fn forms(name: &str, prefixes: &HashMap<&str, Vec<&str>>) -> Vec<String> {
-    let words = host_words(name);
+    let words = host_parts(name);
     let mut forms = Vec::new();
 
     if words.join("-").len() > SHORT_ENOUGH
