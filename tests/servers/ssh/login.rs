@@ -195,3 +195,23 @@ async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
     assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());
     assert_eq!(hosts.trust(host).expect_err("no prompt").kind, FailureKind::Conflict);
 }
+
+/// A hardened or FIPS host may offer only one of these. The SSH library's defaults change between its releases.
+#[tokio::test]
+async fn host_with_a_single_algorithm_is_reachable() {
+    require!("sshd", "ssh-keygen");
+    let mut refused = Vec::new();
+    for setting in [
+        "KexAlgorithms diffie-hellman-group14-sha256",
+        "KexAlgorithms diffie-hellman-group16-sha512",
+        "KexAlgorithms ecdh-sha2-nistp256",
+        "Ciphers aes256-ctr\nMACs hmac-sha2-256",
+        "Ciphers aes256-gcm@openssh.com",
+    ] {
+        let server = Server::start(setting);
+        if let Err(error) = server.hosts().run(&test_node(), &["true"]).await {
+            refused.push(format!("{setting}: {error}"));
+        }
+    }
+    assert!(refused.is_empty(), "{refused:#?}");
+}

@@ -122,9 +122,7 @@ pub(super) fn decrypt_key_file(path: &Path, passphrase: &str) -> Result<PrivateK
 }
 
 fn decode(text: &str, passphrase: Option<&str>) -> Option<PrivateKey> {
-    russh::keys::decode_secret_key(text, passphrase)
-        .ok()
-        .or_else(|| super::short_key::decode(text, passphrase))
+    russh::keys::decode_secret_key(text, passphrase).ok()
 }
 
 /// Returns whether two public keys have the same key data, ignoring comments.
@@ -140,6 +138,37 @@ pub(super) fn fingerprint(key: &PublicKey) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use russh::keys::ssh_encoding::Encode as _;
+
+    /// About one P-256 key in 500 has a private number of fewer than 32 bytes. This one is 2^240.
+    #[test]
+    fn reads_ecdsa_key_with_a_short_number() {
+        const POINT: &str =
+            "BPULmbdGiBC3Olp9zwi9F5FcCJZqLsweB2BjBLGkTo3j4rUGHlXxjwyHiZc6Le3Ou+l18Y0hch6FSj87ptt/NYg=";
+        let fields = |parts: &[&[u8]]| -> Vec<u8> {
+            parts.iter().flat_map(|part| part.encode_vec().unwrap()).collect()
+        };
+        let mut number = [0; 31];
+        number[0] = 1;
+
+        let public = fields(&[b"ecdsa-sha2-nistp256", b"nistp256", &STANDARD.decode(POINT).unwrap()]);
+        let mut private = [vec![7; 8], public.clone(), fields(&[&number, b""])].concat();
+        private.extend((1..=7).take(private.len().next_multiple_of(8) - private.len()));
+        let file = [
+            b"openssh-key-v1\0".to_vec(),
+            fields(&[b"none", b"none", b""]),
+            vec![0, 0, 0, 1],
+            fields(&[&public, &private]),
+        ];
+        let body = STANDARD.encode(file.concat());
+        let text =
+            format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{body}\n-----END OPENSSH PRIVATE KEY-----\n");
+
+        let key = decode(&text, None).expect("a key");
+        assert_eq!(key.key_data().ecdsa().unwrap().private_key_bytes()[1..], number);
+    }
 
     #[test]
     fn reports_invalid_key_files_without_leaking_contents() {

@@ -34,7 +34,6 @@ mod reboot_required;
 mod revoked;
 mod route;
 mod session;
-mod short_key;
 mod software;
 mod ssh;
 mod ssh_config;

@@ -11,7 +11,7 @@ use crate::{Dialer, Error, Result, Stream};
 use pitstop_domain::{FailureKind, LoginFailure};
 use russh::client::{self, Config, Handle, Msg};
 use russh::keys::Algorithm;
-use russh::{Channel, ChannelOpenFailure, Disconnect, Preferred, SshId};
+use russh::{Channel, ChannelOpenFailure, Disconnect, Preferred, SshId, kex};
 use std::borrow::Cow;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -219,6 +219,17 @@ fn map_channel_result<T>(target: &HostTarget, opened: Result<Result<T, russh::Er
     opened.map_err(|error| map_ssh_error(op, target, &error))
 }
 
+/// Key exchanges that russh does not offer by default. A hardened or FIPS host may accept no other.
+const FALLBACK_KEX: [kex::Name; 7] = [
+    kex::ECDH_SHA2_NISTP256,
+    kex::ECDH_SHA2_NISTP384,
+    kex::ECDH_SHA2_NISTP521,
+    kex::DH_G16_SHA512,
+    kex::DH_G18_SHA512,
+    kex::DH_G17_SHA512,
+    kex::DH_G15_SHA512,
+];
+
 /// Builds the client configuration, excluding SHA-1 host key algorithms.
 ///
 /// Algorithms with a recorded key are preferred, so that the host presents a key that can be verified if it has one
@@ -235,18 +246,16 @@ fn client_config(recorded: &[String], has_authority: bool) -> Config {
         !recorded.iter().any(|known| known == name)
     });
     let certificates = if has_authority { keys.clone() } else { Vec::new() };
-    Config {
-        client_id: SshId::Standard(Cow::Borrowed(concat!("SSH-2.0-pitstop_", env!("CARGO_PKG_VERSION")))),
-        preferred: Preferred {
-            key: Cow::Owned(keys),
-            host_key_certificates: Cow::Owned(certificates),
-            ..Preferred::DEFAULT
-        },
-        keepalive_interval: Some(KEEPALIVE.0),
-        keepalive_max: KEEPALIVE.1,
-        nodelay: true,
-        ..Config::default()
-    }
+
+    let mut config = Config::default();
+    config.client_id = SshId::Standard(Cow::Borrowed(concat!("SSH-2.0-pitstop_", env!("CARGO_PKG_VERSION"))));
+    config.preferred.key = Cow::Owned(keys);
+    config.preferred.host_key_certificates = Cow::Owned(certificates);
+    config.preferred.kex.to_mut().extend(FALLBACK_KEX);
+    config.keepalive_interval = Some(KEEPALIVE.0);
+    config.keepalive_max = KEEPALIVE.1;
+    config.nodelay = true;
+    config
 }
 
 /// Converts a russh error from the operation `op` into an `Error`.

@@ -48,7 +48,7 @@ impl ProxyConnector {
 
     fn proxy_for(&self, server: &Uri) -> io::Result<Option<Intercept>> {
         let Some(text) = self.environment.proxy_for(server) else { return Ok(None) };
-        let matcher = Matcher::builder().all(normalize_proxy_url(&text)).build();
+        let matcher = Matcher::builder().all(normalize_proxy_url(&text)).build_lossy();
         matcher.intercept(server).map(Some).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidInput, "invalid proxy URL in the environment")
         })

@@ -22,16 +22,15 @@ const CHUNK_SIZE: usize = 32 * 1024;
 
 /// Returns the server configuration for this host key.
 pub fn config(key: PrivateKey) -> Config {
-    Config {
-        server_id: SshId::Standard("SSH-2.0-OpenSSH_9.6p1".into()),
-        methods: MethodSet::from(&[MethodKind::PublicKey][..]),
-        auth_rejection_time: Duration::ZERO,
-        auth_rejection_time_initial: Some(Duration::ZERO),
-        keys: vec![key],
-        inactivity_timeout: None,
-        nodelay: true,
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    config.server_id = SshId::Standard("SSH-2.0-OpenSSH_9.6p1".into());
+    config.methods = MethodSet::from(&[MethodKind::PublicKey][..]);
+    config.auth_rejection_time = Duration::ZERO;
+    config.auth_rejection_time_initial = Some(Duration::ZERO);
+    config.keys = vec![key];
+    config.inactivity_timeout = None;
+    config.nodelay = true;
+    config
 }
 
 impl Host {
