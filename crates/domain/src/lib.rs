@@ -23,7 +23,7 @@ pub use base::failure::{Failure, FailureKind, LoginFailure};
 pub use base::ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId, Text};
 pub use base::labels::Labels;
 pub use base::log::{Level, LogLine, Origin};
-pub use base::offender::Offender;
+pub use base::offender::{Offender, OffenderKind};
 pub use base::shared::Shared;
 pub use base::table::{Row, Table};
 pub use base::time::Stamp;

@@ -4,7 +4,7 @@ use crate::domain::cluster::etcd::history::EtcdHistory;
 use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess, group_findings};
 use crate::domain::health::finding::Finding;
 use crate::domain::health::startup::{HostLogLines, NodeReports, StartupChain, Symptom};
-use crate::domain::{Failure, Liveness, NodeName, Source};
+use crate::domain::{Failure, Liveness, NodeName, OffenderKind, Source};
 use crate::engine::{Backends, GateInput};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) async fn assess_with_hosts(
         let Some(chain) = problem.nodes.iter().find_map(|node| chains.get(node)) else { continue };
         problem.details.splice(0..0, evidence(chain));
         for offender in findings.iter_mut().map(|finding| &mut finding.offender) {
-            let is_own = matches!(offender.kind.as_str(), "Node" | "EtcdMember")
+            let is_own = matches!(offender.kind, OffenderKind::Node | OffenderKind::EtcdMember)
                 && problem.nodes.iter().any(|node| node.as_str() == offender.name);
             if is_own && problem.nodes.len() == 1 && chain.broken().is_some() {
                 offender.hint = problem.next_steps.first().cloned();

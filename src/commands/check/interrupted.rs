@@ -2,7 +2,9 @@
 
 use crate::domain::health::finding::Finding;
 use crate::domain::run::resume::resume_blocker;
-use crate::domain::{ClusterState, GateId, NodeName, Offender, RunId, RunState, RunView, Stamp};
+use crate::domain::{
+    ClusterState, GateId, NodeName, Offender, OffenderKind, RunId, RunState, RunView, Stamp,
+};
 use crate::engine::{Backends, Record, remote_runs};
 use crate::output::summary::name_nodes;
 
@@ -48,10 +50,11 @@ fn merge_run(
     let is_rebooting = record.may_have_sent_request() || record.has_node_reboot_pending;
     let is_on_node = |offender: &Offender, node: &NodeName| {
         offender.node.as_ref() == Some(node)
-            || matches!(offender.kind.as_str(), "Node" | "EtcdMember") && offender.name == node.as_str()
+            || matches!(offender.kind, OffenderKind::Node | OffenderKind::EtcdMember)
+                && offender.name == node.as_str()
     };
     let is_explained = |finding: &Finding| match finding.gates[..] {
-        [GateId::Locks] if finding.offender.kind == "Lease" => holds_lock,
+        [GateId::Locks] if finding.offender.kind == OffenderKind::Lease => holds_lock,
         _ => {
             cordoned.iter().any(|node| is_on_node(&finding.offender, node))
                 && (is_rebooting || finding.gates == [GateId::Cordons])
@@ -64,12 +67,12 @@ fn merge_run(
     let mut gates: Vec<GateId> = explained.iter().flat_map(|finding| finding.gates.clone()).collect();
     gates.sort();
     gates.dedup();
-    let effects = explained.iter().filter(|finding| finding.offender.kind != "Lease");
+    let effects = explained.iter().filter(|finding| finding.offender.kind != OffenderKind::Lease);
     let describe_effect = |finding: &Finding| {
         let Offender { kind, name, what, .. } = &finding.offender;
         match finding.gates[..] {
             [GateId::Cordons] => format!("Node {name} (cordoned)"),
-            _ if kind == "Node" => format!("Node {name} ({what})"),
+            _ if *kind == OffenderKind::Node => format!("Node {name} ({what})"),
             _ => format!("{kind} {}", finding.offender.title()),
         }
     };

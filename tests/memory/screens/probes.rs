@@ -3,7 +3,7 @@
 use super::runs::{emit, rebooting};
 use super::{NOW, ago};
 use pitstop::console::model::Model;
-use pitstop::domain::base::offender::Offender;
+use pitstop::domain::base::offender::{Offender, OffenderKind};
 use pitstop::domain::base::time::Stamp;
 use pitstop::domain::health::gate::Gate;
 use pitstop::domain::health::probe::{Bar, Digest, ProbeReading, ProbeVerdict, ReportTrigger};
@@ -57,11 +57,12 @@ pub fn failing_probe() -> Model {
 /// Returns a model with a failed check that lists the offending pod with its last event and log line.
 pub fn check_with_offender() -> Model {
     let mut model = rebooting();
-    let pod = Offender::new("Pod", "kube-proxy-x2m4q", "is not Ready (CrashLoopBackOff, 7 restarts)")
-        .in_namespace("kube-system")
-        .with_owner("kube-system/DaemonSet kube-proxy")
-        .since(Some(ago(140)))
-        .hint("kubectl -n kube-system logs kube-proxy-x2m4q --previous");
+    let pod =
+        Offender::new(OffenderKind::Pod, "kube-proxy-x2m4q", "is not Ready (CrashLoopBackOff, 7 restarts)")
+            .in_namespace("kube-system")
+            .with_owner("kube-system/DaemonSet kube-proxy")
+            .since(Some(ago(140)))
+            .hint("kubectl -n kube-system logs kube-proxy-x2m4q --previous");
     let pod = Offender {
         event: Some(
             "BackOff kube-system/kube-proxy-x2m4q: back-off restarting failed container (x6)".to_owned(),

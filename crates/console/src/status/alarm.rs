@@ -2,10 +2,8 @@
 
 use crate::dialogs::dead_node::is_dead;
 use crate::model::{Model, Pane};
-use pitstop_domain::health::assessment::{
-    ENDPOINT_KIND, Observations, Problem, ProblemKind, Urgency, assess,
-};
-use pitstop_domain::{NodeName, Offender, PodKey, Text};
+use pitstop_domain::health::assessment::{Observations, Problem, ProblemKind, Urgency, assess};
+use pitstop_domain::{NodeName, Offender, OffenderKind, PodKey, Text};
 
 /// The cluster's most serious problem, formatted for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +51,9 @@ pub fn not_covered(model: &Model) -> String {
 /// Returns the kubeconfig's server, if only the failover keeps the console connected.
 pub fn dead_endpoint(model: &Model) -> Option<&str> {
     let mut offenders = model.known.findings.iter().map(|finding| &finding.offender);
-    offenders.find(|offender| offender.kind == ENDPOINT_KIND).map(|offender| offender.name.as_str())
+    offenders
+        .find(|offender| offender.kind == OffenderKind::ApiEndpoint)
+        .map(|offender| offender.name.as_str())
 }
 
 /// Returns the problem in the banner.
@@ -111,7 +111,7 @@ fn is_down(model: &Model, node: &NodeName) -> bool {
 }
 
 fn pod_name(offender: &Offender) -> Option<&str> {
-    offender.pod.as_deref().or((offender.kind == "Pod").then_some(offender.name.as_str()))
+    offender.pod.as_deref().or((offender.kind == OffenderKind::Pod).then_some(offender.name.as_str()))
 }
 
 /// Returns the pod that `offender` is or blames, if it still exists.
@@ -131,7 +131,6 @@ mod tests {
     use crate::update::update;
     use pitstop_domain::base::failure::{Failure, FailureKind};
     use pitstop_domain::base::offender::Offender;
-    use pitstop_domain::cluster::etcd::space::ALARM_KIND;
     use pitstop_domain::health::finding::{Finding, Severity};
 
     fn preflight_warning(model: &Model, node: &NodeName) -> Option<String> {
@@ -153,7 +152,7 @@ mod tests {
     #[test]
     fn key_hint_selects_node_then_suggests_action() {
         let mut model = samples::model();
-        let node = |name: &str| finding("workers", Offender::new("Node", name, "is not Ready"));
+        let node = |name: &str| finding("workers", Offender::new(OffenderKind::Node, name, "is not Ready"));
         model.known.findings = vec![node("worker-2")];
         let key = |model: &Model| top_problem(model).map(|alarm| alarm.keys[0]);
         model.lists.nodes.selected = Some("cp-1".into());
@@ -186,10 +185,10 @@ mod tests {
     #[test]
     fn ignores_findings_that_only_block_maintenance() {
         let mut model = samples::model();
-        let cordoned = finding("cordons", Offender::new("Node", "worker-1", "is cordoned"));
+        let cordoned = finding("cordons", Offender::new(OffenderKind::Node, "worker-1", "is cordoned"));
         model.known.findings = vec![cordoned];
         assert_eq!(top_problem(&model), None);
-        let behind = Offender::new("EtcdMember", "cp-3", "is 6000 entries behind");
+        let behind = Offender::new(OffenderKind::EtcdMember, "cp-3", "is 6000 entries behind");
         model.known.findings.push(finding("etcd-healthy", behind));
         let text = top_problem(&model).map(|alarm| alarm.text);
         assert_eq!(text.as_deref(), Some("etcd on cp-3 is 6000 entries behind"));
@@ -202,7 +201,7 @@ mod tests {
     #[test]
     fn full_etcd_blocks_a_worker_reboot() {
         let mut model = samples::model();
-        let full = Offender::new(ALARM_KIND, "etcd", "is full and rejects writes");
+        let full = Offender::new(OffenderKind::EtcdAlarm, "etcd", "is full and rejects writes");
         model.known.findings = vec![finding("etcd-healthy", full)];
         let refusal = preflight_warning(&model, &"worker-1".into());
         assert_eq!(refusal.as_deref(), Some("etcd is full and rejects writes"));

@@ -5,12 +5,91 @@ use super::text::prefixed;
 use super::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 
+/// What kind of object an [`Offender`] is. Only the kinds that a rule depends on have a variant.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum OffenderKind {
+    Node,
+    Pod,
+    StaticPod,
+    Lease,
+    Pdb,
+    ApiServer,
+    /// The kubeconfig's server.
+    ApiEndpoint,
+    EtcdMember,
+    EtcdCluster,
+    /// A NOSPACE alarm in the etcd cluster that stores nodes and leases.
+    EtcdAlarm,
+    /// A kind that is only displayed, such as that of a workload or of another tool's object.
+    Other(String),
+}
+
+impl OffenderKind {
+    /// Returns the name that is displayed and stored.
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Node => "Node",
+            Self::Pod => "Pod",
+            Self::StaticPod => "StaticPod",
+            Self::Lease => "Lease",
+            Self::Pdb => "PodDisruptionBudget",
+            Self::ApiServer => "APIServer",
+            Self::ApiEndpoint => "APIEndpoint",
+            Self::EtcdMember => "EtcdMember",
+            Self::EtcdCluster => "EtcdCluster",
+            Self::EtcdAlarm => "EtcdAlarm",
+            Self::Other(name) => name,
+        }
+    }
+
+    pub fn is_etcd(&self) -> bool {
+        matches!(self, Self::EtcdMember | Self::EtcdCluster | Self::EtcdAlarm)
+    }
+}
+
+impl_display!(OffenderKind, |kind| "{}", kind.as_str());
+
+impl Default for OffenderKind {
+    fn default() -> Self {
+        Self::Other(String::new())
+    }
+}
+
+impl From<&str> for OffenderKind {
+    fn from(name: &str) -> Self {
+        match name {
+            "Node" => Self::Node,
+            "Pod" => Self::Pod,
+            "StaticPod" => Self::StaticPod,
+            "Lease" => Self::Lease,
+            "PodDisruptionBudget" => Self::Pdb,
+            "APIServer" => Self::ApiServer,
+            "APIEndpoint" => Self::ApiEndpoint,
+            "EtcdMember" => Self::EtcdMember,
+            "EtcdCluster" => Self::EtcdCluster,
+            "EtcdAlarm" => Self::EtcdAlarm,
+            other => Self::Other(other.to_owned()),
+        }
+    }
+}
+
+impl From<String> for OffenderKind {
+    fn from(name: String) -> Self {
+        name.as_str().into()
+    }
+}
+
+impl From<OffenderKind> for String {
+    fn from(kind: OffenderKind) -> Self {
+        kind.as_str().to_owned()
+    }
+}
+
 /// An object that fails a check, with the problem and a suggested fix.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offender {
-    /// The kind of the object, such as `Node`, `Pod`, `PodDisruptionBudget`, `Lease`, `EtcdMember`, `APIServer` or
-    /// another tool's kind.
-    pub kind: String,
+    pub kind: OffenderKind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     pub name: String,
@@ -38,8 +117,8 @@ pub struct Offender {
 }
 
 impl Offender {
-    pub fn new(kind: &str, name: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { kind: kind.to_owned(), name: name.into(), what: what.into(), ..Self::default() }
+    pub fn new(kind: impl Into<OffenderKind>, name: impl Into<String>, what: impl Into<String>) -> Self {
+        Self { kind: kind.into(), name: name.into(), what: what.into(), ..Self::default() }
     }
 
     /// Sets the namespace. An empty string means that the object is cluster-scoped.

@@ -133,8 +133,9 @@ pub fn under_replicated(
     failure: Option<&str>,
 ) -> Offender {
     let ready_summary = format!("has {}/{desired} pods Ready", pods.ready.len());
-    let offender =
-        |message: String| Offender::new(&app.kind, app.name.as_str(), message).in_namespace(&app.namespace);
+    let offender = |message: String| {
+        Offender::new(app.kind.as_str(), app.name.as_str(), message).in_namespace(&app.namespace)
+    };
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
     let Some(pod) = pods.unready.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {

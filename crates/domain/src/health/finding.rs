@@ -1,10 +1,9 @@
 //! Defines how each finding affects a run, and groups failed checks by object for `pitstop check`.
 
 use super::gate::{Gate, GateGroup, GateId, Verdict, nospace_alarm};
-use crate::base::offender::Offender;
+use crate::base::offender::{Offender, OffenderKind};
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::etcd::space::ALARM_KIND;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +62,7 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let down: BTreeSet<&str> = offenders()
         .filter(|(gate, offender)| {
             matches!(gate.name, GateId::ControlPlanes | GateId::Workers | GateId::Node)
-                && offender.kind == "Node"
+                && offender.kind == OffenderKind::Node
         })
         .map(|(_, offender)| offender.name.as_str())
         .collect();
@@ -101,10 +100,12 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             }),
         }
     }
-    for finding in merged.iter_mut().filter(|finding| finding.offender.kind == "Node") {
+    for finding in merged.iter_mut().filter(|finding| finding.offender.kind == OffenderKind::Node) {
         finding.consequences = by_node.remove(&finding.offender.name).unwrap_or_default();
     }
-    merged.sort_by_key(|finding| (finding.offender.kind != ALARM_KIND, std::cmp::Reverse(finding.weight)));
+    merged.sort_by_key(|finding| {
+        (finding.offender.kind != OffenderKind::EtcdAlarm, std::cmp::Reverse(finding.weight))
+    });
     if let Some(alarm) = merged.first_mut().filter(|_| is_full) {
         let summarize = |(symptom, names)| format!("{symptom} ({})", abbreviate(names, 3));
         alarm.consequences = symptoms.iter().map(summarize).collect();
@@ -118,7 +119,7 @@ fn nospace_symptom(gate: &Gate, offender: &Offender) -> Option<&'static str> {
         GateId::Api => Some("unready API servers"),
         GateId::ApiEndpoints => Some("outdated API endpoints"),
         GateId::Leaders => Some("stale leader leases"),
-        GateId::ControlPlanes | GateId::Workers | GateId::Node if offender.kind == "Lease" => {
+        GateId::ControlPlanes | GateId::Workers | GateId::Node if offender.kind == OffenderKind::Lease => {
             Some("stale node heartbeats")
         }
         _ => None,
@@ -157,11 +158,14 @@ mod tests {
     fn merges_findings_per_object_and_folds_pods_into_down_node() {
         let now = Stamp(600_000);
         let gates = [
-            gate("workers", vec![Offender::new("Node", "w", "is not Ready").since(Some(Stamp(0)))]),
+            gate(
+                "workers",
+                vec![Offender::new(OffenderKind::Node, "w", "is not Ready").since(Some(Stamp(0)))],
+            ),
             gate(
                 "cordons",
                 vec![
-                    Offender::new("Node", "w", "is cordoned")
+                    Offender::new(OffenderKind::Node, "w", "is cordoned")
                         .with_owner("ann@desk")
                         .since(Some(Stamp(300_000))),
                 ],
@@ -169,10 +173,10 @@ mod tests {
             gate(
                 "critical-pods",
                 vec![
-                    Offender::new("Pod", "proxy-w", "is not Ready")
+                    Offender::new(OffenderKind::Pod, "proxy-w", "is not Ready")
                         .in_namespace("kube-system")
                         .on_node(Some(&"w".into())),
-                    Offender::new("Pod", "proxy-v", "is not Ready")
+                    Offender::new(OffenderKind::Pod, "proxy-v", "is not Ready")
                         .in_namespace("kube-system")
                         .on_node(Some(&"v".into())),
                 ],

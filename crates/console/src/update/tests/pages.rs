@@ -14,7 +14,8 @@ use pitstop_domain::cluster::detail::{ObjectDetail, ObjectRef};
 use pitstop_domain::cluster::scheduling::ResourceAmounts;
 use pitstop_domain::cluster::usage::{NodeUsage, UsageReading};
 use pitstop_domain::{
-    Delta, Failure, FailureKind, Gate, GateId, Generation, NodeRow, Observation, Offender, Verdict,
+    Delta, Failure, FailureKind, Gate, GateId, Generation, NodeRow, Observation, Offender, OffenderKind,
+    Verdict,
 };
 use std::time::Duration;
 
@@ -169,7 +170,7 @@ fn checklist_starts_with_failures_and_their_fixes() {
         Gate::failed(
             GateId::Workers,
             "all Ready",
-            vec![Offender::new("Node", "w", "is down").hint("reboot it")],
+            vec![Offender::new(OffenderKind::Node, "w", "is down").hint("reboot it")],
             now,
         ),
     ];

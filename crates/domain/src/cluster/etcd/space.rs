@@ -2,12 +2,9 @@
 
 use super::{Alarm, AlarmKind, EtcdView, MemberRow, MemberStatus};
 use crate::base::ids::NodeName;
-use crate::base::offender::Offender;
+use crate::base::offender::{Offender, OffenderKind};
 use crate::base::text::format_bytes;
 use std::time::Duration;
-
-/// The [`Offender::kind`] of a NOSPACE alarm in the etcd cluster that stores nodes and leases.
-pub const ALARM_KIND: &str = "EtcdAlarm";
 
 /// Bytes per second that a defragmentation is assumed to copy on a slow disk.
 const SLOW_DISK: u64 = 32 * 1024 * 1024;
@@ -103,7 +100,7 @@ impl EtcdView {
     }
 
     /// Describes this cluster's NOSPACE alarms as one offender of the given kind.
-    pub fn nospace_offender(&self, kind: &str) -> Option<Offender> {
+    pub fn nospace_offender(&self, kind: OffenderKind) -> Option<Offender> {
         let alarms = self.alarms().into_iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace);
         let mut members: Vec<String> =
             alarms.filter_map(|alarm| Some(self.member_name(Some(alarm.member?)))).collect();

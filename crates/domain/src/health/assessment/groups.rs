@@ -2,7 +2,7 @@
 
 use super::nodes::NEW_NODE_GRACE;
 use crate::base::ids::{BudgetKey, NodeName};
-use crate::base::offender::Offender;
+use crate::base::offender::{Offender, OffenderKind};
 use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::base::time::Stamp;
 use crate::cluster::apps::Application;
@@ -67,7 +67,7 @@ fn failed_node<'c>(offender: &Offender, cluster: &'c ClusterState, now: Stamp) -
     let row = cluster
         .nodes
         .get(&NodeName::from(offender.name.as_str()))
-        .filter(|row| offender.kind == "Node" && !row.cordoned)?;
+        .filter(|row| offender.kind == OffenderKind::Node && !row.cordoned)?;
     let is_grouped = match row.readiness {
         Readiness::Ready => false,
         Readiness::NotReady => {
@@ -80,8 +80,10 @@ fn failed_node<'c>(offender: &Offender, cluster: &'c ClusterState, now: Stamp) -
 }
 
 fn workload_of(offender: &Offender, cluster: &ClusterState) -> Option<Application> {
-    let node =
-        cluster.nodes.get(offender.node.as_ref()?).filter(|row| offender.kind == "Pod" && !row.cordoned)?;
+    let node = cluster
+        .nodes
+        .get(offender.node.as_ref()?)
+        .filter(|row| offender.kind == OffenderKind::Pod && !row.cordoned)?;
     let mut pods = cluster.pods().on_node(&node.name).iter();
     Application::from_pod(pods.find(|pod| {
         pod.key.name == offender.name && offender.namespace.as_deref() == Some(&pod.key.namespace)
@@ -93,7 +95,7 @@ fn merge_pods(workload: &Application, pods: Vec<Finding>) -> Option<Finding> {
     let oldest = pods.into_iter().min_by_key(|finding| finding.offender.since)?;
     let pod = &oldest.offender;
     let offender = Offender {
-        kind: workload.kind.to_string(),
+        kind: workload.kind.as_str().into(),
         name: workload.name.to_string(),
         what: format!("has {count} failing; {} {}", pod.name, pod.what),
         pod: Some(pod.name.clone()),
@@ -122,7 +124,7 @@ fn merge_nodes(
         let Offender { kind, namespace: Some(namespace), name, .. } = &finding.offender else { return false };
         let key = BudgetKey { namespace: namespace.as_str().into(), name: name.as_str().into() };
         let mut pods = cluster.pods().covered_by(&key).iter();
-        kind == "PodDisruptionBudget"
+        *kind == OffenderKind::Pdb
             && pods.any(|pod| pod.node.as_ref().is_some_and(|node| names.contains(node)))
     };
     let budgets: Vec<String> = slots

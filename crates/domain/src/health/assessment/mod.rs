@@ -11,10 +11,9 @@ use super::finding::Finding;
 use super::gate::GateId;
 use super::startup::StartupChain;
 use crate::base::ids::NodeName;
-use crate::base::offender::Offender;
+use crate::base::offender::{Offender, OffenderKind};
 use crate::base::time::Stamp;
 use crate::cluster::etcd::history::EtcdHistory;
-use crate::cluster::etcd::space::ALARM_KIND;
 use crate::cluster::feed::{Liveness, Source, SourceState};
 use crate::cluster::sighting::Sighting;
 use crate::cluster::state::ClusterState;
@@ -31,8 +30,6 @@ const MAX_FINDINGS: usize = 50;
 const POD_GRACE: Duration = Duration::from_secs(30);
 /// The same for an application's pod, which may also wait for a node.
 const APPLICATION_GRACE: Duration = Duration::from_mins(2);
-/// The kind of the offender that stands for the kubeconfig's server.
-pub const ENDPOINT_KIND: &str = "APIEndpoint";
 const MAINTENANCE_ONLY_CHECKS: [GateId; 6] = [
     GateId::ControlPlanesAlike,
     GateId::Cordons,
@@ -195,13 +192,14 @@ fn is_of_etcd_pod(problem: &Problem) -> bool {
 fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bool {
     match problem.kind {
         ProblemKind::Isolated | ProblemKind::QuorumLost | ProblemKind::EtcdFull => {
-            finding.offender.kind.starts_with("Etcd")
+            finding.offender.kind.is_etcd()
         }
         ProblemKind::ControlPlaneComponent | ProblemKind::ControlPlaneNode | ProblemKind::Worker => {
             node.is_some_and(|node| problem.nodes.contains(node))
         }
         ProblemKind::Unobservable => {
-            finding.offender.kind == "EtcdMember" && node.is_some_and(|node| problem.nodes.contains(node))
+            finding.offender.kind == OffenderKind::EtcdMember
+                && node.is_some_and(|node| problem.nodes.contains(node))
         }
         ProblemKind::ApiEndpoint
         | ProblemKind::ApiUnavailable
@@ -214,7 +212,7 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
     let offender = &finding.offender;
     let grace = if finding.gates.contains(&GateId::Applications) { APPLICATION_GRACE } else { POD_GRACE };
     let is_new = offender.since.is_some_and(|since| seen.now.since(since) < grace);
-    let is_endpoint = offender.kind == ENDPOINT_KIND;
+    let is_endpoint = offender.kind == OffenderKind::ApiEndpoint;
     // A virtual IP or a lease takes a moment to move away from a node that is being serviced.
     let is_of_control_plane =
         finding.gates.iter().any(|gate| matches!(gate, GateId::Api | GateId::ApiEndpoints | GateId::Leaders));
@@ -223,14 +221,15 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
         Urgency::Expected
     } else if is_of_control_plane && node.is_none() && sources::serviced_control_plane(seen).is_some() {
         Urgency::Pending
-    } else if offender.kind == "EtcdCluster" || is_endpoint {
+    } else if offender.kind == OffenderKind::EtcdCluster || is_endpoint {
         Urgency::Critical
-    } else if (offender.kind == "Pod" || offender.pod.is_some()) && is_new && !is_static {
+    } else if (offender.kind == OffenderKind::Pod || offender.pod.is_some()) && is_new && !is_static {
         Urgency::Pending
     } else {
         Urgency::Warning
     };
-    let is_on_host = is_static || matches!(offender.kind.as_str(), "Node" | "Lease" | "APIServer");
+    let is_on_host = is_static
+        || matches!(offender.kind, OffenderKind::Node | OffenderKind::Lease | OffenderKind::ApiServer);
     Problem {
         nodes: node.filter(|_| is_on_host).into_iter().collect(),
         details: offender.event.iter().chain(&offender.log).cloned().collect(),
@@ -245,11 +244,15 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
 }
 
 fn describe(offender: &Offender) -> String {
-    match offender.kind.as_str() {
-        "EtcdMember" => format!("etcd on {}", offender.describe()),
-        ENDPOINT_KIND => format!("API endpoint {}", offender.describe()),
-        "APIServer" => format!("API server {}", offender.describe()),
-        "Node" | "EtcdCluster" | ALARM_KIND | "StaticPod" | "Pod" => offender.describe(),
+    match &offender.kind {
+        OffenderKind::EtcdMember => format!("etcd on {}", offender.describe()),
+        OffenderKind::ApiEndpoint => format!("API endpoint {}", offender.describe()),
+        OffenderKind::ApiServer => format!("API server {}", offender.describe()),
+        OffenderKind::Node
+        | OffenderKind::EtcdCluster
+        | OffenderKind::EtcdAlarm
+        | OffenderKind::StaticPod
+        | OffenderKind::Pod => offender.describe(),
         kind => format!("{kind} {}", offender.describe()),
     }
 }
@@ -274,10 +277,12 @@ impl Observations<'_> {
 
     fn node_of(&self, finding: &Finding) -> Option<NodeName> {
         let offender = &finding.offender;
-        match offender.kind.as_str() {
-            "Node" | "Lease" if offender.node.is_none() => Some(NodeName::from(offender.name.as_str()))
-                .filter(|name| self.cluster.nodes.contains_key(name)),
-            "EtcdMember" => self
+        match &offender.kind {
+            OffenderKind::Node | OffenderKind::Lease if offender.node.is_none() => {
+                Some(NodeName::from(offender.name.as_str()))
+                    .filter(|name| self.cluster.nodes.contains_key(name))
+            }
+            OffenderKind::EtcdMember => self
                 .cluster
                 .etcd
                 .as_ref()?
@@ -314,8 +319,9 @@ impl Observations<'_> {
             GateId::EtcdHealthy | GateId::EtcdQuorum => hosts_etcd,
             _ => false,
         };
-        let blocks =
-            |finding: &&Finding| finding.offender.kind == ALARM_KIND || finding.gates.iter().any(applies);
+        let blocks = |finding: &&Finding| {
+            finding.offender.kind == OffenderKind::EtcdAlarm || finding.gates.iter().any(applies)
+        };
         let first = self
             .findings
             .iter()

@@ -3,6 +3,7 @@
 use super::{Observations, Problem, ProblemKind, Service, Urgency, members};
 use crate::base::failure::FailureKind;
 use crate::base::ids::NodeName;
+use crate::base::offender::OffenderKind;
 use crate::base::text::{abbreviate, prefixed};
 use crate::cluster::feed::{Source, TableKind};
 use crate::cluster::node::Readiness;
@@ -74,7 +75,7 @@ fn problem_of(seen: &Observations<'_>, node: &NodeName, findings: &[&Finding]) -
     };
 
     if let Some(own) =
-        findings.iter().find(|it| it.offender.kind == "Node" && it.offender.name == node.as_str())
+        findings.iter().find(|it| it.offender.kind == OffenderKind::Node && it.offender.name == node.as_str())
     {
         problem.details.extend(consequences(own));
         problem.next_steps.extend(own.offender.hint.clone());

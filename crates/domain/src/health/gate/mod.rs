@@ -4,9 +4,8 @@ mod id;
 
 pub use id::{GateGroup, GateId, Persistence};
 
-use crate::base::offender::Offender;
+use crate::base::offender::{Offender, OffenderKind};
 use crate::base::time::Stamp;
-use crate::cluster::etcd::space::ALARM_KIND;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -130,5 +129,5 @@ enum_table! {
 /// Returns the NOSPACE alarm among the offenders of the failed `gates`.
 pub fn nospace_alarm<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> Option<&'a Offender> {
     let failed = gates.into_iter().filter(|gate| gate.verdict == Verdict::Failed);
-    failed.flat_map(|gate| &gate.offenders).find(|offender| offender.kind == ALARM_KIND)
+    failed.flat_map(|gate| &gate.offenders).find(|offender| offender.kind == OffenderKind::EtcdAlarm)
 }

@@ -6,7 +6,7 @@
 
 use super::{Component, DeprecatedApi, Versions, etcd_downgrade, upgrade_path};
 use crate::base::ids::NodeName;
-use crate::base::offender::Offender;
+use crate::base::offender::{Offender, OffenderKind};
 use crate::base::text::{join, pluralize};
 use crate::base::time::Stamp;
 use crate::base::version::{NEWEST_KNOWN_MINOR, Version, parse_version};
@@ -98,7 +98,7 @@ impl UpgradeChecker<'_> {
         let others = self.versions.named("kubelet").filter(|kubelet| kubelet.version.contains('+'));
         let others = others.filter_map(|kubelet| {
             let message = format!("runs kubelet {} from another distribution", kubelet.version);
-            Some(Offender::new("Node", kubelet.node.as_ref()?.as_str(), message).hint(HINT))
+            Some(Offender::new(OffenderKind::Node, kubelet.node.as_ref()?.as_str(), message).hint(HINT))
         });
         let others: Vec<Offender> = others.collect();
         if !others.is_empty() {
@@ -160,8 +160,11 @@ impl UpgradeChecker<'_> {
     fn check_api_server_skew(&self) -> Gate {
         let Some((oldest, newest)) = self.servers else { return self.unknown_servers(&GateId::ApiServers) };
         let range = format!("{oldest} to {newest}");
-        let offender =
-            Offender::new("APIServer", "all", format!("exceed the supported version skew: {range}"));
+        let offender = Offender::new(
+            OffenderKind::ApiServer,
+            "all",
+            format!("exceed the supported version skew: {range}"),
+        );
         let offenders = if newest.minor > oldest.minor + 1 { vec![offender] } else { Vec::new() };
         GateId::ApiServers.result(offenders, range, self.at)
     }
@@ -345,7 +348,8 @@ impl UpgradeChecker<'_> {
                 let message = format!(
                     "would start {next} with an incorrect member list and may lose quorum: {mismatches}"
                 );
-                Offender::new("EtcdMember", names.join(", "), message).hint(self.repair_hint(&required))
+                Offender::new(OffenderKind::EtcdMember, names.join(", "), message)
+                    .hint(self.repair_hint(&required))
             };
             return NAME.failed(inconsistent.into_iter().map(offender).collect(), self.at);
         }

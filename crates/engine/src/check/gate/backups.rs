@@ -29,7 +29,7 @@ pub(super) fn check_backups(input: &GateInput) -> RuleResult {
         return pass_if_empty(vec![missing], String::new());
     };
     let is_fresh = newest.succeeded.is_some_and(|at| input.clock.since(at) <= max_age);
-    let stale = Offender::new(&newest.kind, &newest.name, newest.status(input.clock));
+    let stale = Offender::new(newest.kind.as_str(), &newest.name, newest.status(input.clock));
     let stale = stale.in_namespace(&newest.namespace).hint(stale_backup_hint(newest));
     pass_if_empty(if is_fresh { Vec::new() } else { vec![stale] }, description)
 }

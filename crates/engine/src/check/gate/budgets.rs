@@ -5,7 +5,9 @@ use crate::setup::text::join;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::budget::find_overlaps;
 use pitstop_domain::cluster::operators::{AllowsEviction, find_budget_manager};
-use pitstop_domain::{BudgetKey, BudgetRow, ClusterState, Offender, PodRow, TableKind, UnhealthyPolicy, cmd};
+use pitstop_domain::{
+    BudgetKey, BudgetRow, ClusterState, Offender, OffenderKind, PodRow, TableKind, UnhealthyPolicy, cmd,
+};
 use std::collections::BTreeSet;
 
 /// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
@@ -35,7 +37,7 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
 /// Builds the offender for a PDB, with the workloads of `pods` as its owners.
 fn pdb_offender<'a>(key: &BudgetKey, problem: String, pods: impl Iterator<Item = &'a PodRow>) -> Offender {
     let owners = join(pods.map(super::pods::workload_label).collect::<BTreeSet<_>>(), ", ");
-    Offender::new("PodDisruptionBudget", &key.name, problem).in_namespace(&key.namespace).with_owner(owners)
+    Offender::new(OffenderKind::Pdb, &key.name, problem).in_namespace(&key.namespace).with_owner(owners)
 }
 
 fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {

@@ -7,7 +7,7 @@ use crate::setup::text::join;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::actor::Leader;
-use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, cmd};
+use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, OffenderKind, cmd};
 
 /// Checks that every API server reports ready on its own endpoint.
 ///
@@ -74,11 +74,7 @@ fn dead_endpoint_offender(input: &GateInput) -> Option<Offender> {
         "does not respond, so pitstop uses the API servers directly: {}",
         failure.causes.last().unwrap_or(&failure.message)
     );
-    Some(
-        Offender::new(pitstop_domain::health::assessment::ENDPOINT_KIND, address, problem)
-            .hint(hint)
-            .on_node(node),
-    )
+    Some(Offender::new(OffenderKind::ApiEndpoint, address, problem).hint(hint).on_node(node))
 }
 
 /// The API servers, grouped by the result of their probe.
@@ -127,7 +123,8 @@ pub(super) fn is_on_lost_node(input: &GateInput, address: &str) -> bool {
 }
 
 fn server_offender(input: &GateInput, address: &str, problem: &str) -> Offender {
-    Offender::new("APIServer", address, problem).on_node(node_by_address(input, address).map(|row| &row.name))
+    Offender::new(OffenderKind::ApiServer, address, problem)
+        .on_node(node_by_address(input, address).map(|row| &row.name))
 }
 
 pub(super) fn node_by_address<'a>(input: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
@@ -191,13 +188,15 @@ fn endpoint_mismatches(input: &GateInput, control_planes: &[&NodeRow], listed: &
     for row in control_planes {
         if !serving.contains(&&row.name) {
             let problem = "is not an endpoint of the kubernetes Service";
-            offenders.push(Offender::new("APIServer", row.name.as_str(), problem).on_node(Some(&row.name)));
+            offenders.push(
+                Offender::new(OffenderKind::ApiServer, row.name.as_str(), problem).on_node(Some(&row.name)),
+            );
         }
     }
     for address in stale {
         let problem = "is an endpoint of the kubernetes Service but matches no node";
         let hint = "a removed API server may have left a stale endpoint lease in etcd";
-        offenders.push(Offender::new("APIServer", address, problem).hint(hint));
+        offenders.push(Offender::new(OffenderKind::ApiServer, address, problem).hint(hint));
     }
     offenders
 }
@@ -249,8 +248,9 @@ fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> 
         Some(_) => return None,
     };
     let hint = cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
-    let offender =
-        Offender::new("Lease", &leader.component, problem).in_namespace(&leader.namespace).hint(hint);
+    let offender = Offender::new(OffenderKind::Lease, &leader.component, problem)
+        .in_namespace(&leader.namespace)
+        .hint(hint);
     let node = input.cluster.node_of_host(holder_node(&leader.holder));
     let offender = offender.since(leader.renewed).on_node(node.map(|row| &row.name));
     Some(if leader.holder.is_empty() { offender } else { offender.with_owner(holder_node(&leader.holder)) })

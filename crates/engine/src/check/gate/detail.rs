@@ -5,7 +5,7 @@
 
 use futures::future::join_all;
 use pitstop_backend::Cluster;
-use pitstop_domain::{Gate, Offender};
+use pitstop_domain::{Gate, Offender, OffenderKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ const MAX_LOOKUPS: usize = 6;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const CACHE_TTL: Duration = Duration::from_secs(15);
 
-type DetailKey = (String, Option<String>, String);
+type DetailKey = (OffenderKind, Option<String>, String);
 
 #[derive(Debug, Clone, Default)]
 struct PodEvidence {
@@ -33,7 +33,7 @@ fn cache_key(offender: &Offender) -> DetailKey {
 }
 
 fn is_node_or_pod(offender: &Offender) -> bool {
-    offender.pod.is_some() || matches!(offender.kind.as_str(), "Node" | "Pod")
+    offender.pod.is_some() || matches!(offender.kind, OffenderKind::Node | OffenderKind::Pod)
 }
 
 impl DetailCache {

@@ -4,13 +4,13 @@
 //! cluster has just lost capacity. The verification therefore leaves such problems to the final check.
 
 use super::GateInput;
-use pitstop_domain::{Gate, GateId, NodeName, Offender, Verdict};
+use pitstop_domain::{Gate, GateId, NodeName, Offender, OffenderKind, Verdict};
 
 /// Returns whether `gate` fails only because of nodes other than the target.
 pub fn fails_elsewhere(gate: &Gate, input: &GateInput) -> bool {
     let Some(target) = &input.node else { return false };
     let is_elsewhere = |offender: &Offender| {
-        let named = (offender.kind == "Node").then(|| NodeName::from(offender.name.as_str()));
+        let named = (offender.kind == OffenderKind::Node).then(|| NodeName::from(offender.name.as_str()));
         let Some(node) = named.or_else(|| offender.node.clone()) else { return false };
         // The members of a control plane depend on each other, so the target may be the cause of their problems.
         let may_be_caused = input.is_control_plane && input.cluster.hosts_control_plane_or_etcd(&node);

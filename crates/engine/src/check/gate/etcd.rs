@@ -12,7 +12,9 @@ use pitstop_domain::base::text::prefixed;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
 use pitstop_domain::run::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
-use pitstop_domain::{EtcdView, Failure, GateId, MemberHealth, MemberRow, NodeName, Offender, cmd};
+use pitstop_domain::{
+    EtcdView, Failure, GateId, MemberHealth, MemberRow, NodeName, Offender, OffenderKind, cmd,
+};
 use std::collections::BTreeSet;
 
 /// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.
@@ -173,14 +175,14 @@ const STATUS_HINT: &str = "etcdctl endpoint status --cluster -w table";
 
 /// Builds the offender for a member, with a hint on how to fix it.
 pub(super) fn member_offender(member: &MemberRow, problem: String) -> Offender {
-    let offender = Offender::new("EtcdMember", member.label(), problem)
+    let offender = Offender::new(OffenderKind::EtcdMember, member.label(), problem)
         .since(member.status.as_ref().filter(|_| !member.is_responsive()).map(|status| status.at))
         .hint(member.remedy().unwrap_or_else(|| STATUS_HINT.to_owned()));
     Offender { owner: member.node.as_ref().map(|node| format!("node {node}")), ..offender }
 }
 
 fn cluster_offender(view: &EtcdView, problem: String) -> Offender {
-    Offender::new("EtcdCluster", view.label(), problem)
+    Offender::new(OffenderKind::EtcdCluster, view.label(), problem)
         .hint(view.remedy().unwrap_or_else(|| STATUS_HINT.to_owned()))
 }
 
@@ -313,7 +315,8 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
     match &input.quorum_read {
         Some(Ok(latency)) => pass_if_empty(Vec::new(), format!("responded in {}", format_duration(*latency))),
         Some(Err(failure)) => {
-            let offender = Offender::new("EtcdCluster", "etcd", format!("read failed: {failure}"));
+            let offender =
+                Offender::new(OffenderKind::EtcdCluster, "etcd", format!("read failed: {failure}"));
             pass_if_empty(vec![offender.hint("etcdctl endpoint health --cluster -w table")], String::new())
         }
         None => Err(unavailable("etcd is not configured")),
@@ -348,7 +351,7 @@ fn evaluate_return(input: &GateInput, view: &EtcdView, before: &MemberBefore) ->
     let Some(row) = input.node.as_ref().and_then(|node| view.member_on(node)) else {
         let name = input.node.as_ref().map_or("", NodeName::as_str);
         let problem = "is missing: no member on this node responds";
-        return (vec![Offender::new("EtcdMember", name, problem)], String::new());
+        return (vec![Offender::new(OffenderKind::EtcdMember, name, problem)], String::new());
     };
     let mut problems = data_loss_signs(view, row, before);
     problems.extend(row.concerns());
@@ -450,7 +453,8 @@ fn compare_hashes(all: &[KeyspaceHash]) -> RuleResult {
                 let hashes =
                     join(readings.iter().map(|one| format!("{} {:08x}", one.member, one.hash)), ", ");
                 let problem = format!("keyspaces differ at revision {revision}: {hashes}");
-                offenders.push(Offender::new("EtcdCluster", "etcd", problem).hint(HASH_MISMATCH_HINT));
+                offenders
+                    .push(Offender::new(OffenderKind::EtcdCluster, "etcd", problem).hint(HASH_MISMATCH_HINT));
             }
             None if offenders.is_empty() => {
                 return Err(unavailable("cannot compare the members right now"));

@@ -5,7 +5,8 @@ use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::cluster::mark::NodeMark;
 use pitstop_domain::{
-    Actor, Failure, LeaseRow, LockChoice, NodeName, NodeRow, Offender, RunId, Table, TableKind, cmd,
+    Actor, Failure, LeaseRow, LockChoice, NodeName, NodeRow, Offender, OffenderKind, RunId, Table, TableKind,
+    cmd,
 };
 
 /// The current run's relationship to the maintenance lock.
@@ -127,13 +128,14 @@ fn with_clear_command(description: &str, clear: Option<String>) -> String {
 fn marked_node_offender(row: &NodeRow, mark: &NodeMark) -> Offender {
     let clear = mark.clear_command(row.name.as_str());
     let hint = clear.map(|command| format!("wait for it to finish, or remove a stale marker with {command}"));
-    let offender = Offender::new("Node", row.name.as_str(), format!("is in use by {mark}"));
+    let offender = Offender::new(OffenderKind::Node, row.name.as_str(), format!("is in use by {mark}"));
     Offender { hint, ..offender.with_owner(mark.tool.clone()) }
 }
 
 fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option<Offender> {
     let namespace = input.settings.lease_namespace.as_str();
-    let offender_for = |problem: String| Offender::new("Lease", "pitstop", problem).in_namespace(namespace);
+    let offender_for =
+        |problem: String| Offender::new(OffenderKind::Lease, "pitstop", problem).in_namespace(namespace);
     let Some(row) = lease else {
         let gone = "was acquired by this run but no longer exists";
         return own.is_locked.then(|| offender_for(gone.to_owned()));
@@ -163,7 +165,8 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
 fn actor_offender(actor: &Actor) -> Offender {
     let on = actor.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
     let problem = format!("({}) is active{on}: {}", actor.tool, actor.what);
-    let offender = Offender::new(&actor.kind, actor.name.clone(), problem).in_namespace(&actor.namespace);
+    let offender =
+        Offender::new(actor.kind.as_str(), actor.name.clone(), problem).in_namespace(&actor.namespace);
     let hint = |command| format!("wait for it to finish, or remove it if stale with {command}");
     Offender {
         hint: actor.clear.as_ref().map(hint),
@@ -189,8 +192,12 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
 fn cordon_offender(row: &NodeRow) -> Offender {
     let hint = format!("when it is ready for pods, run {}", cmd!("pitstop uncordon {}", row.name));
     let Some(note) = &row.cordon else {
-        return Offender::new("Node", row.name.as_str(), "was cordoned by an unknown user or tool")
-            .hint(hint);
+        return Offender::new(
+            OffenderKind::Node,
+            row.name.as_str(),
+            "was cordoned by an unknown user or tool",
+        )
+        .hint(hint);
     };
     let reason = note.reason.as_ref().map_or_else(String::new, |reason| format!(", reason: {reason}"));
     let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));
@@ -198,6 +205,6 @@ fn cordon_offender(row: &NodeRow) -> Offender {
         Some(run) => format!("{}; {hint}", cmd!("pitstop runs show {}", run)),
         None => hint,
     };
-    let offender = Offender::new("Node", row.name.as_str(), format!("is cordoned{reason}{run}"));
+    let offender = Offender::new(OffenderKind::Node, row.name.as_str(), format!("is cordoned{reason}{run}"));
     offender.with_owner(note.holder.clone()).since(note.since).hint(hint)
 }

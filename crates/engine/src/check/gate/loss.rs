@@ -16,7 +16,7 @@ use pitstop_backend::{Hosts, local};
 use pitstop_domain::base::text::short_boot_id;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::power::PowerState;
-use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender, cmd};
+use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Offender, OffenderKind, cmd};
 
 /// Maximum number of other nodes probed to rule out a network problem.
 const MAX_WITNESSES: usize = 4;
@@ -195,7 +195,7 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
     );
     let mut offenders = Vec::new();
     for problem in problems {
-        let offender = Offender::new("Node", row.name.as_str(), format!("({problem})"));
+        let offender = Offender::new(OffenderKind::Node, row.name.as_str(), format!("({problem})"));
         offenders.push(offender.on_node(Some(&row.name)).hint(&hint));
     }
     pass_if_empty(offenders, observations.join("; "))

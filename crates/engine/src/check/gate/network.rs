@@ -2,7 +2,7 @@
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
 use pitstop_domain::cluster::actor::DaemonRow;
-use pitstop_domain::{NodeRow, Offender, PodRow, Pods, Shared, cmd};
+use pitstop_domain::{NodeRow, Offender, OffenderKind, PodRow, Pods, Shared, cmd};
 
 /// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
 const CNI_PREFIXES: [&str; 16] = [
@@ -113,7 +113,7 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
     if let Some(node) = &input.node {
         let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
         for pod in input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready) {
-            let offender = Offender::new("Pod", &pod.key.name, "is not Ready");
+            let offender = Offender::new(OffenderKind::Pod, &pod.key.name, "is not Ready");
             offenders.push(offender.in_namespace(&pod.key.namespace).on_node(Some(node)));
         }
     }

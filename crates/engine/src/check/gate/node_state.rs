@@ -5,7 +5,7 @@ use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::cluster::node::baseline::{NodeBaseline, daemon_set_of};
 use pitstop_domain::cluster::node::condition::NodeCondition;
-use pitstop_domain::{Failure, NodeName, NodeRow, Offender, PodRow, cmd};
+use pitstop_domain::{Failure, NodeName, NodeRow, Offender, OffenderKind, PodRow, cmd};
 use std::collections::BTreeMap;
 
 /// Checks that the target node has the resources, conditions, taints and DaemonSet pods that it had before the run.
@@ -94,5 +94,6 @@ pub(super) fn check_conditions(input: &GateInput) -> RuleResult {
 }
 
 fn node_offender(row: &NodeRow, problem: String) -> Offender {
-    Offender::new("Node", row.name.as_str(), problem).hint(cmd!("kubectl describe node {}", row.name))
+    Offender::new(OffenderKind::Node, row.name.as_str(), problem)
+        .hint(cmd!("kubectl describe node {}", row.name))
 }

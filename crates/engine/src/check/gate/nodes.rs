@@ -7,7 +7,9 @@ use pitstop_backend::kube::NotReadyCount;
 use pitstop_domain::base::text::{pluralize, prefixed, short_boot_id};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
-use pitstop_domain::{Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, Readiness, cmd};
+use pitstop_domain::{
+    Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, OffenderKind, Readiness, cmd,
+};
 use std::time::Duration;
 
 /// A node counts as stable again once it has been Ready for this long.
@@ -49,7 +51,9 @@ fn heartbeat_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
             "has a clock that is {} ahead, so heartbeat age cannot be determined",
             format_duration(ahead)
         );
-        return Some(Offender::new("Node", row.name.as_str(), problem).hint("synchronize its clock (NTP)"));
+        return Some(
+            Offender::new(OffenderKind::Node, row.name.as_str(), problem).hint("synchronize its clock (NTP)"),
+        );
     }
     let age = input.clock.since(heartbeat);
     if age <= max_age {
@@ -58,14 +62,15 @@ fn heartbeat_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let age = format_duration(age);
     // The kubelet cannot renew its lease while etcd rejects writes, so restarting it would not help.
     if let Some(alarm) = nospace::alarm(input) {
-        let lease = Offender::new("Lease", row.name.as_str(), format!("was not renewed for {age}"));
+        let lease =
+            Offender::new(OffenderKind::Lease, row.name.as_str(), format!("was not renewed for {age}"));
         return Some(Offender { hint: alarm.hint, ..lease.in_namespace("kube-node-lease") });
     }
     Some(unhealthy_node(row, input, &format!("is Ready, but its last heartbeat is {age} old")))
 }
 
 fn unhealthy_node(row: &NodeRow, input: &GateInput, problem: &str) -> Offender {
-    Offender::new("Node", row.name.as_str(), problem).hint(recovery_hint(row, input))
+    Offender::new(OffenderKind::Node, row.name.as_str(), problem).hint(recovery_hint(row, input))
 }
 
 /// Returns the advice that fits the deepest known cause: the host, then etcd, then the kubelet.
@@ -136,7 +141,7 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
         && row.ready_since > checkpoint.returned
     {
         let problem = "became NotReady after it came back";
-        offenders.push(Offender::new("Node", row.name.as_str(), problem).since(row.ready_since));
+        offenders.push(Offender::new(OffenderKind::Node, row.name.as_str(), problem).since(row.ready_since));
     }
     let state = if row.cordoned { "Ready, cordoned" } else { "Ready" };
     require_heartbeats(
@@ -149,7 +154,7 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
 /// Detects a node that is Ready in both readings but was not in between.
 fn flap_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let problem = input.stability_snapshot()?.describe_change(row)?;
-    Some(Offender::new("Node", row.name.as_str(), problem).since(row.ready_since))
+    Some(Offender::new(OffenderKind::Node, row.name.as_str(), problem).since(row.ready_since))
 }
 
 /// Returns the problem of a node other than the target. Ignores nodes that the roll is working on and workers that were
@@ -170,7 +175,7 @@ fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender>
     let is_before = matches!(input.purpose, super::CheckPurpose::Before { .. });
     let is_control_plane = |node: &&NodeName| input.cluster.hosts_control_plane_or_etcd(node);
     input.sibling_nodes.iter().filter(move |_| is_before).filter(is_control_plane).map(|node| {
-        Offender::new("Node", node.as_str(), "has a node run in progress in the same roll")
+        Offender::new(OffenderKind::Node, node.as_str(), "has a node run in progress in the same roll")
             .hint("wait for that node run to finish")
     })
 }
@@ -195,7 +200,7 @@ fn pending_reboot_offenders<'a>(
 
 fn pending_reboot_offender(row: &NodeRow) -> Offender {
     let clear = cmd!("kubectl annotate node {} {}-", row.name, REBOOT_REQUESTED);
-    Offender::new("Node", row.name.as_str(), "has a pending reboot and can go down at any moment")
+    Offender::new(OffenderKind::Node, row.name.as_str(), "has a pending reboot and can go down at any moment")
         .hint(format!("wait until {} is back; if it will not reboot, run {clear}", row.name))
 }
 
@@ -258,7 +263,7 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
                 }
             };
             let problem = format!("has {kind}Pressure");
-            offenders.push(Offender::new("Node", name.as_str(), problem).hint(hint));
+            offenders.push(Offender::new(OffenderKind::Node, name.as_str(), problem).hint(hint));
         }
     }
     let evidence =
@@ -283,5 +288,9 @@ fn unstable_node_offender(input: &GateInput, row: &NodeRow, transitions: &NotRea
         _ => return None,
     };
     let hint = format!("on {}, check the kubelet logs: sudo journalctl -u kubelet --since -1h", row.name);
-    Some(Offender::new("Node", row.name.as_str(), problem).since(Some(transitions.last)).hint(hint))
+    Some(
+        Offender::new(OffenderKind::Node, row.name.as_str(), problem)
+            .since(Some(transitions.last))
+            .hint(hint),
+    )
 }

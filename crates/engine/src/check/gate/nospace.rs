@@ -1,18 +1,17 @@
 //! Reports a full etcd as one offender instead of one per member and symptom.
 
 use super::GateInput;
-use pitstop_domain::cluster::etcd::space::ALARM_KIND;
-use pitstop_domain::{EtcdView, MemberHealth, MemberRow, Offender};
+use pitstop_domain::{EtcdView, MemberHealth, MemberRow, Offender, OffenderKind};
 
 /// Returns the NOSPACE alarm of the main etcd cluster, which stores nodes and leases.
 pub(super) fn alarm(input: &GateInput) -> Option<Offender> {
-    input.etcd_view()?.nospace_offender(ALARM_KIND)
+    input.etcd_view()?.nospace_offender(OffenderKind::EtcdAlarm)
 }
 
 /// Returns the NOSPACE alarm of `cluster`. A full secondary cluster, such as one for events, explains no stale leases.
 pub(super) fn offender(cluster: &EtcdView) -> Option<Offender> {
     let is_main = matches!(cluster.name.as_str(), "" | "main");
-    cluster.nospace_offender(if is_main { ALARM_KIND } else { "EtcdCluster" })
+    cluster.nospace_offender(if is_main { OffenderKind::EtcdAlarm } else { OffenderKind::EtcdCluster })
 }
 
 /// Returns `member` without the problems that [`offender`] already covers.

@@ -4,7 +4,7 @@ use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::node::platform::Platform;
-use pitstop_domain::{Baseline, GateId, NodeRow, Offender, PodRow, Pods, cmd};
+use pitstop_domain::{Baseline, GateId, NodeRow, Offender, OffenderKind, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the manifest hash of each static pod. The same manifests must run after a reboot.
@@ -57,7 +57,7 @@ fn pod_offender(pod: &PodRow, problem: String) -> Offender {
         Some(node) if pod.mirror => format!("static pod on {node}"),
         _ => workload_label(pod),
     };
-    Offender::new("Pod", &pod.key.name, problem)
+    Offender::new(OffenderKind::Pod, &pod.key.name, problem)
         .in_namespace(&pod.key.namespace)
         .with_owner(owner)
         .since(pod.ready_changed.or(pod.created))
@@ -150,7 +150,7 @@ fn missing_component_offender(input: &GateInput, row: &NodeRow, name: &str) -> O
     } else {
         input.settings.service.hosts.adapt_hint(&cmd!("ssh {} ls /etc/kubernetes/manifests", row.name))
     };
-    Offender::new("StaticPod", name, format!("is missing on {}", row.name))
+    Offender::new(OffenderKind::StaticPod, name, format!("is missing on {}", row.name))
         .with_owner(row.name.as_str())
         .on_node(Some(&row.name))
         .hint(hint)

@@ -5,8 +5,8 @@ use crate::setup::settings::Backends;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_domain::{
-    ClusterState, EtcdView, Failure, Gate, GateId, Kind, MemberRow, NodeName, NodeRow, Offender, Plan,
-    RollAction, Verdict,
+    ClusterState, EtcdView, Failure, Gate, GateId, Kind, MemberRow, NodeName, NodeRow, Offender,
+    OffenderKind, Plan, RollAction, Verdict,
 };
 
 /// The evidence of a check that only a run can evaluate.
@@ -100,8 +100,9 @@ pub async fn defer_checks(backends: &Backends, etcd: Option<&EtcdView>, gates: &
         None => false,
     };
     let is_unhealthy = |member: &&MemberRow| member.is_responsive() && !member.health.is_healthy();
-    let offender =
-        |member: &MemberRow| Offender::new("EtcdMember", member.label(), "reports that it is unhealthy");
+    let offender = |member: &MemberRow| {
+        Offender::new(OffenderKind::EtcdMember, member.label(), "reports that it is unhealthy")
+    };
     let unhealthy: Vec<Offender> =
         etcd.into_iter().flat_map(EtcdView::all_members).filter(is_unhealthy).map(offender).collect();
     let mut deferred = Vec::new();

@@ -11,8 +11,8 @@ use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::undo::defrag;
 use pitstop_domain::{
-    Change, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, Offender, Outcome, RunView, SkipReason,
-    StepKind, StepState, StepView, Verdict, cmd,
+    Change, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, Offender, OffenderKind, Outcome,
+    RunView, SkipReason, StepKind, StepState, StepView, Verdict, cmd,
 };
 
 /// Compacts the history of each etcd cluster that is full.
@@ -85,14 +85,14 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
                 let what = "is unreachable, so its size is unknown and the alarm was not disarmed";
                 let hint =
                     "recover the member and retry; if it is permanently lost, run etcdctl alarm disarm";
-                offenders.push(Offender::new("EtcdMember", name, what).hint(hint));
+                offenders.push(Offender::new(OffenderKind::EtcdMember, name, what).hint(hint));
             }
             None => {}
             Some(status) if member.is_over_quota() => {
                 let what =
                     format!("is still over its quota ({}), so the alarm was not disarmed", status.sizes());
                 let hint = if is_included(member) { does_not_fit_hint() } else { not_selected_hint(member) };
-                offenders.push(Offender::new("EtcdMember", name, what).hint(hint));
+                offenders.push(Offender::new(OffenderKind::EtcdMember, name, what).hint(hint));
             }
             Some(status) => {
                 if status.quota.is_none() {

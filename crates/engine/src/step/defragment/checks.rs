@@ -9,7 +9,7 @@ use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{
-    EtcdView, Failure, Gate, GateId, MemberRow, MemberStatus, NodeName, Offender, Verdict, cmd,
+    EtcdView, Failure, Gate, GateId, MemberRow, MemberStatus, NodeName, Offender, OffenderKind, Verdict, cmd,
 };
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ pub(super) fn does_not_fit_hint() -> String {
 }
 
 fn failed(name: String, what: impl Into<String>, hint: impl Into<String>) -> CheckResult {
-    CheckResult::Failed(Box::new(Offender::new("EtcdMember", name, what).hint(hint)))
+    CheckResult::Failed(Box::new(Offender::new(OffenderKind::EtcdMember, name, what).hint(hint)))
 }
 
 fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
@@ -123,8 +123,11 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
             let hint = failure.hint.take().unwrap_or_else(|| {
                 format!("run {} to see how pitstop connects to etcd", cmd!("pitstop info"))
             });
-            let offender =
-                Offender::new("EtcdCluster", "etcd", format!("cannot be queried: {}", failure.to_line()));
+            let offender = Offender::new(
+                OffenderKind::EtcdCluster,
+                "etcd",
+                format!("cannot be queried: {}", failure.to_line()),
+            );
             return vec![gate(GateId::EtcdQuorum, [CheckResult::Failed(Box::new(offender.hint(hint)))])];
         }
     };

@@ -11,7 +11,7 @@ use crate::store::checkpoint::ControlPlanePart;
 use pitstop_backend::Cluster;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::actor::Leader;
-use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict, cmd};
+use pitstop_domain::{Failure, Gate, GateId, Offender, OffenderKind, Verdict, cmd};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -75,12 +75,12 @@ pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
 fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
     let hint = format!("it was healthy before this run; run {}, fix it, then resume", cmd!("pitstop check"));
     let offender = |part: &&ControlPlanePart| match part {
-        ControlPlanePart::Api => Offender::new("APIServer", "the API", "is not ready"),
-        ControlPlanePart::Server(address) => Offender::new("APIServer", address, "is not ready"),
-        ControlPlanePart::Leader(name) => Offender::new("Lease", name, "is not being renewed"),
+        ControlPlanePart::Api => Offender::new(OffenderKind::ApiServer, "the API", "is not ready"),
+        ControlPlanePart::Server(address) => Offender::new(OffenderKind::ApiServer, address, "is not ready"),
+        ControlPlanePart::Leader(name) => Offender::new(OffenderKind::Lease, name, "is not being renewed"),
     };
     let offenders = missing.iter().map(|part| offender(part).hint(&hint));
-    let (leases, servers) = offenders.partition(|offender| offender.kind == "Lease");
+    let (leases, servers) = offenders.partition(|offender| offender.kind == OffenderKind::Lease);
     let gate = |name, condition, offenders: Vec<Offender>| {
         if offenders.is_empty() {
             Gate::new(name, condition, Verdict::Passed, "no worse than before this run", now())
