@@ -3,10 +3,11 @@
 //! The text is in `explain.txt`. `== NAME` starts an entry, which has a line of details, a line of advice after `> `, and
 //! any number of commands after `$ `. Summaries and override rules come from the tables of checks and remedies.
 
+use crate::domain::base::text::capitalize;
 use crate::domain::base::typo::{did_you_mean, is_equivalent};
 use crate::domain::health::gate::{GateGroup, Persistence, Unacceptable};
 use crate::domain::{Exit, Failure, FailureKind, GateId, Remedy, Severity};
-use crate::output::text::{capitalize, check_label, width, wrap_labeled};
+use crate::output::text::{check_label, width, wrap_labeled};
 use crate::output::{Format, print_json, print_line};
 use serde::Serialize;
 

@@ -49,12 +49,6 @@ pub fn check_label(id: &GateId) -> &str {
     }
 }
 
-/// Converts the first letter to uppercase.
-pub fn capitalize(text: &str) -> String {
-    let mut chars = text.chars();
-    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
-}
-
 /// Returns the line width: that of the terminal, up to 120 columns, or 80 if stdout is not a terminal.
 pub fn width() -> usize {
     match rustix::termios::tcgetwinsize(std::io::stdout()) {

@@ -9,7 +9,7 @@ use pitstop::console::dialogs::confirm::resolve::shortcut_key;
 use pitstop::console::dialogs::palette::parse::command_help;
 use pitstop::console::input::keymap::{Binding, KeyScope, Preset, bindings};
 use pitstop::domain::Remedy;
-use pitstop::output::text::capitalize;
+use pitstop::domain::base::text::capitalize;
 use std::path::Path;
 
 fn assert_current(name: &str, body: &str) {

@@ -10,7 +10,7 @@ use crate::status::alarm::is_unreachable;
 use crate::status::phase::{NodePhase, boot_time, node_phase, source_state};
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
-use pitstop_domain::base::text::{format_bytes, pluralize};
+use pitstop_domain::base::text::{and_more, format_bytes, pluralize};
 use pitstop_domain::base::time::{format_duration, format_rounded};
 use pitstop_domain::cluster::feed::SourceState;
 use pitstop_domain::cluster::host::RebootRequirement;
@@ -97,7 +97,7 @@ fn eviction_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let lines = evictions.iter().map(|(at, pods)| {
         let names = pods.iter().take(MAX_LISTED_PODS).map(String::as_str).collect::<Vec<_>>().join(", ");
         let more = pods.len().saturating_sub(MAX_LISTED_PODS);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let more = and_more(more);
         format!("{}Z {names}{more}", at.time_of_day())
     });
     labeled_list(

@@ -13,6 +13,7 @@ use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{shorten_uuids, width};
+use pitstop_domain::base::text::and_more;
 use pitstop_domain::base::time::{format_age, format_timer};
 use pitstop_domain::run::attention::BlockedDrain;
 use pitstop_domain::run::progress::phase::describe_activity;
@@ -286,8 +287,7 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         .map(|remedy| format!("{} for {}", remedy.remedy, remedy.budget))
         .collect();
     if let Some(first) = remedies.first() {
-        let more =
-            if remedies.len() > 1 { format!(" and {} more", remedies.len() - 1) } else { String::new() };
+        let more = and_more(remedies.len().saturating_sub(1));
         return Banner::new(
             Tone::Busy,
             format!("{} {subject}: {first}{more}", style.glyphs.running),

@@ -164,12 +164,6 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// Returns `text` with its first letter in upper case.
-pub fn capitalize(text: &str) -> String {
-    let mut chars = text.chars();
-    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
-}
-
 /// Shortens each word that is a UUID, such as a boot ID, to its first eight characters. Names that only contain a UUID
 /// stay complete.
 pub fn shorten_uuids(text: &str) -> String {

@@ -109,8 +109,18 @@ pub fn join(items: impl IntoIterator<Item: Display>, separator: &str) -> String 
 /// Lists the first `limit` items and counts the rest, such as `a, b and 3 more`.
 pub fn abbreviate(items: impl IntoIterator<Item: Display>, limit: usize) -> String {
     let mut items = items.into_iter();
-    let (listed, more) = (join(items.by_ref().take(limit), ", "), items.count());
-    if more == 0 { listed } else { format!("{listed} and {more} more") }
+    let listed = join(items.by_ref().take(limit), ", ");
+    listed + &and_more(items.count())
+}
+
+/// Returns the end of a list that omits `count` items, which is empty if it omits none.
+pub fn and_more(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" and {count} more") }
+}
+
+pub fn capitalize(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
 }
 
 /// Formats an optional clause: `prefix` followed by `value`, or an empty string if there is no value.

@@ -149,6 +149,11 @@ pub mod seconds {
     }
 }
 
+/// Returns `duration` in whole milliseconds, saturating at `u64::MAX`.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,12 +3,12 @@
 use super::history;
 use crate::setup::service::CommandSpec;
 use crate::setup::settings::{Backends, Settings};
-use crate::setup::text::join;
 use crate::store::journal::{self, Record};
 use crate::store::spec::slot::{SpecArgs, SpecSlot, SpecValue};
 use crate::store::spec::{RunSpec, StoredProbe, details, escape, invalid_copy, with_node_steps};
 use pitstop_backend::host::Via;
 use pitstop_backend::kube::HostPodOptions;
+use pitstop_domain::base::text::join;
 use pitstop_domain::health::probe::ProbePace;
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::run::review::TakeoverReview;

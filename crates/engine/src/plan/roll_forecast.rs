@@ -10,6 +10,7 @@ use crate::step::load_balancer::delayed_nodes;
 use crate::step::predict::{emit_forecast, ensure_pods_movable, findings_outcome};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::text::and_more;
 use pitstop_domain::{
     Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup,
 };
@@ -141,7 +142,7 @@ async fn evaluate_forecast(ctx: &StepContext, forecast: &DrainForecast, estimate
     if !blocked.is_empty() {
         let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
         let more = blocked.len().saturating_sub(names.len());
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let more = and_more(more);
         parts.insert(0, format!("currently blocked: {}{more}", names.join(", ")));
     }
     let fits = estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;

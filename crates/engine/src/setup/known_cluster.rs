@@ -1,7 +1,7 @@
 //! A file under `known/`, and the choice of the one that describes the cluster in use.
 
-use super::watched_updates::write_atomically;
 use pitstop_backend::dial::{joined, split_port};
+use pitstop_backend::state_file::write_atomic;
 use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
 use pitstop_domain::{NodeRow, Stamp};
@@ -95,9 +95,10 @@ impl KnownCluster {
     /// Writes the file. An error is only logged.
     pub(super) fn write(&self, state_dir: &Path) {
         let dir = state_dir.join("known");
-        let text = serde_json::to_vec(self).map_err(std::io::Error::from);
-        if let Err(error) = text.and_then(|text| write_atomically(&dir, &file_name(&self.identity()), &text))
-        {
+        let path = dir.join(file_name(&self.identity()));
+        let written = std::fs::create_dir_all(&dir)
+            .and_then(|()| write_atomic(&path, |out| Ok(serde_json::to_writer(out, self)?)));
+        if let Err(error) = written {
             tracing::warn!("could not write {}: {error}", dir.display());
         }
     }

@@ -18,5 +18,4 @@ pub mod runner_identity;
 pub mod service;
 pub mod settings;
 pub(crate) mod system_pods;
-pub(crate) mod text;
 pub mod watched_updates;

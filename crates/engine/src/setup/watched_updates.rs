@@ -120,12 +120,6 @@ fn write_update(state_dir: &Path, context: &str, rolling_update: &WatchedUpdate)
     Ok(())
 }
 
-/// Atomically replaces `dir/name` with a file that only the owner can access, syncing both the file and the directory.
-pub(crate) fn write_atomically(dir: &Path, name: &str, contents: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    write_atomic(&dir.join(name), |out| out.write_all(contents))
-}
-
 /// Lists the stored updates in `dir`, newest first.
 fn list_files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());

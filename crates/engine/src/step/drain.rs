@@ -1,7 +1,7 @@
 //! The drain step, which evicts or deletes a node's pods.
 
 use crate::context::{StepContext, StepResult};
-use crate::setup::text::join;
+use pitstop_domain::base::text::join;
 use pitstop_domain::{DrainOptions, GateId, Kind, NodeName, Outcome, Step, StepKind, cmd};
 
 /// Plans the drain of `node`.

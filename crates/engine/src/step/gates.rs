@@ -6,9 +6,8 @@ use crate::check::gate::{
 };
 use crate::check::step_checks::{StepChecks, before_change};
 use crate::context::StepContext;
-use crate::setup::text::join;
 use pitstop_backend::clock::now;
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::health::checklist::{regressions, summary};
 use pitstop_domain::health::gate::nospace_alarm;
 use pitstop_domain::{Failure, FailureKind, Gate, NodeName, Offender, RunChange, Stamp, StepKind, Verdict};

@@ -3,9 +3,9 @@
 use crate::context::StepContext;
 use crate::setup::runner_identity::RunnerIdentity;
 use crate::setup::settings::Settings;
-use crate::setup::text::join;
 use crate::store::journal;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::base::text::join;
 use pitstop_domain::forecast::placement::SchedulingModel;
 use pitstop_domain::{
     ClusterState, Delta, Failure, Kind, Observation, PodRow, RollAction, RollNode, RunView,

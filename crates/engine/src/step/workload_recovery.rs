@@ -5,10 +5,9 @@
 
 use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};
-use crate::setup::text::join;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, recovery_timeout, required_ready,
     under_replicated,

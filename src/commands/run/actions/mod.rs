@@ -4,6 +4,7 @@
 //! printed. In a roll, each node is one action.
 
 use super::progress::{elapsed, node_run, running_steps, step_label};
+use crate::domain::base::text::{and_more, capitalize};
 use crate::domain::base::time::format_timer;
 use crate::domain::run::progress::note::NoteTopic;
 use crate::domain::run::progress::phase::{RunPhase, describe_activity};
@@ -17,7 +18,7 @@ use crate::domain::{
 };
 use crate::output::status::{Line, Mark};
 use crate::output::summary::remedy_command;
-use crate::output::text::{capitalize, check_label, split_clauses};
+use crate::output::text::{check_label, split_clauses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -227,7 +228,7 @@ impl ActionFormatter {
             let pods: Vec<String> =
                 waits.iter().take(MAX_NAMED_PODS).map(|wait| wait.pod.to_string()).collect();
             let more = waits.len() - pods.len();
-            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            let more = and_more(more);
             let reason =
                 worst.why.split_once(&format!("{budget}: ")).map_or(&*worst.why, |(_, reason)| reason);
             let details = vec![

@@ -3,7 +3,7 @@
 use super::forecast::{DrainSummary, summarize_roll};
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT};
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{and_more, pluralize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::upgrade::describe_previous_upgrade;
 use pitstop_domain::run::roll::{order, up_to_date};
@@ -24,7 +24,7 @@ fn format_names(roll_nodes: &[&RollNode]) -> String {
     let names: Vec<&str> =
         roll_nodes.iter().take(MAX_LISTED_NODES).map(|roll_node| roll_node.node.as_str()).collect();
     let more = roll_nodes.len().saturating_sub(MAX_LISTED_NODES);
-    if more > 0 { format!("{} and {more} more", names.join(", ")) } else { names.join(", ") }
+    names.join(", ") + &and_more(more)
 }
 
 /// Returns the dialog title, such as `Reboot 3 nodes, one after the other?`.

@@ -4,7 +4,8 @@ use super::steps::labeled_lines;
 use crate::model::Model;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{capitalize, line_width, width};
+use crate::widgets::text::{line_width, width};
+use pitstop_domain::base::text::{and_more, capitalize};
 use pitstop_domain::base::time::format_timer;
 use pitstop_domain::run::progress::EvictionStatus;
 use pitstop_domain::{NodeName, NodeRunView, Outcome, RollGroup, RollView, RunView, Stamp, StepState};
@@ -81,7 +82,7 @@ pub fn idle_node_lines<'a>(
 fn join_to_fit(names: impl Iterator<Item = String>, total: usize, max_width: usize) -> String {
     let names: Vec<String> = names.take(MAX_NAMES).collect();
     let join_first = |count: usize| {
-        let more = if total > count { format!(" and {} more", total - count) } else { String::new() };
+        let more = and_more(total.saturating_sub(count));
         format!("{}{more}", names[..count].join(", "))
     };
     let fits = |count: &usize| width(&join_first(*count)) <= max_width;

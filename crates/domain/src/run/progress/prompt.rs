@@ -1,6 +1,7 @@
 //! The question that confirms a run's current step, shared by the console and the command line.
 
 use super::{Outcome, RunView, StepState, StepView};
+use crate::base::text::capitalize;
 use crate::run::plan::StepKind;
 use crate::run::roll::RollAction;
 
@@ -60,11 +61,6 @@ impl ActionPrompt {
     pub fn question(&self) -> String {
         format!("{}{}?", self.action, if self.is_irreversible { " now" } else { "" })
     }
-}
-
-fn capitalize(text: &str) -> String {
-    let mut chars = text.chars();
-    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
 }
 
 impl RunView {

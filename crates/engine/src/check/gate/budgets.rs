@@ -1,8 +1,7 @@
 //! Detects PodDisruptionBudgets that would block any drain.
 
 use super::{GateInput, RuleResult, pass_if_empty};
-use crate::setup::text::join;
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::cluster::budget::find_overlaps;
 use pitstop_domain::cluster::operators::{AllowsEviction, find_budget_manager};
 use pitstop_domain::{

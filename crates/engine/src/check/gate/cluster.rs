@@ -3,8 +3,7 @@
 use super::input::{Endpoint, PermissionCheck, unavailable};
 use super::repair::excuse_own;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
-use crate::setup::text::join;
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::actor::Leader;
 use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, OffenderKind, cmd};

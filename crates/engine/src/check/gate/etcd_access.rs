@@ -1,7 +1,7 @@
 //! Makes an etcd check unknown, rather than failed, if its only problem is this machine's access.
 
 use super::{CheckPurpose, GateInput};
-use crate::setup::text::join;
+use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::sighting::Presence;
 use pitstop_domain::{EtcdView, Failure, Offender};
 

@@ -1,7 +1,7 @@
 //! The one rule for a sick node: its own problems do not prevent its reboot, which may repair them.
 
 use super::{CheckPurpose, GateInput};
-use crate::setup::text::join;
+use pitstop_domain::base::text::join;
 use pitstop_domain::{GateId, Offender};
 
 /// Removes the offenders of `check` that are on the node which is about to go down.

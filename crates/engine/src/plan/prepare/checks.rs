@@ -15,6 +15,7 @@ use crate::step::upgrade::check_upgrade;
 use crate::step::{command, defragment, health, load_balancer, predict};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::health::drain_findings::{describe_unstartable, findings};
 use pitstop_domain::{
@@ -123,7 +124,7 @@ async fn run_checks(
         }
     }
     if !deferred.is_empty() {
-        let names = crate::setup::text::join(deferred, ", ");
+        let names = join(deferred, ", ");
         prepared.warnings.push(format!(
             "not checked until the run has started a host pod, before any other change: {names}"
         ));

@@ -3,11 +3,10 @@
 use super::{Driver, handover, probes};
 use crate::check::gate::describe_gates;
 use crate::context::{StepContext, StepResult};
-use crate::setup::text::millis;
 use crate::step::eviction::REMEDY_HINT;
 use crate::step::health;
 use futures::FutureExt;
-use pitstop_domain::base::time::format_duration;
+use pitstop_domain::base::time::{format_duration, millis};
 use pitstop_domain::{Failure, FailureKind, Gate, Outcome, RunChange, RunCommand, RunState, StepKind};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;

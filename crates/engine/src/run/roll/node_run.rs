@@ -9,8 +9,8 @@ use crate::plan::id::run_id;
 use crate::plan::kinds::plan_node_run;
 use crate::run::driver::start_node_run;
 use crate::setup::plan_input::PlanInput;
-use crate::setup::text::{join, millis};
-use pitstop_domain::base::time::format_duration;
+use pitstop_domain::base::text::join;
+use pitstop_domain::base::time::{format_duration, millis};
 use pitstop_domain::health::upgrade::KUBERNETES_COMPONENTS;
 use pitstop_domain::{
     Failure, FailureKind, Hold, Kind, NodeName, NodeRow, Outcome, Permit, RollAction, RunChange, RunCommand,

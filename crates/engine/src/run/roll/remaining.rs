@@ -2,7 +2,7 @@
 
 use crate::check::forecast::forecast;
 use crate::context::RunContext;
-use crate::setup::text::join;
+use pitstop_domain::base::text::join;
 use pitstop_domain::forecast::drain::DrainBlock;
 use pitstop_domain::{
     BudgetKey, DrainVerdict, Kind, NodeName, NodeRunView, Roll, RollAction, RunState, RunView, StepKind,

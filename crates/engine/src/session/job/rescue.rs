@@ -3,9 +3,9 @@
 use super::wrap_up;
 use crate::session::{Attendant, publisher};
 use crate::setup::settings::Backends;
-use crate::setup::text::join;
 use crate::store::journal::Record;
 use crate::store::remote_runs;
+use pitstop_domain::base::text::join;
 use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{Failure, Kind, NodeName, NodeRow, Policy, RollAction, RunId, RunState, RunView};
 use std::time::Duration;

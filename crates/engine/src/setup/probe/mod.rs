@@ -11,11 +11,11 @@ mod task;
 pub use other_cluster::ContextConnector;
 
 use super::cancel::unless_cancelled;
-use super::text::join;
 use parking_lot::{Mutex, MutexGuard};
 use pitstop_backend::clock::now;
 use pitstop_backend::probe::Prober;
 use pitstop_backend::{Cluster, Dialer};
+use pitstop_domain::base::text::join;
 use pitstop_domain::health::probe::{Digest, Meter, ProbeVerdict, compare, deduplicate_names};
 use pitstop_domain::{Failure, ProbeReading, ProbeSpec, Stamp};
 use std::collections::BTreeMap;

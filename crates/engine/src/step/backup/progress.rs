@@ -1,11 +1,10 @@
 //! Reports the progress, rate and remaining time of a transfer.
 
 use crate::context::StepContext;
-use crate::setup::text::millis;
 use parking_lot::Mutex;
 use pitstop_domain::Progress;
 use pitstop_domain::base::text::format_bytes;
-use pitstop_domain::base::time::format_duration;
+use pitstop_domain::base::time::{format_duration, millis};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -27,7 +27,7 @@ pub use summary::Summary;
 pub use update::UpdateReport;
 
 use super::journal::{AnnouncedChange, JournalHeader, Record, read_node_runs};
-use crate::setup::text::millis;
+use pitstop_domain::base::time::millis;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::run::progress::text::{self, LogEntry};
 use pitstop_domain::run::state_diff::StateDiff;

@@ -1,7 +1,7 @@
 //! Builds a Markdown document from headings, lists and tables of escaped text.
 
 use super::escape;
-use crate::setup::text::join;
+use pitstop_domain::base::text::join;
 use std::fmt::Write;
 
 #[derive(Default)]

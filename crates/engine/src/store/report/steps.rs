@@ -1,7 +1,7 @@
 //! The per-step part of a run report: every attempt and the last result of every check.
 
-use crate::setup::text::millis;
 use crate::store::journal::Record;
+use pitstop_domain::base::time::millis;
 use pitstop_domain::run::rehearsal::SimulatedResult;
 use pitstop_domain::{Gate, NodeName, Outcome, RunChange, RunView, Stamp, Verdict};
 use serde::Serialize;

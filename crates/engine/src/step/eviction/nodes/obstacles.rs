@@ -2,10 +2,9 @@
 
 use super::{Drain, NodeState};
 use crate::context::StepResult;
-use crate::setup::text::join;
 use crate::step::eviction::is_last_drain;
 use crate::step::eviction::pod_drain::Obstacle;
-use pitstop_domain::base::text::abbreviate;
+use pitstop_domain::base::text::{abbreviate, join};
 use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodKey};
 use std::collections::{BTreeMap, BTreeSet};
 
