@@ -11,6 +11,7 @@ use crate::domain::cluster::usage::{POLL_INTERVAL, UsageReading};
 use crate::domain::health::startup::{HostLog, HostLogLines};
 use crate::domain::{ClusterState, Failure, FailureKind, Generation, NodeRow, Source, Table};
 use crate::engine::Backends;
+use crate::engine::report::{Detail, to_markdown};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -43,8 +44,8 @@ pub(super) async fn load(
         }),
         FetchRequest::Report(run) => tokio::task::spawn_blocking(move || {
             let _target = target.enter();
-            super::history::render_report(&settings.state_dir, &run, crate::engine::report::Detail::Full)
-                .map(Content::Text)
+            let document = super::history::read_report(&settings.state_dir, &run, Detail::Full)?;
+            Ok(Content::Report { markdown: to_markdown(&document), document })
         }),
     };
     task.await.map_err(|error| {

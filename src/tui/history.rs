@@ -3,6 +3,7 @@
 use crate::console::model::history::{PastRun, RunHistory};
 use crate::console::widgets::labels::run_title;
 use crate::console::{Msg, UnfinishedRun};
+use crate::domain::base::document::Document;
 use crate::domain::base::text::prefixed;
 use crate::domain::run::progress::TypicalDurations;
 use crate::domain::run::resume::resume_blocker;
@@ -75,12 +76,12 @@ fn past_update(context: &str, update: &WatchedUpdate) -> Option<PastRun> {
 }
 
 /// Renders the report of a run or a watched update on this machine as Markdown.
-pub(super) fn render_report(state_dir: &Path, id: &RunId, detail: report::Detail) -> Result<String, Failure> {
+pub(super) fn read_report(state_dir: &Path, id: &RunId, detail: report::Detail) -> Result<Document, Failure> {
     if report::is_update_id(id.as_str()) {
-        return Ok(report::update_report(state_dir, id.as_str())?.to_markdown(detail));
+        return Ok(report::update_report(state_dir, id.as_str())?.to_document(detail));
     }
     let record = journal::find(state_dir, Some(id.as_str()))?;
-    Ok(report::render_report(&report::run_report(state_dir, &record), detail))
+    Ok(report::run_document(&report::run_report(state_dir, &record), detail))
 }
 
 /// Summarizes a run that failed or never finished.

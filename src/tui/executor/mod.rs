@@ -17,7 +17,7 @@ use crate::domain::{
     BudgetKey, CommandTarget, Failure, FailureKind, Generation, Level, Liveness, LogLine, OpId, Origin,
     Permit, Request, RunChange, RunCommand, RunId, Source,
 };
-use crate::engine::report::{Detail, render_report, run_report};
+use crate::engine::report::{Detail, render_report, run_report, to_markdown};
 use crate::engine::session::{self, Launch, Proposal};
 use crate::engine::setup::hosts::HostAccess;
 use crate::engine::{self, Backends, Caller, Run};
@@ -396,7 +396,8 @@ impl Executor {
                 let state_dir = backends.ok_or_else(not_connected)?.settings.state_dir;
                 match copy? {
                     Some(record) => Ok(render_report(&run_report(&state_dir, &record), Detail::Brief)),
-                    None => super::history::render_report(&state_dir, &id, Detail::Brief),
+                    None => super::history::read_report(&state_dir, &id, Detail::Brief)
+                        .map(|report| to_markdown(&report)),
                 }
             };
             TaskResult::ReportRendered(run, run_blocking(work).await)

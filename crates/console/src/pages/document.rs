@@ -1,7 +1,9 @@
-//! Lays out long texts: an object's YAML, and the subset of Markdown that run reports use.
+//! Lays out long texts: an object's YAML, and reports.
 
 use super::rows::{Rows, split_to_fit};
 use crate::widgets::cell::{Cell, Tone};
+use pitstop_domain::base::document::{Block, Document};
+use pitstop_domain::base::text::{join, sanitize};
 use unicode_width::UnicodeWidthStr;
 
 const COLUMN_GAP: usize = 2;
@@ -21,31 +23,30 @@ pub(super) fn yaml(out: &mut Rows, text: &str) {
     }
 }
 
-/// Writes headings, list items and tables.
-pub(super) fn markdown(out: &mut Rows, text: &str) {
-    let mut lines = text.lines().peekable();
-    while let Some(line) = lines.next() {
-        if line.starts_with('|') {
-            // The second line only separates the header from the rows.
-            let body = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('|'))).skip(1);
-            let split = |line: &str| {
-                line.split(" |").map(|cell| unescape(cell.trim_start_matches('|').trim())).collect()
-            };
-            let rows: Vec<Vec<String>> =
-                std::iter::once(line).chain(body).map(|line| split(line.trim_end_matches(" |"))).collect();
-            table(out, &rows);
-        } else if line.starts_with("```") {
-            // The source of a chart.
-            lines.find(|line| line.starts_with("```"));
-        } else if line.starts_with('#') {
-            out.gap();
-            out.line(Tone::Accent, &unescape(line.trim_start_matches('#').trim()));
-        } else if let Some(item) = line.strip_prefix("- ") {
-            out.hanging(vec![(Tone::Muted, "- ".to_owned())], Tone::Text, &unescape(item));
-        } else if !line.is_empty() {
-            out.line(Tone::Text, &unescape(line));
+/// Writes a report without its diagram.
+pub(super) fn report(out: &mut Rows, document: &Document) {
+    for block in &document.blocks {
+        match block {
+            Block::Title(text) | Block::Heading(text) => {
+                out.gap();
+                out.line(Tone::Accent, &printable(text));
+            }
+            Block::Item(parts) => {
+                let text = join(parts.iter().map(|part| printable(part.as_str())), " ");
+                out.hanging(vec![(Tone::Muted, "- ".to_owned())], Tone::Text, &text);
+            }
+            Block::Table { columns, rows } => {
+                let mut all = vec![columns.clone()];
+                all.extend(rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()));
+                table(out, &all);
+            }
+            Block::Diagram { .. } => {}
         }
     }
+}
+
+fn printable(text: &str) -> String {
+    sanitize(text).trim().to_owned()
 }
 
 /// Aligns a table whose first row is its header. If it is too wide, the widest columns are wrapped.
@@ -77,44 +78,28 @@ fn table(out: &mut Rows, rows: &[Vec<String>]) {
     }
 }
 
-/// Removes backslash escapes, entities and the backticks around code spans.
-fn unescape(mut rest: &str) -> String {
-    let decode = |text: &str| text.replace("&lt;", "<").replace("&amp;", "&");
-    let mut out = String::new();
-    while let Some(index) = rest.find(['\\', '`']) {
-        out.push_str(&decode(&rest[..index]));
-        rest = &rest[index..];
-        if let Some(escaped) = rest.strip_prefix('\\') {
-            let mut chars = escaped.chars();
-            out.extend(chars.next());
-            rest = chars.as_str();
-        } else {
-            let inner = rest.trim_start_matches('`');
-            let (code, after) = inner.split_once(&rest[..rest.len() - inner.len()]).unwrap_or((inner, ""));
-            out.push_str(code.trim());
-            rest = after;
-        }
-    }
-    out + &decode(rest)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::pages::row_text;
 
-    fn render(write: fn(&mut Rows, &str), text: &str, width: usize) -> Vec<String> {
+    fn render<T: ?Sized>(write: fn(&mut Rows, &T), text: &T, width: usize) -> Vec<String> {
         let mut out = Rows { width, rows: Vec::new() };
         write(&mut out, text);
         out.rows.iter().map(|row| row_text(row).trim_end().to_owned()).collect()
     }
 
     #[test]
-    fn report_is_unescaped_and_tables_fit() {
-        let report = "# drain w\n\n- run: `a\\b` \\[x\\] &lt;1s\n\n## Steps\n\n| step |  | result |\n| --- | --- | --- |\n\
-            | drain | 1 | a \\| b was evicted |\n";
+    fn report_is_plain_text_and_tables_fit() {
+        let mut page = Document { blocks: vec![Block::Title("drain w".to_owned())] };
+        page.labeled(&[("run:", "a\\b [x]\u{1b}[2J <1s")]);
+        page.table(
+            "Steps",
+            &["step", "", "result"],
+            [["drain", "1", "a | b was evicted"].map(String::from).to_vec()],
+        );
         assert_eq!(
-            render(markdown, report, 24),
+            render(report, &page, 24),
             [
                 "drain w",
                 "- run: a\\b [x] <1s",

@@ -7,6 +7,7 @@ use crate::dialogs::Dialog;
 use crate::model::Model;
 use crate::model::history::RunHistory;
 use crate::update::msg::Effect;
+use pitstop_domain::base::document::Document;
 use pitstop_domain::cluster::detail::{ObjectDetail, ObjectRef};
 use pitstop_domain::{Failure, Gate, RunId, Stamp};
 use serde::{Deserialize, Serialize};
@@ -32,8 +33,13 @@ pub enum FetchRequest {
 #[serde(rename_all = "snake_case")]
 pub enum Content {
     Detail(ObjectDetail),
-    /// An object's YAML, or a report in Markdown.
+    /// An object's YAML, or a host's log.
     Text(String),
+    /// A report, and the form in which it is copied.
+    Report {
+        document: Document,
+        markdown: String,
+    },
     History(RunHistory),
     /// The evaluated checks, and the API server's time when they were evaluated.
     Checks(Vec<Gate>, Stamp),

@@ -18,7 +18,7 @@ const MATCH_CONTEXT: usize = 3;
 /// Wraps an open document to the terminal's width, and locates the search matches in the new rows.
 pub(crate) fn reflow(model: &mut Model) {
     let Some(Dialog::Page(Page { subject, .. })) = model.dialog() else { return };
-    if let Some(Ok(Content::Text(_))) = model.page.content(subject) {
+    if let Some(Ok(Content::Text(_) | Content::Report { .. })) = model.page.content(subject) {
         let width = pages::text_width(subject, model.size.0);
         let rows = pages::rows(model, subject, width).into_owned();
         if let Some(fetch) = &mut model.page.fetch {
@@ -175,7 +175,7 @@ pub(crate) fn handle_click(model: &mut Model, index: usize, is_double: bool) {
 /// Copies a document's source, a log line's text, the selected run's ID or else the text of the page.
 fn copy(model: &mut Model, subject: &Subject) -> Vec<Effect> {
     let text = match (subject, model.page.content(subject)) {
-        (_, Some(Ok(Content::Text(text)))) => text.clone(),
+        (_, Some(Ok(Content::Text(text) | Content::Report { markdown: text, .. }))) => text.clone(),
         (Subject::Line(number), _) => {
             model.log.get(*number).map(|line| line.text.clone()).unwrap_or_default()
         }

@@ -37,7 +37,11 @@ pub fn rows<'m>(model: &'m Model, subject: &Subject, width: usize) -> Cow<'m, [C
     let mut out = Rows { width, rows: Vec::new() };
     match (subject, model.page.content(subject)) {
         (Subject::Yaml(_), Some(Ok(Content::Text(text)))) => document::yaml(&mut out, text),
-        (Subject::Report(_), Some(Ok(Content::Text(text)))) => document::markdown(&mut out, text),
+        (Subject::Report(_), Some(Ok(Content::Report { document, .. }))) => {
+            document::report(&mut out, document);
+        }
+        // A recording has a placeholder for the report.
+        (Subject::Report(_), Some(Ok(Content::Text(text)))) => out.line(Tone::Text, text),
         (Subject::Checks { hosts }, Some(Ok(Content::Checks(gates, at)))) => {
             checks::cluster(&mut out, model, gates, *at, *hosts);
         }

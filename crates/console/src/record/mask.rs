@@ -63,7 +63,9 @@ pub(super) fn mask_message(model: &Model, msg: &Msg) -> RecordedEvent {
         Msg::Fetched(generation, request, result) => {
             let mut result = result.clone();
             match &mut *result {
-                Ok(Content::Text(text)) => *text = "(not recorded)".to_owned(),
+                Ok(content @ (Content::Text(_) | Content::Report { .. })) => {
+                    *content = Content::Text("(not recorded)".to_owned());
+                }
                 Ok(Content::Detail(detail)) => detail.fields.clear(),
                 _ => {}
             }

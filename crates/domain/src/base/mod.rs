@@ -2,6 +2,7 @@
 
 pub mod command;
 pub mod decode;
+pub mod document;
 pub mod failure;
 pub mod ids;
 pub(crate) mod labels;

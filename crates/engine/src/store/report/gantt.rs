@@ -1,7 +1,7 @@
 //! Renders a chart as a Mermaid Gantt diagram, which GitHub and GitLab display.
 
-use super::page::Markdown;
 use pitstop_domain::Stamp;
+use pitstop_domain::base::document::{Block, Document};
 use pitstop_domain::observe::chart::{BarKind, ChartRow, RowState};
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ const MAX_BARS_PER_NODE: usize = 12;
 const MAX_NAME_LENGTH: usize = 63;
 
 /// Writes the diagram of the nodes that have bars. Of many nodes, it shows the unfinished and the slowest.
-pub(super) fn write(page: &mut Markdown, rows: &[ChartRow]) {
+pub(super) fn write(page: &mut Document, rows: &[ChartRow]) {
     let mut shown: Vec<&ChartRow> = rows.iter().filter(|row| row.duration().is_some()).collect();
     let total = shown.len();
     if total == 0 {
@@ -20,9 +20,10 @@ pub(super) fn write(page: &mut Markdown, rows: &[ChartRow]) {
     shown.sort_by_key(|row| (row.state == RowState::Done, Reverse(row.duration())));
     shown.truncate(MAX_NODES);
     shown.sort_by_key(|row| row.bars.first().map(|bar| bar.from));
-    page.line("\n```mermaid\ngantt\n    dateFormat YYYY-MM-DD HH:mm:ss\n    axisFormat %H:%M:%S\n    todayMarker off");
+    let mut source =
+        "gantt\n    dateFormat YYYY-MM-DD HH:mm:ss\n    axisFormat %H:%M:%S\n    todayMarker off".to_owned();
     for row in shown {
-        page.line(&format!("    section {}", plain_name(row.node.as_str())));
+        source += &format!("\n    section {}", plain_name(row.node.as_str()));
         let bars = row
             .bars
             .iter()
@@ -34,20 +35,17 @@ pub(super) fn write(page: &mut Markdown, rows: &[ChartRow]) {
                 BarKind::Other | BarKind::Drained | BarKind::Verify => "done, ",
                 BarKind::Down | BarKind::Expected => "",
             };
-            page.line(&format!(
-                "    {} :{tag}{}, {}",
+            source += &format!(
+                "\n    {} :{tag}{}, {}",
                 bar.kind.label(),
                 format_time(bar.from),
                 format_time(bar.to)
-            ));
+            );
         }
     }
-    page.line("```");
-    if total > MAX_NODES {
-        page.line(&format!(
-            "\nThe diagram shows {MAX_NODES} of {total} nodes: the unfinished and the slowest."
-        ));
-    }
+    let caption = (total > MAX_NODES)
+        .then(|| format!("The diagram shows {MAX_NODES} of {total} nodes: the unfinished and the slowest."));
+    page.blocks.push(Block::Diagram { source, caption });
 }
 
 /// Replaces every character that a Kubernetes name cannot have, because Mermaid has no reliable way to escape one.
@@ -66,6 +64,7 @@ fn format_time(at: Stamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::report::to_markdown;
 
     fn row(name: &str, seconds: i64) -> ChartRow {
         let mut row = ChartRow::new(&name.into(), "workers", RowState::Done);
@@ -75,18 +74,24 @@ mod tests {
 
     #[test]
     fn name_cannot_leave_its_line() {
-        let mut page = Markdown::default();
+        let mut page = Document::default();
         write(&mut page, &[row("a\n```\n<img>;%%{init}#:x", 5)]);
-        assert!(page.text.contains("    section a______img_____init___x\n"), "{}", page.text);
-        assert_eq!(page.text.matches("```").count(), 2);
+        assert!(
+            to_markdown(&page).contains("    section a______img_____init___x\n"),
+            "{}",
+            to_markdown(&page)
+        );
+        assert_eq!(to_markdown(&page).matches("```").count(), 2);
     }
 
     #[test]
     fn large_chart_keeps_the_slowest_nodes() {
         let rows: Vec<ChartRow> = (1..=500).map(|number| row(&format!("n{number}"), number)).collect();
-        let mut page = Markdown::default();
+        let mut page = Document::default();
         write(&mut page, &rows);
-        assert_eq!(page.text.matches("section ").count(), MAX_NODES);
-        assert!(page.text.contains("section n500\n") && !page.text.contains("section n1\n"));
+        assert_eq!(to_markdown(&page).matches("section ").count(), MAX_NODES);
+        assert!(
+            to_markdown(&page).contains("section n500\n") && !to_markdown(&page).contains("section n1\n")
+        );
     }
 }

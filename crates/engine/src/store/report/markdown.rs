@@ -1,8 +1,9 @@
 //! Renders a run report as Markdown, for use in tickets or chat.
 
-use super::page::Markdown;
+use super::page::to_markdown;
 use super::steps::describe_verdict;
-use super::{DecisionReport, Detail, DrivingProcess, ProbeReport, RemedyReport, RunReport, escape, gantt};
+use super::{DecisionReport, Detail, DrivingProcess, ProbeReport, RemedyReport, RunReport, gantt};
+use pitstop_domain::base::document::{Block, Document};
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::checklist::Count;
@@ -24,23 +25,27 @@ fn format_millis(ms: u64) -> String {
 
 /// Renders as much of the report as `detail` specifies.
 pub fn render_report(report: &RunReport, detail: Detail) -> String {
-    if detail == Detail::Full {
-        return render_markdown(report);
-    }
-    let mut page = Markdown::default();
+    to_markdown(&run_document(report, detail))
+}
+
+/// Renders the whole report.
+pub fn render_markdown(report: &RunReport) -> String {
+    render_report(report, Detail::Full)
+}
+
+/// Arranges as much of the report as `detail` specifies. Empty sections are omitted.
+pub fn run_document(report: &RunReport, detail: Detail) -> Document {
+    let mut page = Document::default();
     write_header(&mut page, report);
     for line in report.summary.lines() {
         page.item(&line);
     }
-    if detail == Detail::Summary {
+    if detail != Detail::Brief {
         gantt::write(&mut page, &report.chart());
     }
-    page.text
-}
-
-/// Renders the report as a Markdown document. Empty sections are omitted.
-pub fn render_markdown(report: &RunReport) -> String {
-    let mut page = Markdown { text: render_report(report, Detail::Summary) };
+    if detail != Detail::Full {
+        return page;
+    }
     write_remedies(&mut page, &report.remedies);
     write_overrides(&mut page, report);
     let pods = report.observed.pods.iter().map(|it| vec![it.pod.to_string(), it.how.describe()]);
@@ -63,10 +68,10 @@ pub fn render_markdown(report: &RunReport) -> String {
     }
     let timeline = report.timeline.iter().map(|line| format!("{} {}", format_timestamp(line.at), line.text));
     page.list("Timeline", timeline);
-    page.text
+    page
 }
 
-pub(super) fn write_remedies(page: &mut Markdown, remedies: &[RemedyReport]) {
+pub(super) fn write_remedies(page: &mut Document, remedies: &[RemedyReport]) {
     let rows = remedies.iter().map(|it| {
         let (started, state) = (format_timestamp(it.started), it.state.label().to_owned());
         vec![started, it.by.clone(), it.budget.to_string(), it.remedy.to_string(), state, it.run.to_string()]
@@ -74,7 +79,7 @@ pub(super) fn write_remedies(page: &mut Markdown, remedies: &[RemedyReport]) {
     page.table("Remedies", &["time", "user", "PDB", "remedy", "result", "run"], rows);
 }
 
-fn write_steps(page: &mut Markdown, report: &RunReport) {
+fn write_steps(page: &mut Document, report: &RunReport) {
     let rows = report.steps.iter().map(|step| {
         let name = if step.is_undo { format!("undo: {}", step.label) } else { step.label.to_owned() };
         let unfinished = if step.attempts.is_empty() { "not reached" } else { "not finished" };
@@ -85,7 +90,7 @@ fn write_steps(page: &mut Markdown, report: &RunReport) {
     page.table("Steps", &["#", "step", "result", "duration", "attempts"], rows);
 }
 
-fn write_simulation(page: &mut Markdown, report: &RunReport) {
+fn write_simulation(page: &mut Document, report: &RunReport) {
     let rows = report.steps.iter().filter_map(|step| {
         let simulated = step.rehearsed.as_ref()?;
         let node = step.node.as_ref().map(|node| format!(" {node}")).unwrap_or_default();
@@ -101,7 +106,7 @@ fn write_simulation(page: &mut Markdown, report: &RunReport) {
     page.table("Simulated and actual", &["step", "simulated", "actual"], rows);
 }
 
-fn write_node_runs(page: &mut Markdown, report: &RunReport) {
+fn write_node_runs(page: &mut Document, report: &RunReport) {
     let rows = report.node_runs.iter().map(|node_run| {
         let node = node_run.nodes.first().map(NodeName::to_string).unwrap_or_default();
         let failed = node_run.steps.iter().find_map(|step| match &step.outcome {
@@ -117,7 +122,7 @@ fn write_node_runs(page: &mut Markdown, report: &RunReport) {
     page.table("Nodes", &["node", "result", "duration", "started", "run"], rows);
 }
 
-fn write_decisions(page: &mut Markdown, report: &RunReport) {
+fn write_decisions(page: &mut Document, report: &RunReport) {
     let rows = report.decisions.iter().map(|decision| {
         let step = format!("{}. {}", decision.step, decision.name);
         vec![format_timestamp(decision.at), decision.by.clone(), step, decision.description.clone()]
@@ -125,7 +130,7 @@ fn write_decisions(page: &mut Markdown, report: &RunReport) {
     page.table("Confirmations and decisions", &["time", "user", "step", "action"], rows);
 }
 
-fn write_checks(page: &mut Markdown, report: &RunReport) {
+fn write_checks(page: &mut Document, report: &RunReport) {
     let rows = report.steps.iter().flat_map(|step| {
         step.gates.iter().map(|check| {
             vec![
@@ -141,7 +146,7 @@ fn write_checks(page: &mut Markdown, report: &RunReport) {
     page.table("Checks", &["step", "check", "result", "details", "samples", "age"], rows);
 }
 
-fn write_probes(page: &mut Markdown, report: &RunReport) {
+fn write_probes(page: &mut Document, report: &RunReport) {
     let rows = report.probes.iter().map(|ProbeReport { at, moment, reading }| {
         let result = describe_probe(*moment, reading);
         vec![format_timestamp(*at), moment.label().to_owned(), reading.target.clone(), result]
@@ -149,7 +154,7 @@ fn write_probes(page: &mut Markdown, report: &RunReport) {
     page.table("Probes", &["time", "", "target", "result"], rows);
 }
 
-fn write_components(page: &mut Markdown, report: &RunReport) {
+fn write_components(page: &mut Document, report: &RunReport) {
     let format_count = |count: Count| format!("{} of {}", count.ready, count.expected);
     let rows = report.components.iter().map(|component| {
         let verdict = if component.is_acceptable() || component.is_unknown { "" } else { "degraded" };
@@ -160,14 +165,14 @@ fn write_components(page: &mut Markdown, report: &RunReport) {
     page.table("Checklist", &["component", "before", "latest", ""], rows);
 }
 
-fn write_predictions(page: &mut Markdown, report: &RunReport) {
+fn write_predictions(page: &mut Document, report: &RunReport) {
     let rows = report.predictions.iter().map(|prediction| {
         vec![prediction.pod.to_string(), prediction.predicted.clone(), prediction.happened.clone()]
     });
     page.table("Predicted and actual", &["pod", "predicted", "actual"], rows);
 }
 
-fn write_changes(page: &mut Markdown, report: &RunReport) {
+fn write_changes(page: &mut Document, report: &RunReport) {
     let rows = report.changes.iter().map(|change| {
         let response = match change.done {
             Some(true) => "done".to_owned(),
@@ -179,12 +184,11 @@ fn write_changes(page: &mut Markdown, report: &RunReport) {
     page.table("Changes", &["requested", "step", "change", "result"], rows);
 }
 
-fn write_header(page: &mut Markdown, report: &RunReport) {
+fn write_header(page: &mut Document, report: &RunReport) {
     let budget = report.remedy.as_ref().map(|remedy| format!("{} on ", remedy.budget)).unwrap_or_default();
     let subject = format!("{} {budget}{}", report.what, abbreviate(&report.nodes, MAX_TITLE_NODES));
     let title = format!("{}: {}", subject.trim_end(), report.state.label());
-    page.line(&format!("# {}", escape::text(&title)));
-    page.line("");
+    page.blocks.push(Block::Title(title));
     for line in report.summary.lead() {
         page.item(&line);
     }
@@ -194,14 +198,13 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
     if let Some(reason) = &report.reason {
         page.item(&format!("reason: {reason}"));
     }
-    let (id, context) = (escape::code(report.id.as_str()), escape::code(&report.context));
-    page.line(&format!("- run: {id} in context {context}"));
+    page.labeled(&[("run:", report.id.as_str()), ("in context", &report.context)]);
     if let Some(flags) = &report.missing_flags {
-        page.line(&format!("- commands recorded in this report require {}", escape::code(flags)));
+        page.labeled(&[("commands recorded in this report require", flags)]);
     }
     let until = report.ended.map_or_else(|| "(not finished)".to_owned(), format_timestamp);
     let took = format_millis(report.duration_ms());
-    page.line(&format!("- from {} to {until}, {took}", format_timestamp(report.started)));
+    page.item(&format!("from {} to {until}, {took}", format_timestamp(report.started)));
     for (index, session) in report.sessions.iter().enumerate() {
         let DrivingProcess { by, requested_by, confirmed, at, program, pid } = session;
         let by = requested_by.as_ref().map_or_else(|| by.clone(), |user| format!("{by} for {user}"));
@@ -216,11 +219,11 @@ fn write_header(page: &mut Markdown, report: &RunReport) {
         page.item(&line);
     }
     if report.is_torn {
-        page.line("- the last journal line is truncated (a process was killed)");
+        page.item("the last journal line is truncated (a process was killed)");
     }
 }
 
-fn write_overrides(page: &mut Markdown, report: &RunReport) {
+fn write_overrides(page: &mut Document, report: &RunReport) {
     let list = report.decisions.iter().filter_map(|DecisionReport { at, by, name, command, .. }| {
         let RunCommand::Accept { gate, reason, .. } = command else { return None };
         Some(format!("{}: check {gate} at {name}, by {by} ({reason})", format_timestamp(*at)))

@@ -20,7 +20,8 @@ mod update;
 
 pub use history::{is_update_id, rank_blocks, run_report, update_report};
 pub use impact::{Departure, ObservedImpact, PodDeparture};
-pub use markdown::{render_markdown, render_report};
+pub use markdown::{render_markdown, render_report, run_document};
+pub use page::to_markdown;
 pub use remedies::{RemedyReport, unblocked_run};
 pub use steps::{AttemptReport, GateReport, StepReport};
 pub use summary::Summary;

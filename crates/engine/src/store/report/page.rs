@@ -1,51 +1,35 @@
-//! Builds a Markdown document from headings, lists and tables of escaped text.
+//! Writes a document as Markdown, with its text escaped.
 
 use super::escape;
+use pitstop_domain::base::document::{Block, Document, Inline};
 use pitstop_domain::base::text::join;
-use std::fmt::Write;
 
-#[derive(Default)]
-pub(super) struct Markdown {
-    pub(super) text: String,
+pub fn to_markdown(document: &Document) -> String {
+    document.blocks.iter().map(write_block).collect()
 }
 
-impl Markdown {
-    pub(super) fn item(&mut self, text: &str) {
-        self.line(&format!("- {}", escape::text(text)));
-    }
-
-    /// Writes Markdown as it is. Text from the run must be escaped first.
-    pub(super) fn line(&mut self, text: &str) {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(self.text, "{text}");
-    }
-
-    pub(super) fn list(&mut self, title: &str, lines: impl IntoIterator<Item = String>) {
-        let mut lines = lines.into_iter().peekable();
-        if lines.peek().is_none() {
-            return;
+fn write_block(block: &Block) -> String {
+    match block {
+        Block::Title(text) => format!("# {}\n\n", escape::text(text)),
+        Block::Heading(text) => format!("\n## {}\n\n", escape::text(text)),
+        Block::Item(parts) => format!("- {}\n", join(parts.iter().map(write_inline), " ")),
+        Block::Table { columns, rows } => {
+            let mut table = format!("| {} |\n|{}\n", columns.join(" | "), " --- |".repeat(columns.len()));
+            for row in rows {
+                table += &format!("| {} |\n", join(row.iter().map(|cell| escape::text(cell)), " | "));
+            }
+            table
         }
-        self.line(&format!("\n## {title}\n"));
-        for line in lines {
-            self.item(&line);
+        Block::Diagram { source, caption } => {
+            let caption = caption.as_ref().map(|text| format!("\n{text}\n")).unwrap_or_default();
+            format!("\n```mermaid\n{source}\n```\n{caption}")
         }
     }
+}
 
-    pub(super) fn table(
-        &mut self,
-        title: &str,
-        columns: &[&str],
-        rows: impl IntoIterator<Item = Vec<String>>,
-    ) {
-        let mut rows = rows.into_iter().peekable();
-        if rows.peek().is_none() {
-            return;
-        }
-        self.line(&format!("\n## {title}\n"));
-        self.line(&format!("| {} |", columns.join(" | ")));
-        self.line(&format!("|{}", " --- |".repeat(columns.len())));
-        for row in rows {
-            self.line(&format!("| {} |", join(row.iter().map(|text| escape::text(text)), " | ")));
-        }
+fn write_inline(part: &Inline) -> String {
+    match part {
+        Inline::Text(text) => escape::text(text),
+        Inline::Code(text) => escape::code(text),
     }
 }

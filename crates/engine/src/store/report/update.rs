@@ -1,11 +1,12 @@
 //! Builds the report of a rolling update that was watched, whichever tool drove it.
 
 use super::markdown::format_timestamp;
-use super::page::Markdown;
+use super::page::to_markdown;
 use super::remedies::{Occasion, RemedyReport};
 use super::summary::Summary;
-use super::{Detail, escape, gantt};
+use super::{Detail, gantt};
 use crate::store::journal::Record;
+use pitstop_domain::base::document::{Block, Document};
 use pitstop_domain::base::text::{pluralize, prefixed};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::observe::block_log::BlockLog;
@@ -76,21 +77,21 @@ impl UpdateReport {
 
     /// Renders the report as a Markdown document.
     pub fn to_markdown(&self, detail: Detail) -> String {
-        let mut page = Markdown::default();
+        to_markdown(&self.to_document(detail))
+    }
+
+    pub fn to_document(&self, detail: Detail) -> Document {
+        let mut page = Document::default();
         let title = format!("rolling update{}: {}", prefixed(" by ", self.driver.as_ref()), self.target);
-        page.line(&format!("# {}\n", escape::text(&title)));
+        page.blocks.push(Block::Title(title));
         for line in self.summary.lead() {
             page.item(&line);
         }
         page.item(&self.result);
-        page.line(&format!(
-            "- update: {} in context {}",
-            escape::code(self.id.as_str()),
-            escape::code(&self.context)
-        ));
+        page.labeled(&[("update:", self.id.as_str()), ("in context", &self.context)]);
         let (from, to) = (format_timestamp(self.started), format_timestamp(self.last_observed));
-        page.line(&format!(
-            "- from {from} to {to}, {}",
+        page.item(&format!(
+            "from {from} to {to}, {}",
             format_duration(self.last_observed.since(self.started))
         ));
         for line in self.summary.lines() {
@@ -100,7 +101,7 @@ impl UpdateReport {
             gantt::write(&mut page, &self.chart);
         }
         if detail != Detail::Full {
-            return page.text;
+            return page;
         }
         let rows = self.nodes.iter().map(|node| {
             let took = node.took.map_or_else(|| "-".to_owned(), |took| format_duration(took.0));
@@ -118,7 +119,7 @@ impl UpdateReport {
             "Timeline",
             self.timeline.iter().map(|entry| format!("{} {}", format_timestamp(entry.at), entry.text)),
         );
-        page.text
+        page
     }
 }
 
