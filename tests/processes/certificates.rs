@@ -33,7 +33,7 @@ fn server_config(authority: &Authority) -> Arc<ServerConfig> {
     let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("parameters");
     let certificate = params.signed_by(&key, authority).expect("a certificate");
     let key = PrivateKeyDer::try_from(key.serialize_der()).expect("its key");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pitstop::backend::crypto_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
@@ -195,7 +195,7 @@ fn upstream_connector(credentials: &Credentials) -> TlsConnector {
     let pair = &credentials.api_client;
     let cert: Vec<_> =
         CertificateDer::pem_slice_iter(pair.cert.as_bytes()).map(|pem| pem.expect("PEM")).collect();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pitstop::backend::crypto_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")

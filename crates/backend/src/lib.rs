@@ -31,6 +31,7 @@ pub use dial::{Dialer, Stream};
 pub use error::{Error, Result};
 pub use etcd::Etcd;
 pub use host::{CommandOutput, Hosts};
+pub use http::tls::crypto_provider;
 pub use kube::{Cluster, KubeOptions};
 pub use power::Bmc;
 

@@ -135,7 +135,7 @@ pub fn server_config(
     client_auth: ClientAuth,
     alpn: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut roots = RootCertStore::empty();
     for cert in parse_certificates(client_ca)? {
         roots.add(cert)?;
@@ -160,6 +160,11 @@ pub fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Err
     CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(Error::certificate)
 }
 
+#[expect(deprecated, reason = "it is the provider that the product uses")]
+fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,7 +185,7 @@ mod tests {
         let leaf = restored.issue(&subject).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(parse_certificates(&original.pair.cert).unwrap().remove(0)).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         let der = parse_certificates(&leaf.cert).unwrap().remove(0);

@@ -207,7 +207,7 @@ async fn https_uses_the_token_and_ca_files() {
     std::fs::write(dir.join("token"), "PLANTED\n").expect("a file");
     std::fs::write(dir.join("expired"), "PLANTED-OLD\n").expect("a file");
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(pitstop::backend::crypto_provider()));
     let tls = tls.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let tls = tls.with_single_cert(vec![issued.cert.der().clone()], key).expect("a key");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -12,9 +12,14 @@ use tower::BoxError;
 /// The message that precedes the error of [`client_config`] when no CA file was given.
 pub const NO_SYSTEM_ROOTS: &str = "could not load the system CA certificates";
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc-rs needs a long C build")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Starts a configuration for a caller that needs its own verifier or a client certificate.
 pub fn config_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
 }
 

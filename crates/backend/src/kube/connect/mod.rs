@@ -44,7 +44,7 @@ impl Cluster {
     /// use the network.
     pub async fn connect(options: &KubeOptions) -> Result<Self> {
         // The crypto provider is process-wide. If one is already installed, it is this one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = crate::http::tls::crypto_provider().install_default();
         let (config, identity) = load_config(options)?;
         let target = command_target(options);
         let authenticated = build_client(config.clone(), None).await?;
