@@ -96,6 +96,14 @@ impl NodeCache {
         let constraints = Constraints::for_pod(pod, context, self);
         // A DaemonSet pod names its node. The other nodes are checked only to explain why the pod is unschedulable.
         if let Some(names) = named_nodes(&pod["spec"]) {
+            // Scoring counts the siblings on all nodes, which would make a large DaemonSet quadratic.
+            if let [name] = names[..]
+                && let Some(node) = self.nodes.get(name)
+                && constraints.rejection_reason(node, context.index.pod_count(name), context).is_none()
+            {
+                return Ok(name.to_owned());
+            }
+
             let named = names.iter().map(|name| (context.index.pod_count(name), *name));
             if let Ok(node) = self.best_candidate(&constraints, named, context) {
                 return Ok(node);
