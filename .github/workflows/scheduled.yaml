@@ -1,4 +1,4 @@
-# Runs every test at its full size, and the simulation with fresh seeds. This workflow has not been run yet.
+# Runs every test at its full size and the simulation with fresh seeds, and checks for advisories. This workflow has not been run yet.
 name: Scheduled tests
 
 on:
@@ -24,6 +24,7 @@ jobs:
           - tests/run --full
           - tests/simulate --release --seeds 3000
           - tests/simulate --release --nights --seeds 50
+          - cargo install --locked cargo-deny && cargo deny --locked check --allow duplicate
     steps:
       - uses: actions/checkout@v4
         with:
