@@ -16,17 +16,26 @@ fetch_programs() {
   python3 -c 'import yaml' 2>/dev/null || export PYTHONPATH=$PWD/target/tools/root/usr/lib/python3/dist-packages
 }
 
-# needs CHECK PROGRAM...: succeeds if the programs exist, and otherwise lists the check as skipped. In CI, it exits instead.
+# skip CHECK MISSING: lists the check as skipped, and fails. In CI, it exits instead.
+skip() {
+  if [ -n "${CI:-}" ]; then
+    echo "$1: missing $2; CI is set, so no check may be skipped" >&2
+    exit 1
+  fi
+  skipped+=("$1: missing $2")
+  return 1
+}
+
+# needs CHECK PROGRAM...: succeeds if the programs exist, and otherwise skips the check.
 needs() {
   local program missing=()
   for program in "${@:2}"; do command -v "$program" >/dev/null 2>&1 || missing+=("$program"); done
-  ((${#missing[@]})) || return 0
-  if [ -n "${CI:-}" ]; then
-    echo "$1: missing ${missing[*]}; CI is set, so no check may be skipped" >&2
-    exit 1
-  fi
-  skipped+=("$1: missing ${missing[*]}")
-  return 1
+  ((${#missing[@]} == 0)) || skip "$1" "${missing[*]}"
+}
+
+# needs_python CHECK: the same for the version of Python that ruff.toml targets. macOS and RHEL 9 have an older one.
+needs_python() {
+  python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || skip "$1" "Python 3.11 or later"
 }
 
 list_skipped() { ((${#skipped[@]} == 0)) || printf 'skipped %s\n' "${skipped[@]}"; }
