@@ -24,6 +24,7 @@ pub fn has_programs(programs: &[&str]) -> bool {
     false
 }
 
+/// An absolute path stands for itself. A test that uses this machine as a Linux node requires `/proc/uptime`.
 fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut dirs: Vec<_> = std::env::split_paths(&path).collect();

@@ -165,7 +165,7 @@ async fn journal_matches_live_events() {
 async fn unwritable_journal_prevents_changes() {
     let env = TestEnv::new("default");
     let mut backends = env.backends.clone();
-    backends.settings.state_dir = "/proc/nowhere".into();
+    backends.settings.state_dir = "/dev/null/nowhere".into();
     let mut driver = start(&backends, Kind::Cordon, "worker-1", true).await;
     assert_eq!(driver.wait_for_end().await, RunState::Failed);
     let Outcome::Failed(failure) = driver.outcome(StepKind::Cordon) else { panic!("{:?}", driver.view()) };

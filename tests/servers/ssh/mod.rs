@@ -270,7 +270,7 @@ async fn reuses_connection_and_reconnects_after_loss() {
 
 #[tokio::test]
 async fn keeps_only_recently_viewed_hosts_connected() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("");
     let (dialer, count, _) = counting_dialer();
     let hosts = Hosts::new(server.options(), dialer);
@@ -320,7 +320,7 @@ async fn detects_unresponsive_host_during_command() {
 
 #[tokio::test]
 async fn host_facts_match_local_machine() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("");
     let (hosts, node) = (server.hosts(), test_node());
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
@@ -416,7 +416,7 @@ async fn archive_is_complete_private_and_has_metadata() {
 
 #[tokio::test]
 async fn classifies_closed_port_and_unresponsive_peer() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("");
     let options = SshOptions { port: Some(pitstop_testkit::ports::free_port()), ..server.options() };
     let error = whoami(options).await.expect_err("closed port");

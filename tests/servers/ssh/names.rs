@@ -100,7 +100,7 @@ async fn shell_command_uses_route_that_worked() {
 
 #[tokio::test]
 async fn rejects_other_machine_with_same_name() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("ForceCommand echo 0123456789abcdef");
     let key = read_public_key(&server.path("host_ed25519"));
     server.set_known_hosts(&format!("[localhost]:{} {key}\n", server.port));
@@ -117,7 +117,7 @@ async fn rejects_other_machine_with_same_name() {
 
 #[tokio::test]
 async fn a_host_found_by_name_is_rejected_if_its_machine_id_is_unreadable() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("ForceCommand false");
     let key = read_public_key(&server.path("host_ed25519"));
     server.set_known_hosts(&format!("[localhost]:{} {key}\n", server.port));
@@ -130,7 +130,7 @@ async fn a_host_found_by_name_is_rejected_if_its_machine_id_is_unreadable() {
 
 #[tokio::test]
 async fn a_host_found_by_name_is_rejected_if_reading_its_machine_id_times_out() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let dir = tempfile::tempdir().expect("dir");
     let marker = dir.path().join("reading");
     let server = Server::start(&format!("ForceCommand touch {}; sleep 3", marker.display()));
@@ -238,7 +238,7 @@ async fn concurrent_commands_succeed_with_low_max_sessions() {
 
 #[tokio::test]
 async fn reports_output_of_shell_startup_files() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("ForceCommand echo Welcome to blue; sh -c \"$SSH_ORIGINAL_COMMAND\"");
     let error =
         server.hosts().boot_id(&node_with_addresses("cp-1", &["127.0.0.1"])).await.expect_err("noise");

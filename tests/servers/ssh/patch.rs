@@ -64,7 +64,7 @@ impl Drop for PatchHost {
 
 #[tokio::test]
 async fn a_patch_runs_once_with_the_login_environment_and_no_stdin() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let script = "from-login-path; pwd; umask; echo 'a $HOME %n \"b\"' >&2; read -r answer || exit 7";
     let starts_but_fails = format!("{SYSTEMD_RUN} exit 1");
     for (systemd_run, launch) in [
@@ -88,7 +88,7 @@ async fn a_patch_runs_once_with_the_login_environment_and_no_stdin() {
 
 #[tokio::test]
 async fn an_unfinished_line_is_readable_while_the_patch_runs() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let host = PatchHost::new("exit 127");
     let directory = patch_directory(&host.name);
     host.start(&format!("printf 'Continue? '; while [ -d {directory} ]; do sleep 0.1; done"))
@@ -100,7 +100,7 @@ async fn an_unfinished_line_is_readable_while_the_patch_runs() {
 
 #[tokio::test]
 async fn long_output_is_read_completely_before_the_exit_code() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let host = PatchHost::new("exit 127");
     host.start("yes line | head -n 120000").await.expect("started");
     let (process, output) = host.wait().await;
@@ -109,7 +109,7 @@ async fn long_output_is_read_completely_before_the_exit_code() {
 
 #[tokio::test]
 async fn a_patch_from_an_earlier_boot_is_lost_even_if_its_process_id_exists() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let host = PatchHost::new("exit 127");
     let directory = patch_directory(&host.name);
     std::fs::create_dir(&directory).expect("a directory");

@@ -52,7 +52,7 @@ async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootRespons
 /// dash waits for the command and exits with a status.
 #[tokio::test]
 async fn killed_reboot_command_has_unknown_outcome() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     for signal in ["HUP", "TERM", "KILL"] {
         let kill = format!("sh -c 'kill -{signal} $$'");
         for on_reboot in [format!("exec {kill}"), format!("{kill}; exit $?")] {
@@ -68,7 +68,7 @@ async fn killed_reboot_command_has_unknown_outcome() {
 
 #[tokio::test]
 async fn requests_reboot_once_and_reports_result() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let single_request = vec!["sudo -n /usr/bin/systemctl reboot".to_owned()];
     let (result, commands) = request_reboot("exit 0", BOOT_ID).await;
     assert_eq!(result.expect("requested"), RebootResponse::Requested { status: Some(0) });

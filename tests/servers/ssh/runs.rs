@@ -98,7 +98,7 @@ fn assert_step_contains(view: &RunView, kind: StepKind, expected: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reboot_is_requested_once_and_verified_by_boot_id() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     for (behavior, expected) in [
         (RebootBehavior::Disconnects, "closed the connection after the request"),
         (RebootBehavior::Exits, "accepted the reboot request"),
@@ -127,7 +127,7 @@ async fn reboot_is_requested_once_and_verified_by_boot_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unchanged_boot_id_fails_run_without_second_request() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let cases = [
         (RebootOutcome::KeepsBootId, StepKind::Back, "has not rebooted yet"),
         (RebootOutcome::Ignored, StepKind::Down, "has not rebooted yet"),
@@ -154,7 +154,7 @@ async fn unchanged_boot_id_fails_run_without_second_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_host_stays_cordoned_and_run_resumes_when_it_returns() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let mut fixture = Fixture::new(RebootOutcome::NeverReturns, RebootBehavior::Disconnects);
     let view = fixture.run_reboot().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_steps(&view));

@@ -209,17 +209,9 @@ impl Drop for Server {
     }
 }
 
-/// Returns the child processes of `parent`. According to proc(5), the parent PID is the second field after the command
-/// name.
 fn child_pids(parent: u32) -> Vec<u32> {
-    let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
-    let ids = entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok());
-    ids.filter(|id: &u32| {
-        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-        let after = stat.rsplit_once(')').map_or("", |(_, after)| after);
-        after.split_whitespace().nth(1) == Some(&parent.to_string())
-    })
-    .collect()
+    let output = run_program("pgrep", &["-P", &parent.to_string()]);
+    String::from_utf8_lossy(&output.stdout).lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 fn spawn_sshd(config: &Path) -> Child {

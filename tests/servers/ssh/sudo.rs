@@ -49,7 +49,7 @@ pub fn can_mount() -> bool {
 
 #[tokio::test]
 async fn classifies_sudoers_rules() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     if !can_mount() {
         pitstop_testkit::requirements::skip("needs sudo, root and a mount namespace");
         return;
@@ -96,7 +96,7 @@ async fn classifies_sudoers_rules() {
 
 #[tokio::test]
 async fn reports_missing_sudo() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start(
         "ForceCommand case \"$SSH_ORIGINAL_COMMAND\" in 'id -u') echo 1000;; *sudo*) exit 127;; *) exit 1;; esac",
     );

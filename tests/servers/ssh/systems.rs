@@ -64,7 +64,7 @@ async fn needs_reboot(programs: &[(&str, &str)]) -> RebootRequirement {
 
 #[tokio::test]
 async fn locked_ostree_deployment_is_no_reason_to_reboot() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let staged = "echo '5 5 /run/ostree/staged-deployment'";
     let with_lock_file = format!("{staged}; echo '5 5 /run/ostree/staged-deployment-locked'");
     for (files, status, is_needed) in [
@@ -80,7 +80,7 @@ async fn locked_ostree_deployment_is_no_reason_to_reboot() {
 
 #[tokio::test]
 async fn slow_needs_restarting_hides_no_marker_and_is_not_taken_for_a_no() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let slow = ("dnf", "exec sleep 35");
     let (with_marker, without) = ([slow, ("stat", "echo '5 5 /run/reboot-needed'")], [slow]);
     let (with_marker, without) = tokio::join!(needs_reboot(&with_marker), needs_reboot(&without));
@@ -90,7 +90,7 @@ async fn slow_needs_restarting_hides_no_marker_and_is_not_taken_for_a_no() {
 
 #[tokio::test]
 async fn mutating_kubeadm_command_blocks_reboot() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     for (line, verb) in [
         ("/usr/bin/kubeadm upgrade apply v1.34.3 --yes", Some("upgrade apply")),
         ("kubeadm -v 5 upgrade node", Some("upgrade node")),
@@ -108,7 +108,7 @@ async fn mutating_kubeadm_command_blocks_reboot() {
 
 #[tokio::test]
 async fn detects_package_transaction_on_each_distribution() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let paragraphs = "printf '     Who: RPM (UID 0/root, PID 77/dnf)\\n    What: idle:sleep:shutdown\\n     Why: Transaction running\\n    Mode: block\\n\\n1 inhibitors listed.\\n'";
     let table = "printf 'WHO UID USER PID COMM WHAT WHY MODE\\nRPM 0 root 77 dnf shutdown:sleep:idle Transaction running block\\n'";
     for (system, program, text, check) in [
@@ -135,7 +135,7 @@ async fn detects_package_transaction_on_each_distribution() {
 
 #[tokio::test]
 async fn ignores_idle_daemons_and_read_only_commands() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     for (system, programs) in [
         (
             "Fedora CoreOS",
@@ -151,7 +151,7 @@ async fn ignores_idle_daemons_and_read_only_commands() {
 
 #[tokio::test]
 async fn detects_held_package_manager_lock() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let dir = tempfile::tempdir().expect("dir");
     let path = dir.path().join("lock");
     let file = std::fs::File::create(&path).expect("a file");
@@ -171,7 +171,7 @@ async fn detects_held_package_manager_lock() {
 /// The rules have their own tests, on the answers of a real node.
 #[tokio::test]
 async fn next_boot_script_runs_in_a_real_shell() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let full = "printf 'Filesystem 1024-blocks Used Available Capacity Mounted on\\n/dev/vda1 129039 128258 781 100%% /boot\\n'";
     let host = StubHost::new(&[("df", full)]);
     let readiness = host.server.hosts().check_readiness(&test_node()).await.expect("readiness");

@@ -19,7 +19,7 @@ async fn query_software(program: &str, query: (&str, &str), source: &str) -> Hos
 
 #[tokio::test]
 async fn reads_packages_from_each_package_manager() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     // The format string must arrive intact, even though intermediate shells could expand `$`.
     let dpkg = r#"[ "$3" = '${Package} ${Version} ${db:Status-Abbrev}\n' ] && printf 'kubeadm 1.35.5-1.1 hi \nkubelet 1.35.5-1.1 ii \n'; exit 1"#;
     let deb = "/etc/apt/sources.list.d/k.list:deb https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /";
@@ -46,7 +46,7 @@ async fn reads_packages_from_each_package_manager() {
 
 #[tokio::test]
 async fn finds_removed_flag_in_kubelet_drop_in() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let root = tempfile::tempdir().expect("dir");
     let drop_ins = root.path().join("etc/systemd/system/kubelet.service.d");
     std::fs::create_dir_all(&drop_ins).expect("made");
@@ -67,7 +67,7 @@ async fn finds_removed_flag_in_kubelet_drop_in() {
 
 #[tokio::test]
 async fn reports_missing_package_manager() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let host = StubHost::new(&[("ls", "exit 2")]);
     let error = host.server.hosts().fetch_software(&test_node()).await.expect_err("no package manager");
     assert!(error.to_string().contains("no supported package manager found"), "{error}");
@@ -75,7 +75,7 @@ async fn reports_missing_package_manager() {
 
 #[tokio::test]
 async fn detached_unit_reports_output_and_exit_status() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let dir = tempfile::tempdir().expect("dir");
     let dir_path = dir.path().display();
     let run = format!(
