@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// The commits whose files are kept, oldest first.
-pub const RELEASES: [&str; 5] = ["8add88d", "cf1ae59", "98f078c9", "71f80293", "865df790"];
+pub const RELEASES: [&str; 6] = ["8add88d", "cf1ae59", "98f078c9", "71f80293", "865df790", "1fc9d51c"];
 
 /// A file that a released version wrote or shipped.
 pub struct Sample {

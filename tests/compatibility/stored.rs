@@ -7,6 +7,7 @@ use crate::shape::lost;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use pitstop::backend::kube::JobKey;
 use pitstop::backend::store::{ArchiveMeta, SnapshotMeta};
 use pitstop::console::record::Recording;
 use pitstop::console::update::update;
@@ -14,11 +15,13 @@ use pitstop::domain::base::time::Stamp;
 use pitstop::domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop::domain::cluster::node::NodeRow;
 use pitstop::domain::run::rehearsal::Rehearsal;
-use pitstop::engine::journal::{JournalCopy, JournalLine};
+use pitstop::engine::journal::{History, JournalCopy, JournalLine};
 use pitstop::engine::probe::Baselines;
 use pitstop::engine::watched_updates;
 use pitstop::sim::Scenario;
 use pitstop::sim::scenario::captured::Line;
+use pitstop::sim::store::resources::CONFIG_MAPS;
+use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::served::ServedCluster;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -214,5 +217,42 @@ fn job_configurations() {
                 .cluster
                 .is_empty()
         );
+    }
+}
+
+#[test]
+fn settled_runs() {
+    for cache in samples("settled") {
+        let state = tempfile::tempdir().expect("a directory");
+        let runs = state.path().join("runs");
+        std::fs::create_dir(&runs).expect("a directory");
+        for run in samples("runs").iter().filter(|run| run.release == cache.release) {
+            std::fs::write(runs.join(&run.name), &run.text).expect("a file");
+        }
+
+        let path = state.path().join(&cache.name);
+        let without_cache = History::open(state.path()).unsettled();
+        let written = std::fs::read_to_string(&path).expect("a cache of the same name");
+        assert!(cache.text.lines().all(|line| written.lines().any(|own| own == line)), "{written}");
+
+        std::fs::write(&path, &cache.text).expect("a file");
+        assert!(!without_cache.is_empty());
+        assert_eq!(History::open(state.path()).unsettled(), without_cache);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_of_alarms() {
+    for sample in samples("receipts") {
+        let env = TestEnv::new("minimal");
+        let name = json(&sample.text)["metadata"]["name"].take();
+        let incident =
+            name.as_str().and_then(|name| name.strip_prefix("pitstop-reported-")).expect("an incident");
+        let job = JobKey { namespace: "kube-system".to_owned(), name: "pitstop-1".to_owned() };
+        assert!(!env.backends.cluster.is_reported(&job, incident).await.expect("an answer"));
+
+        let receipt = serde_json::json!({ "metadata": { "name": name, "namespace": job.namespace } });
+        env.sim.store().create(&CONFIG_MAPS, receipt).expect("a ConfigMap");
+        assert!(env.backends.cluster.is_reported(&job, incident).await.expect("an answer"));
     }
 }
