@@ -168,3 +168,11 @@ fn check_does_not_blame_a_run_for_a_node_that_it_has_not_touched() {
         "{output}"
     );
 }
+
+#[test]
+fn reboot_of_a_cordoned_node_ends_with_its_cordon() {
+    let served = serve("[[node]]\nname = 'worker-1'\ncordoned = true\n");
+    let (code, output) = run(&served, "reboot worker-1 --yes");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("worker-1 is Ready, still cordoned as before"), "{output}");
+}

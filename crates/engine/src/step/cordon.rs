@@ -221,6 +221,7 @@ async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
     super::load_balancer::include(ctx, row).await?;
     release_own_marks(ctx, row).await?;
     let owner = describe_cordon_owner(row);
+    ctx.set_caveat(Some(Caveat::for_cordoned(&row.name)));
     Ok(Outcome::not_needed(format!("{} stays cordoned: it was cordoned {owner}, not by this run", row.name)))
 }
 

@@ -11,11 +11,16 @@ use std::fmt;
 pub enum Caveat {
     /// A drain ended before the replacements of `count` pods were Ready. `first` describes one of them.
     ReplacementsNotReady { count: usize, first: String },
-    /// A node is not cordoned, but its taints keep pods off it.
+    /// Taints keep pods off a node after its uncordon step.
     Tainted { node: NodeName, taints: Vec<String> },
 }
 
 impl Caveat {
+    /// Returns the caveat for a node that keeps someone else's cordon. It names the cordon's taint, because released versions must be able to read the journal of a roll.
+    pub fn for_cordoned(node: &NodeName) -> Self {
+        Self::Tainted { node: node.clone(), taints: vec!["node.kubernetes.io/unschedulable".to_owned()] }
+    }
+
     /// Returns the caveat for a node that has just been uncordoned, if its taints block scheduling.
     pub fn for_uncordoned(row: &NodeRow) -> Option<Self> {
         let taints: Vec<String> = row.blocking_taints().map(str::to_owned).collect();

@@ -1,6 +1,6 @@
 //! Summarizes a completed run in one line, including whether its nodes are Ready and schedulable.
 
-use super::{Caveat, Outcome, RunView, StepState, StepView};
+use super::{Caveat, Outcome, RunView, StepState};
 use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::run::kinds::{Kind, NodesOutcome};
@@ -81,16 +81,23 @@ pub fn uncordon_reminder(run: &RunView) -> Option<String> {
         .then(|| format!("when you are done, run {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
 }
 
-/// Returns whether a step of the run has uncordoned `node`.
-pub(crate) fn is_uncordoned(run: &RunView, node: &NodeName) -> bool {
-    let uncordons_node = |view: &StepView| {
-        view.step.kind == StepKind::Uncordon
-            && view.step.node.as_ref() == Some(node)
-            && matches!(view.state, StepState::Ended(Outcome::Done(_), _))
-    };
+/// Returns whether `node` was cordoned after the run's uncordon step, if that step shows it.
+pub(crate) fn final_cordon(run: &RunView, node: &NodeName) -> Option<bool> {
+    for view in run
+        .steps
+        .iter()
+        .filter(|view| view.step.kind == StepKind::Uncordon && view.step.node.as_ref() == Some(node))
+    {
+        if matches!(view.state, StepState::Ended(Outcome::Done(_), _)) {
+            return Some(false);
+        }
+        if view.caveat == Some(Caveat::for_cordoned(node)) {
+            return Some(true);
+        }
+    }
+
     let node_runs = run.roll.iter().flat_map(|roll| &roll.node_runs);
-    run.steps.iter().any(uncordons_node)
-        || node_runs.filter_map(|node_run| node_run.child.as_deref()).any(|child| is_uncordoned(child, node))
+    node_runs.filter_map(|node_run| node_run.child.as_deref()).find_map(|child| final_cordon(child, node))
 }
 
 fn nodes_outcome(nodes: &[NodeName], cordoned: &[Option<bool>]) -> NodesOutcome {

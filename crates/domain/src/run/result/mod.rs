@@ -3,7 +3,7 @@
 
 use super::plan::StepKind;
 use super::policy::{Attendance, StopCause};
-use super::progress::summary::{is_uncordoned, summarize};
+use super::progress::summary::{final_cordon, summarize};
 use super::progress::{Caveat, Outcome, RunState, RunView, StepState, StepView};
 use crate::base::failure::FailureKind;
 use crate::base::ids::NodeName;
@@ -109,7 +109,7 @@ pub struct RunResult {
 impl RunResult {
     /// Determines the result from the run's own events.
     pub fn of(view: &RunView) -> Self {
-        Self::with_cordons(view, |node| is_uncordoned(view, node).then_some(false))
+        Self::with_cordons(view, |node| final_cordon(view, node))
     }
 
     /// Like [`Self::of`]. `is_cordoned` returns a node's current cordon state, or `None` if it is unknown.
