@@ -1,6 +1,7 @@
 //! The dialog that confirms an unknown SSH host key.
 
-use super::prompt::view::{WIDTH, button_line, name_field_lines, notice_lines, register_buttons};
+use super::prompt::body::Detail;
+use super::prompt::view::{Question, WIDTH, button_line, name_field_lines, notice_lines, register_buttons};
 use super::prompt::{Prompt, accept_confirm_key, handle_yes_no_key};
 use super::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
@@ -8,10 +9,8 @@ use crate::input::typing;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::update::{feeds, flash, probes};
-use crate::widgets::cell::Tone;
 use crate::widgets::fact::{Fact, FactTone};
-use crate::widgets::fact_list;
-use crate::widgets::sheet::{Sheet, content_width};
+use crate::widgets::sheet::content_width;
 use crate::widgets::style::FrameStyle;
 use pitstop_domain::{ConfirmLevel, Failure, Level, SshPrompt, Stamp, UnknownHost};
 use ratatui::buffer::Buffer;
@@ -143,9 +142,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dia
             bottom.push(button_line(style, armed, true, "Enter", "trust"));
         }
     }
-    let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
-    let body = fact_list::render_to_fit(style, &dialog.facts, max_width, height);
     let title = format!("Trust the host key for {}?", dialog.host.name);
-    let sheet = Sheet { title, tone: Tone::Warn, body, scroll: Some(0), is_prompt: true, bottom, max_width };
-    register_buttons(style, sheet.draw(style, buf, area).pinned, dialog.level == ConfirmLevel::Key);
+    let question =
+        Question { title: &title, facts: &dialog.facts, detail: Detail::Everything, bottom, scroll: 0 };
+    register_buttons(style, question.draw(style, model, buf, area).pinned, dialog.level == ConfirmLevel::Key);
 }

@@ -49,19 +49,3 @@ pub fn render<'a>(style: &FrameStyle, facts: &[Fact], max_width: usize) -> Vec<L
     }
     lines
 }
-
-/// Renders `facts`, omitting the dimmed ones if the result would exceed `height` lines.
-pub fn render_to_fit<'a>(
-    style: &FrameStyle,
-    facts: &[Fact],
-    max_width: usize,
-    height: usize,
-) -> Vec<Line<'a>> {
-    let all = render(style, facts, max_width);
-    if all.len() <= height {
-        return all;
-    }
-    let kept: Vec<Fact> =
-        facts.iter().filter(|fact| fact.tone != crate::widgets::fact::FactTone::Dim).cloned().collect();
-    render(style, &kept, max_width)
-}
