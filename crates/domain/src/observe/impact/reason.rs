@@ -57,8 +57,10 @@ fn explain_volume(pod: &PodRow, cluster: &ClusterState) -> Option<(Prospect, Str
                 Some((Prospect::Stranded, format!("its volume was on {host}, which is gone")))
             }
             (None, _, None) => {
-                let place = volume.terms.first()?.expressions.first()?.values.join(" or ");
-                Some((Prospect::Failing, format!("its volume is in {place}, which has no node")))
+                let requirement = volume.terms.first()?.expressions.first()?;
+                let unit = if requirement.key.ends_with("/zone") { "zone " } else { "" };
+                let place = requirement.values.join(" or ");
+                Some((Prospect::Failing, format!("its volume is in {unit}{place}, which has no node")))
             }
             (Some(row), None, _) if row.cordoned || !row.is_ready() => {
                 let state = if row.is_ready() { "cordoned" } else { "not Ready" };

@@ -161,3 +161,45 @@ fn node_is_not_drained_while_a_finalizer_holds_a_stopped_pod() {
     sim.advance(70);
     assert!(sim.rolling_update.stalls(sim.now)[0].why.contains("example.com/backup"));
 }
+
+/// Drains worker-1, and returns the reason that is given for a replacement that has no node.
+fn reason_for(change: impl FnOnce(&mut Simulation, PodRow) -> PodRow) -> String {
+    let mut sim = Simulation::new(0, 1);
+    sim.desired = Some(1);
+    sim.cordon("worker-1", "kubectl");
+    sim.drain("worker-1", 2);
+
+    let replacement = sim.homeless(0);
+    let replacement = change(&mut sim, replacement);
+    sim.put(replacement);
+    sim.advance(20);
+    sim.rolling_update.worst_outage().unwrap().why.clone().unwrap()
+}
+
+#[test]
+fn reason_names_the_label_that_no_node_has() {
+    let why = reason_for(|_, pod| {
+        pod.with_spec(|spec| {
+            spec.node_selector.insert("disk".into(), "ssd".into());
+        })
+    });
+    assert_eq!(why, "no node has the label disk=ssd");
+}
+
+#[test]
+fn placeholder_that_has_no_node_is_no_harm() {
+    for (priority, is_harmed) in [(-10, false), (0, true)] {
+        let mut sim = Simulation::new(0, 2);
+        let pod = sample_of("kube-system", "overprovisioning", "overprovisioning-1")
+            .with_spec(|spec| spec.priority = priority);
+        sim.drain("worker-1", 1);
+        sim.put(PodRow { node: Some("worker-1".into()), ..pod });
+        sim.advance(30);
+
+        sim.desired = Some(1);
+        sim.cordon("worker-1", "kubectl");
+        sim.drain("worker-1", 2);
+        sim.advance(30);
+        assert_eq!(sim.rolling_update.has_harmed_applications(), is_harmed);
+    }
+}
