@@ -27,6 +27,8 @@ pub(super) async fn run(
     };
     let may_override = (!failing.is_empty() || prepared.pod_refusal.is_some())
         && failing.iter().all(|gate| is_acceptable(&gate.name));
+    let block =
+        failing.iter().find(|gate| gate.name == GateId::DrainBlocked).map(|gate| gate.evidence.clone());
     match prepared.refusals.into_iter().next() {
         Some(report) if !may_override => PreflightResult::Blocked(report),
         Some(failure)
@@ -51,9 +53,11 @@ pub(super) async fn run(
                 .stops
                 .into_iter()
                 .map(|stop| stop.message)
+                .filter(|message| Some(message) != block.as_ref())
                 .chain(prepared.warnings)
                 .chain(prepared.load_balancers)
                 .collect(),
+            block,
         },
     }
 }

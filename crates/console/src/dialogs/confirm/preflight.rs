@@ -20,7 +20,13 @@ const REFRESH_WHILE_BLOCKED: Duration = Duration::from_secs(5);
 #[serde(rename_all = "snake_case")]
 pub enum PreflightResult {
     /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be checked.
-    Passed { checks: usize, warnings: Vec<String> },
+    Passed {
+        checks: usize,
+        warnings: Vec<String>,
+        /// Why a drain will not finish, which the dialog's own forecast usually shows too.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        block: Option<String>,
+    },
     /// The run would stop at a check that the user can override.
     Refused(Failure),
     /// The run would stop because of `faults` that wait for the next boot. The user can override that.
@@ -99,10 +105,10 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
     }
     let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
-        (Some(PreflightResult::Passed { checks, warnings }), _) => {
-            facts.extend(
-                warnings.iter().map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)),
-            );
+        (Some(PreflightResult::Passed { checks, warnings, block }), _) => {
+            let shows_block = facts.iter().any(|fact| fact.label == VERDICT && fact.tone == FactTone::Bad);
+            let warnings = block.iter().filter(|_| !shows_block).chain(warnings);
+            facts.extend(warnings.map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)));
             let passed = format!("{} passed", pluralize(*checks, "check"));
             facts.extend((*checks > 0).then(|| Fact::with_tone(FactTone::Good, "preflight", passed)));
             return;
