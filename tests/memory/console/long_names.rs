@@ -3,16 +3,20 @@
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::RunState;
 use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
+use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const WORKER: &str = "gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-6hm5";
 const PDB: &str = "payments-production/checkout-orchestrator-api";
 
+const OTHER_WORKER: &str = "gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-9xq2";
+const SMALL: &str = include_str!("long-names-small.toml");
+
 /// Types into the console, and counts the keys.
 struct Typist<'a> {
     console: &'a mut ConsoleDriver,
-    context: &'a str,
+    env: &'a TestEnv,
     keys: usize,
 }
 
@@ -42,19 +46,24 @@ impl Typist<'_> {
         let screen = self.see(essentials[0]).await;
         let below_header =
             if screen.starts_with("\"╭") { &screen } else { screen.split_once('\n').expect("a header").1 };
-        for text in essentials.iter().chain([&self.context, &"Esc"]) {
+        for text in essentials.iter().chain([&self.env.backends.settings.context.as_str(), &"Esc"]) {
             assert!(below_header.contains(text), "{text:?} is missing:\n{screen}");
         }
         assert!(!screen.contains("PgDn") && !screen.contains("not required"), "{screen}");
+        assert!(screen.matches("will not finish").count() <= 1, "{screen}");
         self.press(keys).await;
     }
 }
 
 /// Runs `script`, and returns the states of its runs.
 fn play(script: impl AsyncFnOnce(&mut Typist<'_>)) -> Vec<RunState> {
-    let model = with_console_sized((80, 24), "long-names", async |console, env| {
-        let mut user = Typist { console, context: &env.backends.settings.context, keys: 0 };
-        user.see("3/3").await;
+    play_in("long-names", script)
+}
+
+fn play_in(scenario: &str, script: impl AsyncFnOnce(&mut Typist<'_>)) -> Vec<RunState> {
+    let model = with_console_sized((80, 24), scenario, async |console, env| {
+        let mut user = Typist { console, env, keys: 0 };
+        user.see("can lose").await;
         script(&mut user).await;
         console.hang_up();
     });
@@ -132,5 +141,93 @@ fn cordon_leaves_the_panes_in_place() {
         user.press("GC").await;
         user.answer(&["y cordon"], "y").await;
         assert_eq!(titles(&user.see("is cordoned").await), titles(&before));
+    });
+}
+
+#[test]
+fn upgrade_and_resolving_all_show_their_essentials() {
+    play_in(SMALL, async |user| {
+        user.press(&format!(":uncordon {OTHER_WORKER}\n")).await;
+        user.answer(&["y uncordon"], "y").await;
+        user.see("is schedulable").await;
+
+        user.press(":upgrade v1.35.0\n").await;
+        user.answer(&["checks passed", "5 nodes to v1.35.0", "will not finish", PDB, "Enter start"], "\x1b")
+            .await;
+
+        user.press(&format!(":drain {WORKER}\n")).await;
+        user.answer(&["short name: 6hm5"], "6hm5\n").await;
+        user.see("2 pods blocked").await;
+        user.press("B").await;
+        user.see("Recommended").await;
+        user.press("a").await;
+        user.answer(&["Resolve 2 blocking PDBs", "6hm5", PDB, "no downtime", "Enter apply"], "\x1b").await;
+    });
+}
+
+#[test]
+fn remedies_for_a_lost_node_show_their_essentials() {
+    let node = "control-plane-europe-west4-b-m4qd";
+    play_in(&SMALL.replace("m4qd\",", "m4qd\", lost = \"7m\","), async |user| {
+        user.press(&format!(":replace {node}\n")).await;
+        user.answer(&["checks passed", node, "removes its etcd member", "quorum", "Enter start"], "\x1b")
+            .await;
+
+        for command in ["power-cycle", "power-off"] {
+            user.press(&format!(":{command} {node}\n")).await;
+            user.answer(&["no BMC", node, "cannot"], "\x1b").await;
+        }
+    });
+}
+
+#[test]
+fn decisions_about_a_stopped_run_show_their_essentials() {
+    play_in(&SMALL.replace("cordoned = true", "lost = \"7m\""), async |user| {
+        user.press(&format!(":reboot {WORKER}\n")).await;
+        user.answer(&["Preflight failed", WORKER, "9xq2", "Enter start"], "6hm5\n").await;
+        user.see("T retry").await;
+
+        user.press("T").await;
+        user.answer(&["y retry", "6hm5"], "\x1b").await;
+        user.press("O").await;
+        user.answer(&["Enter accept", "6hm5", "9xq2", "Reason"], "\x1b").await;
+    });
+}
+
+#[test]
+fn skipping_a_node_shows_its_essentials() {
+    play_in(SMALL, async |user| {
+        user.press(":upgrade v1.35.0\n").await;
+        user.answer(&["checks passed"], "v1.35.0\n").await;
+        user.answer(&["y snapshot"], "y").await;
+        user.answer(&["m4qd?"], "\x1bK").await;
+        user.answer(&["y skip", "m4qd"], "\x1b").await;
+    });
+}
+
+#[test]
+fn resuming_shows_its_essentials() {
+    play_in(SMALL, async |user| {
+        user.press(&format!(":reboot {WORKER}\n")).await;
+        user.answer(&["checks passed"], "6hm5\n").await;
+        user.answer(&["y cordon"], "y").await;
+        user.answer(&["y drain"], "\x1b:handover\n").await;
+        user.see("Run handed over").await;
+
+        user.press(&format!("\x1b:reboot {WORKER}\n")).await;
+        user.answer(&["Enter resume", "6hm5", "is cordoned"], "\x1b").await;
+    });
+}
+
+#[test]
+fn unknown_host_key_shows_its_essentials() {
+    with_console_sized((80, 24), SMALL, async |console, env| {
+        std::fs::write(env.dir.path().join("known_hosts"), "").expect("an empty known_hosts");
+        let mut user = Typist { console, env, keys: 0 };
+        user.see("SSH prompt: a").await;
+        user.press("a").await;
+        user.answer(&["Trust the host key", "SHA256:", "control-plane-europe-west4", "Enter trust"], "\x1b")
+            .await;
+        console.hang_up();
     });
 }
