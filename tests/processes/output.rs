@@ -176,3 +176,10 @@ fn reboot_of_a_cordoned_node_ends_with_its_cordon() {
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("worker-1 is Ready, still cordoned as before"), "{output}");
 }
+
+#[test]
+fn plan_of_a_large_roll_fits_a_screen() {
+    let (code, output) = run(&ServedCluster::start("big:workers=60,pods=300"), "plan roll --all");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.lines().count() <= 24, "{output}");
+}

@@ -110,6 +110,15 @@ mod tests {
     }
 
     #[test]
+    fn retries_of_one_eviction_are_one_block() {
+        let mut log = BlockLog::default();
+        for attempt in 0..6 {
+            log.record(block("web", "a", attempt * 15, attempt * 15 + 14));
+        }
+        assert_eq!(log.totals()[0].count, 1);
+    }
+
+    #[test]
     fn counts_overlapping_records_once_and_ignores_brief_blocks() {
         let mut log = BlockLog::default();
         for (name, node, since, until) in [
