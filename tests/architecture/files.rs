@@ -4,7 +4,7 @@ use crate::source::{self, Source};
 use clap::CommandFactory as _;
 use std::collections::BTreeSet;
 
-/// Comment lines do not count.
+/// Comment lines and blank lines do not count.
 const MAX_FILE_LINES: usize = 500;
 const MAX_FUNCTION_LINES: usize = 120;
 const MAX_TOP_LEVEL_MODULES: usize = 12;
@@ -20,7 +20,8 @@ fn violations(source: &Source) -> Vec<String> {
     if source.module.last().is_some_and(|name| name.ends_with("_tests")) {
         found.push("1: unit tests belong in the module's tests.rs or tests/".to_owned());
     }
-    let lines = source.text.lines().filter(|line| !line.trim_start().starts_with("//")).count();
+    let lines =
+        source.text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count();
     if lines > MAX_FILE_LINES {
         found.push(format!("1: {lines} lines, more than {MAX_FILE_LINES}"));
     }
@@ -88,7 +89,7 @@ fn each_violation_is_detected() {
         ("src/x.rs", "//! X.\n#[path = \"y.rs\"] mod z;", 1),
         ("src/x.rs", "//! X.\n#![allow(dead_code)]", 1),
         ("tests/x.rs", "//! X.\n#[ignore = \"later\"] fn f() {}", 1),
-        ("src/x.rs", &format!("//! X.\n{}", "\n".repeat(MAX_FILE_LINES + 1)), 1),
+        ("src/x.rs", &format!("//! X.\n{}", "use a;\n".repeat(MAX_FILE_LINES + 1)), 1),
         ("src/x.rs", &function(MAX_FUNCTION_LINES + 1), 1),
         ("src/x.rs", &function(MAX_FUNCTION_LINES), 0),
     ] {

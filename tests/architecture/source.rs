@@ -32,7 +32,7 @@ pub struct Source {
     pub literals: Vec<Literal>,
     /// The names of all attributes other than documentation.
     pub attributes: Vec<Located<String>>,
-    /// The number of lines of each function.
+    /// The number of lines of each function, without blank ones.
     pub function_lengths: Vec<Located<usize>>,
     /// The lines that would silently exclude a new `Kind`.
     pub partial_kind_choices: Vec<usize>,
@@ -157,7 +157,9 @@ impl Collector {
     fn add_function(&mut self, signature: &Signature, body: &Block) {
         let line = signature.fn_token.span.start().line;
         let last = body.brace_token.span.close().end().line;
-        self.source.function_lengths.push(Located { line, value: last - line + 1 });
+        let value =
+            self.source.text.lines().take(last).skip(line - 1).filter(|text| !text.is_empty()).count();
+        self.source.function_lengths.push(Located { line, value });
     }
 
     /// Finds the paths, macro calls and literals in the input of a macro that has its own syntax.
