@@ -250,7 +250,10 @@ where
     /// turn.
     fn dispatch(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
-        let is_node_update = matches!(&msg, Msg::Observed(_, seen @ Observation::Nodes(_)) if !self.model.known.cluster.is_heartbeat(seen));
+        let is_node_update = match &msg {
+            Msg::Observed(_, seen @ Observation::Nodes(_)) => !self.model.known.cluster.is_heartbeat(seen),
+            _ => false,
+        };
         let is_observation = matches!(msg, Msg::Observed(..));
         let is_relist = matches!(msg, Msg::Observed(_, Observation::Nodes(Delta::Reset(_))))
             && self.model.known.cluster.was_listed(TableKind::Nodes);

@@ -131,7 +131,9 @@ impl SshClient {
                     // Prefer the error from the last working address: while the host is down, anything that responds at
                     // another of its addresses is a different machine.
                     let last_address = self.inner.last_addresses.lock().get(&target.node).cloned();
-                    let is_last_address = |(route, _): &(&HostRoute, Error)| Some(route.host.target.address()) == last_address;
+                    let is_last_address = |(route, _): &(&HostRoute, Error)| {
+                        Some(route.host.target.address()) == last_address
+                    };
                     if let Some(index) = failures.iter().position(is_last_address) {
                         failures = vec![failures.swap_remove(index)];
                     }

@@ -128,7 +128,10 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
         // Undo steps follow the plan's steps and are never resumed.
         let Some(step) = plan.steps.get(index) else { continue };
         // A run that finds its patch command on the host records that, and announces no change.
-        let has_reattached = |event: &RunEvent| matches!(event.change, RunChange::Recorded { step, patch: Some(_), .. } if step == index);
+        let has_reattached = |event: &RunEvent| match event.change {
+            RunChange::Recorded { step, patch: Some(_), .. } => step == index,
+            _ => false,
+        };
         let has_change = || {
             record.changes.iter().any(|announced| announced.step == index)
                 || record.events.iter().any(has_reattached)

@@ -71,12 +71,19 @@ pub fn blocked_claim(context: &Context, pod: &Value) -> Option<(String, String)>
     }
     let namespace = text(pod, "/metadata/namespace");
     claims(pod).filter(|_| pod["status"]["phase"] != "Running").find_map(|name| {
-let claim = context.get(&PERSISTENT_VOLUME_CLAIMS, &Key::new(namespace, name))?;
-if !matches!(items(&claim, "/spec/accessModes"), [mode] if mode == "ReadWriteOnce" || mode == "ReadWriteOncePod") { return None; }
-let mut others = context.index.pods_in(namespace).filter(|other| other["status"]["phase"] == "Running" && node_of(other) != node_of(pod));
-let holder = others.find(|other| claims(other).any(|own| own == name))?;
-Some((text(&claim, "/spec/volumeName").to_owned(), text(holder, "/metadata/name").to_owned()))
-})
+        let claim = context.get(&PERSISTENT_VOLUME_CLAIMS, &Key::new(namespace, name))?;
+        let [mode] = items(&claim, "/spec/accessModes") else { return None };
+        if mode != "ReadWriteOnce" && mode != "ReadWriteOncePod" {
+            return None;
+        }
+
+        let mut others = context
+            .index
+            .pods_in(namespace)
+            .filter(|other| other["status"]["phase"] == "Running" && node_of(other) != node_of(pod));
+        let holder = others.find(|other| claims(other).any(|own| own == name))?;
+        Some((text(&claim, "/spec/volumeName").to_owned(), text(holder, "/metadata/name").to_owned()))
+    })
 }
 
 fn attachment_name(node: &str, volume: &str) -> String {

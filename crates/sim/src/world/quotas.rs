@@ -45,11 +45,18 @@ impl Controller for Quotas {
 /// Returns the API server's message if `pod` does not fit into `quota`.
 pub fn excess(store: &Store, quota: &Value, pod: &Value) -> Option<String> {
     limits(quota).find_map(|(resource, hard)| {
-let (requested, used, hard) = (amount(pod, resource), usage(store, quota, resource), parse_micros(hard));
-if requested == 0 || used + requested <= hard { return None; }
-let [requested, used, hard] = [requested, used, hard].map(format);
-Some(format!("exceeded quota: {}, requested: {resource}={requested}, used: {resource}={used}, limited: {resource}={hard}", name(quota)))
-})
+        let (requested, used, hard) =
+            (amount(pod, resource), usage(store, quota, resource), parse_micros(hard));
+        if requested == 0 || used + requested <= hard {
+            return None;
+        }
+        let [requested, used, hard] = [requested, used, hard].map(format);
+        Some(format!(
+            "exceeded quota: {}, requested: {resource}={requested}, used: {resource}={used}, \
+             limited: {resource}={hard}",
+            name(quota)
+        ))
+    })
 }
 
 pub fn is_scoped(quota: &Value) -> bool {

@@ -82,7 +82,8 @@ pub const SOURCES: &[ListSource] = &[
          accessModes)",
     ),
     // Pods are captured without their limits, so quotas on those are left out.
-source("ResourceQuotas", "v1", "ResourceQuota").keep("spec(hard(pods count/pods cpu memory requests.cpu requests.memory) scopes scopeSelector(none))"), source("Services", "v1", "Service").keep("spec(type selector ports(name port protocol targetPort))"),
+source("ResourceQuotas", "v1", "ResourceQuota").keep("spec(hard(pods count/pods cpu memory requests.cpu requests.memory) \
+         scopes scopeSelector(none))"), source("Services", "v1", "Service").keep("spec(type selector ports(name port protocol targetPort))"),
     source("Deployments", "apps/v1", "Deployment").keep(
         "spec(replicas selector strategy minReadySeconds paused revisionHistoryLimit \
          template(metadata(labels annotations) PODS))",

@@ -83,18 +83,26 @@ async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
             Some(result) = probes.recv() => state.handle_probe(cluster, result).await,
             Some(item) = nodes.next() => state.handle_nodes(item).await,
             Some(items) = pods.next() => state.handle_pods(items).await,
-            Some(item) = budgets.next() => if let Some(delta) = state.report_errors("PDBs", TableKind::Budgets, item).await {
-                state.send(Observation::Budgets(delta)).await;
-            },
-            Some(item) = volumes.next() => if let Some(delta) = state.report_errors("PersistentVolumes", TableKind::Volumes, item).await {
-                state.send(Observation::Volumes(delta)).await;
-            },
-            Some(item) = slots.next() => if let Some(delta) = state.report_errors("CSI nodes", TableKind::Slots, item).await {
-                state.send(Observation::Slots(delta)).await;
-            },
-            Some(item) = jobs.next() => if let Some(delta) = state.report_errors("Jobs", TableKind::Jobs, item).await {
-                state.send(Observation::Jobs(delta)).await;
-            },
+            Some(item) = budgets.next() => {
+                if let Some(delta) = state.report_errors("PDBs", TableKind::Budgets, item).await {
+                    state.send(Observation::Budgets(delta)).await;
+                }
+            }
+            Some(item) = volumes.next() => {
+                if let Some(delta) = state.report_errors("PersistentVolumes", TableKind::Volumes, item).await {
+                    state.send(Observation::Volumes(delta)).await;
+                }
+            }
+            Some(item) = slots.next() => {
+                if let Some(delta) = state.report_errors("CSI nodes", TableKind::Slots, item).await {
+                    state.send(Observation::Slots(delta)).await;
+                }
+            }
+            Some(item) = jobs.next() => {
+                if let Some(delta) = state.report_errors("Jobs", TableKind::Jobs, item).await {
+                    state.send(Observation::Jobs(delta)).await;
+                }
+            }
             Some(item) = heartbeats.next() => state.handle_heartbeats(item).await,
             Some(item) = lock.next() => state.handle_lock(item).await,
             Some(item) = node_events.next() => state.handle_events("node events", item).await,

@@ -63,7 +63,10 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
         Action::Describe(pod) => {
             let mut effects = close(model);
             // The log may have been opened from that page.
-            let is_open = matches!(model.dialog(), Some(Dialog::Page(Page { subject: Subject::Pod(open), .. })) if *open == pod);
+            let is_open = match model.dialog() {
+                Some(Dialog::Page(Page { subject: Subject::Pod(open), .. })) => *open == pod,
+                _ => false,
+            };
             if !is_open {
                 effects.extend(open_page(model, pod));
             }

@@ -263,9 +263,8 @@ impl Change {
             Self::Evict { node, .. } | Self::Delete { node, .. } => {
                 node.as_ref().is_some_and(|node| nodes.contains(node))
             }
-            // A tidy-up may concern any node, because it removes only marks that no run needs.
-Self::Tidy(_)
-            // The rules of the run's kind limit the others, which target no single node.
+            // A tidy-up may concern any node, because it removes only marks that no run needs. The rules of the run's kind limit the others, which target no single node.
+            Self::Tidy(_)
             | Self::Defragment(_)
             | Self::Around(_)
             | Self::TakeLock

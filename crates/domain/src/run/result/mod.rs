@@ -182,7 +182,10 @@ impl RunResult {
 
     /// Describes a warning from the checks after a node. A new run would take what it found for the normal state.
     pub fn warning_after_node(&self) -> Option<&str> {
-        let is_after_node = |warning: &&RunWarning| matches!(warning.source, WarningSource::Step(step) if step.is_final_check() || step == StepKind::NodeRun);
+        let is_after_node = |warning: &&RunWarning| {
+            let WarningSource::Step(step) = warning.source else { return false };
+            step.is_final_check() || step == StepKind::NodeRun
+        };
         self.warnings.iter().find(is_after_node).map(|warning| warning.text.as_str())
     }
 

@@ -307,7 +307,10 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
     if let Some(reason) = &input.other_store {
         return not_applicable(reason);
     }
-    let hosted_none = matches!(&input.purpose, CheckPurpose::Return { checkpoint, .. } if checkpoint.member_before.is_none());
+    let hosted_none = match &input.purpose {
+        CheckPurpose::Return { checkpoint, .. } => checkpoint.member_before.is_none(),
+        _ => false,
+    };
     if hosted_none || latest_view(input).is_ok_and(|view| hosts_no_member(input, view)) {
         return not_applicable("the node hosts no etcd member");
     }

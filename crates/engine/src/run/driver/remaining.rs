@@ -348,8 +348,9 @@ fn orphaned_label(row: &NodeRow) -> Option<Leftover> {
 
 fn unrecorded_taints(rows: &[NodeRow], known: &[Leftover]) -> Option<Leftover> {
     let is_known = |node: &NodeName| {
-        known.iter().any(|leftover| {
-            matches!(&leftover.change, Some(Change::Borrow(TemporaryChange::NodesMarked { nodes })) if nodes.contains(node))
+        known.iter().any(|leftover| match &leftover.change {
+            Some(Change::Borrow(TemporaryChange::NodesMarked { nodes })) => nodes.contains(node),
+            _ => false,
         })
     };
     let tainted = rows.iter().filter(|row| is_tainted(row));

@@ -339,12 +339,16 @@ impl<'a> SchedulingModel<'a> {
     /// Returns `true` if the pod's current node is large enough and satisfies its affinity, tolerations and volumes.
     pub fn can_return_to_node(&self, pod: &PodRow) -> bool {
         let own = pod.node.as_ref().and_then(|node| self.node(self.node_index(node)?));
-        own.is_some_and(|node| {
-            matches_node_affinity(pod, node) && super::filters::check_resources(pod, &NodeCapacity::new(node, crate::cluster::scheduling::Load::default())).is_none()
-                // Taints that Kubernetes sets automatically disappear with their cause.
-                && untolerated_taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"))
-                && self.bound_volumes(pod).iter().all(|volume| volume.is_accessible_from(node))
-        })
+        let Some(node) = own else { return false };
+        let empty = NodeCapacity::new(node, crate::cluster::scheduling::Load::default());
+        // Taints that Kubernetes sets automatically disappear with their cause.
+        let is_tolerated =
+            untolerated_taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"));
+
+        is_tolerated
+            && matches_node_affinity(pod, node)
+            && super::filters::check_resources(pod, &empty).is_none()
+            && self.bound_volumes(pod).iter().all(|volume| volume.is_accessible_from(node))
     }
 
     /// Returns the only node that the pod's selector, affinity and volumes allow, if the cluster has others.
