@@ -23,7 +23,9 @@ impl ProbeFormatter {
     /// events.
     pub(crate) fn is_due(&mut self, at: Stamp) -> bool {
         let is_due = self.last_json.is_none_or(|last| at.since(last) >= JSON_INTERVAL);
-        self.last_json = if is_due { Some(at) } else { self.last_json };
+        if is_due {
+            self.last_json = Some(at);
+        }
         is_due
     }
 

@@ -3,7 +3,7 @@
 //! `dpkg-query` provides the package states that `dpkg --audit` reports, but needs no privileges and omits harmless findings such
 //! as missing checksum files.
 
-use super::readiness::finding;
+use super::readiness::blocker;
 use super::{HostTarget, Hosts};
 use crate::{Error, Result};
 use pitstop_domain::HostFinding;
@@ -26,7 +26,7 @@ impl Hosts {
             Some(_) => {
                 let text =
                     format!("cannot read the package database: {}", sanitize(&output.failure_reason()));
-                Ok(Some(finding(CHECK, true, format!("{text}; run sudo dpkg --audit on the host"))))
+                Ok(Some(blocker(CHECK, format!("{text}; run sudo dpkg --audit on the host"))))
             }
             None => Err(Error::unreachable("check the packages of", target.label(), output.failure_reason())),
         }
@@ -47,7 +47,7 @@ fn unfinished(listing: &str) -> Option<HostFinding> {
     }
     let remedy = "run sudo dpkg --configure -a on the host, and sudo apt-get -f install if that fails";
     let text = format!("half-configured packages: {}; {remedy}", names.join(", "));
-    (!names.is_empty()).then(|| finding(CHECK, true, text))
+    (!names.is_empty()).then(|| blocker(CHECK, text))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! The output is a table, or paragraphs before systemd 240 (as on RHEL 8).
 
 use super::CommandOutput;
-use super::readiness::{finding, successful_stdout};
+use super::readiness::{blocker, successful_stdout, warning};
 use crate::Result;
 use pitstop_domain::HostFinding;
 use pitstop_domain::base::text::sanitize;
@@ -24,13 +24,11 @@ const LOCK_TYPES: [&str; 8] = [
 /// unknown.
 pub(super) fn evaluate(output: &CommandOutput) -> Result<Vec<HostFinding>> {
     let blocking = shutdown_inhibitors(successful_stdout(output)?.unwrap_or_default(), "block");
-    let mut findings: Vec<HostFinding> = blocking
-        .iter()
-        .map(|who| finding("inhibitor", true, format!("shutdown is inhibited: {who}")))
-        .collect();
+    let mut findings: Vec<HostFinding> =
+        blocking.iter().map(|who| blocker("inhibitor", format!("shutdown is inhibited: {who}"))).collect();
     if output.status == Some(1) {
         let text = format!("could not check shutdown inhibitors: {}", sanitize(&output.failure_reason()));
-        findings.push(finding("inhibitor", false, text));
+        findings.push(warning("inhibitor", text));
     }
     Ok(findings)
 }

@@ -7,7 +7,7 @@
 //! Sources: `proc_locks(5)`, dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1), Flatcar's
 //! `update_engine_client`.
 
-use super::readiness::{finding, successful_stdout};
+use super::readiness::{blocker, successful_stdout, warning};
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::Result;
 use pitstop_domain::base::secret::redact;
@@ -96,12 +96,12 @@ impl Hosts {
 }
 
 fn update_finding(detail: &str) -> HostFinding {
-    finding("package-manager", true, format!("package update in progress: {}", sanitize(detail)))
+    blocker("package-manager", format!("package update in progress: {}", sanitize(detail)))
 }
 
 fn inconclusive_finding(subject: &str, output: &CommandOutput) -> HostFinding {
     let text = format!("could not check {subject}: {}", sanitize(&output.failure_reason()));
-    finding("package-manager", false, text)
+    warning("package-manager", text)
 }
 
 fn process_finding(line: &str) -> HostFinding {
@@ -121,7 +121,7 @@ fn kubeadm_finding(line: &str) -> Option<HostFinding> {
     let args = format!(" {} ", args.join(" "));
     let subcommand =
         KUBEADM_SUBCOMMANDS.iter().find(|subcommand| args.contains(&format!(" {subcommand} ")))?;
-    Some(finding("kubeadm", true, format!("kubeadm {subcommand} is running; wait for it to finish")))
+    Some(blocker("kubeadm", format!("kubeadm {subcommand} is running; wait for it to finish")))
 }
 
 /// Returns whether a `pgrep -a` line (PID and command line) shows a process that is modifying packages.
@@ -209,7 +209,7 @@ fn parse_update_engine_status(status: &CommandOutput) -> Option<HostFinding> {
         Some(0) => {
             let state = status.stdout.lines().find_map(|line| line.trim().strip_prefix("CURRENT_OP="))?;
             let text = format!("OS update in progress: {}", sanitize(state));
-            UPDATE_ENGINE_BUSY_STATES.contains(&state).then(|| finding("package-manager", true, text))
+            UPDATE_ENGINE_BUSY_STATES.contains(&state).then(|| blocker("package-manager", text))
         }
         Some(127) => None,
         _ => Some(inconclusive_finding("for an OS update in progress", status)),

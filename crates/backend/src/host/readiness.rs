@@ -38,7 +38,7 @@ impl Hosts {
         let mut findings = Vec::new();
         if let Privilege::Doubtful(reason) = &privilege {
             let text = format!("could not verify sudo permission to reboot: {reason}");
-            findings.push(finding("privilege", false, text));
+            findings.push(warning("privilege", text));
         }
         findings.extend(self.check_reboot_mode(&target).await?);
         findings.extend(self.check_shutdown_state(&target).await?);
@@ -73,7 +73,7 @@ impl Hosts {
         let address = find_assigned_address(&output.stdout, &addresses)?;
         let text =
             format!("holds the API server address {address}; connections will drop until it fails over");
-        Some(finding("api-address", false, text))
+        Some(warning("api-address", text))
     }
 
     /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it is
@@ -111,13 +111,13 @@ impl Hosts {
         );
         let mut findings = Vec::new();
         if successful_stdout(&kexec?)?.is_some_and(|text| text.trim() == "1") {
-            findings.push(finding("kexec", false, "a kexec kernel is loaded, so the reboot will use kexec"));
+            findings.push(warning("kexec", "a kexec kernel is loaded, so the reboot will use kexec"));
         }
         let next_root = next_root?;
         successful_stdout(&next_root)?;
         if next_root.status == Some(0) {
             let text = "/run/nextroot exists, so this will be a soft reboot and the boot ID will not change";
-            findings.push(finding("soft-reboot", true, text));
+            findings.push(blocker("soft-reboot", text));
         }
         Ok(findings)
     }
@@ -143,20 +143,20 @@ impl Hosts {
         );
         let mut findings = Vec::new();
         if let Some(text) = successful_stdout(&scheduled?)? {
-            findings.push(finding("scheduled-shutdown", true, describe_scheduled_shutdown(text)));
+            findings.push(blocker("scheduled-shutdown", describe_scheduled_shutdown(text)));
         }
         findings.extend(inhibitors::evaluate(&inhibitors?)?);
         match state?.completed_stdout()?.trim() {
-            "stopping" => findings.push(finding("system", true, "the system is already shutting down")),
+            "stopping" => findings.push(blocker("system", "the system is already shutting down")),
             "degraded" | "maintenance" => {
-                findings.push(finding("system", false, "the system is degraded; run systemctl --failed"));
+                findings.push(warning("system", "the system is degraded; run systemctl --failed"));
             }
             _ => {}
         }
         for line in jobs?.completed_stdout()?.lines().filter(|line| is_shutdown_job(line)) {
             let job = sanitize(&line.split_whitespace().collect::<Vec<_>>().join(" "));
             let text = format!("a shutdown job is already in progress: {job}");
-            findings.push(finding("shutdown-job", true, text));
+            findings.push(blocker("shutdown-job", text));
         }
         Ok(findings)
     }
@@ -178,9 +178,13 @@ fn is_shutdown_job(line: &str) -> bool {
     matches!(target, Some("reboot" | "poweroff" | "halt" | "kexec" | "soft-reboot" | "shutdown"))
 }
 
-/// Creates a finding for `check`. If `blocks` is false, it is only a warning.
-pub(super) fn finding(check: &str, blocks: bool, text: impl Into<String>) -> HostFinding {
-    HostFinding { check: check.to_owned(), blocks, text: text.into() }
+/// Creates a finding that stops the reboot.
+pub(super) fn blocker(check: &str, text: impl Into<String>) -> HostFinding {
+    HostFinding { blocks: true, ..warning(check, text) }
+}
+
+pub(super) fn warning(check: &str, text: impl Into<String>) -> HostFinding {
+    HostFinding { check: check.to_owned(), blocks: false, text: text.into() }
 }
 
 /// Returns the stdout of a command that exited 0 and printed something. Fails unless the exit status is 0

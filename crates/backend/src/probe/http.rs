@@ -35,14 +35,17 @@ impl HttpTarget {
         let (scheme, rest) = url.split_once("://").ok_or("not a URL")?;
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
-        let (credentials, host) = authority
-            .rsplit_once('@')
-            .map_or((None, authority), |(credentials, host)| (Some(credentials), host));
+        let (credentials, host) = match authority.rsplit_once('@') {
+            Some((credentials, host)) => (Some(credentials), host),
+            None => (None, authority),
+        };
+
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         let uri: Uri = format!("{scheme}://{host}{path}").parse().map_err(|_| "invalid URL")?;
         let is_tls = scheme == "https";
         let name = uri.host().ok_or("the URL has no host")?.to_owned();
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+
         let bare = name.trim_start_matches('[').trim_end_matches(']').to_owned();
         let tls = if is_tls {
             let server = ServerName::try_from(bare).map_err(|_| "invalid TLS server name")?;
@@ -54,15 +57,17 @@ impl HttpTarget {
         } else {
             None
         };
-        let credentials = credentials
-            .map(|credentials| Zeroizing::new(percent_decode_str(credentials).collect::<Vec<u8>>()));
+
+        let authorization = credentials.map(|encoded| {
+            let decoded = Zeroizing::new(percent_decode_str(encoded).collect::<Vec<u8>>());
+            Zeroizing::new(format!("Basic {}", STANDARD.encode(decoded)))
+        });
         Ok(Self {
             dialer: dialer.clone(),
             address: format!("{name}:{port}"),
             host: host.to_owned(),
             path,
-            authorization: credentials
-                .map(|credentials| Zeroizing::new(format!("Basic {}", STANDARD.encode(credentials)))),
+            authorization,
             tls,
         })
     }

@@ -2,7 +2,7 @@
 
 use super::state::Subject;
 use super::{describe, format_ago};
-use crate::dialogs::pod_list::columns::pod_status;
+use crate::dialogs::pod_list::columns::{Health, pod_status};
 use crate::model::Model;
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
@@ -63,12 +63,12 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
 }
 
 fn state_fact(model: &Model, row: &PodRow) -> Fact {
-    let (urgency, status) = pod_status(row);
-    let tone = match urgency {
-        0 => FactTone::Bad,
-        1 => FactTone::Attention,
-        2 => FactTone::Good,
-        _ => FactTone::Plain,
+    let (health, status) = pod_status(row);
+    let tone = match health {
+        Health::Broken => FactTone::Bad,
+        Health::Changing => FactTone::Attention,
+        Health::Ready => FactTone::Good,
+        Health::Completed => FactTone::Plain,
     };
     let mut text = status.to_owned();
     if let Some(reason) = row.waiting.as_ref().filter(|reason| **reason != status) {

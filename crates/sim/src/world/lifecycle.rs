@@ -42,8 +42,7 @@ impl Controller for Lifecycle {
             if text(object, "/metadata/namespace") == LEASE_NAMESPACE && change.kind != ChangeKind::Deleted {
                 let is_first_heartbeat =
                     self.last_heartbeat.insert(name(object).to_owned(), Instant::now()).is_none();
-                let is_unknown = !is_first_heartbeat && context.is_settling();
-                if is_unknown {
+                if !is_first_heartbeat && context.is_settling() {
                     context.enqueue(Key::cluster(name(object)));
                 }
             }

@@ -54,6 +54,27 @@ fn is_irreversible(model: &Model, confirm: &ConfirmDialog) -> bool {
         && (request.kind.rules().cuts_power || offer.is_some_and(|offer| risk(offer) == Bad))
 }
 
+/// Describes `name`, which the user has to type.
+fn input_label(confirm: &ConfirmDialog, name: &str) -> &'static str {
+    if confirm.short_name.as_deref() == Some(name) {
+        return "short name";
+    }
+
+    match &confirm.level {
+        ConfirmLevel::TypeContext(_) => "context name",
+        ConfirmLevel::TypeName(text) if confirm.is_bulk_resolve() && text.parse::<usize>().is_ok() => {
+            "number of PDBs"
+        }
+        _ if confirm.request.resolve.is_some() => "name",
+        _ if confirm.request.nodes.is_empty() => "word",
+        _ => match confirm.request.roll.as_ref().map(|roll| &roll.action) {
+            Some(RollAction::Upgrade(_)) => "version",
+            Some(_) if confirm.request.nodes.len() > 1 => "number of nodes",
+            _ => "node name",
+        },
+    }
+}
+
 /// Draws the dialog that confirms the start of a run.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, confirm: &ConfirmDialog) {
     let max_width = content_width(area, WIDTH);
@@ -69,19 +90,6 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
     bottom.extend(choices);
     let cancel_focused = confirm.at.is_none();
     let action = confirm_verb(confirm);
-    let input_label = match &confirm.level {
-        ConfirmLevel::TypeContext(_) => "context name",
-        ConfirmLevel::TypeName(text) if confirm.is_bulk_resolve() && text.parse::<usize>().is_ok() => {
-            "number of PDBs"
-        }
-        _ if confirm.request.resolve.is_some() => "name",
-        _ if confirm.request.nodes.is_empty() => "word",
-        _ => match confirm.request.roll.as_ref().map(|roll| &roll.action) {
-            Some(RollAction::Upgrade(_)) => "version",
-            Some(_) if confirm.request.nodes.len() > 1 => "number of nodes",
-            _ => "node name",
-        },
-    };
     let requires_name = confirm.level != ConfirmLevel::Key;
     let expected_name = confirm
         .name_starting_with(&confirm.prompt.typed)
@@ -90,26 +98,15 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
     if preflight::blocks(model, confirm) {
         bottom.push(withdrawn_button_line(style, action));
     } else if let Some(name) = expected_name {
-        let input_label =
-            if confirm.short_name.as_deref() == Some(name) { "short name" } else { input_label };
+        let input_label = input_label(confirm, name);
         bottom.extend(name_field_lines(style, &confirm.prompt, input_label, name, max_width));
         // Once the name is complete, Enter starts the run, so Cancel must not look as if it had the focus.
-        bottom.push(button_line(
-            style,
-            armed,
-            cancel_focused && confirm.prompt.typed != name,
-            "Enter",
-            action,
-        ));
+        let cancel_focused = cancel_focused && confirm.prompt.typed != name;
+        bottom.push(button_line(style, armed, cancel_focused, "Enter", action));
     } else {
         let is_ambiguous = confirm.confirmation_name().is_some_and(|name| name.starts_with('y'));
-        bottom.push(button_line(
-            style,
-            armed,
-            cancel_focused,
-            if is_ambiguous { "y Enter" } else { "y" },
-            action,
-        ));
+        let key = if is_ambiguous { "y Enter" } else { "y" };
+        bottom.push(button_line(style, armed, cancel_focused, key, action));
     }
     let mut all_facts = confirm.facts.clone();
     preflight::annotate(model, confirm, reboot_obstacle(model, confirm), &mut all_facts);
@@ -128,6 +125,17 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         mark_dangerous(style, buf, frame);
     }
     register_buttons(style, pinned, expected_name.is_none());
+    register_options(style, confirm, pinned, first, is_compact);
+}
+
+/// Makes the options clickable. They start in row `first` of `pinned`.
+fn register_options(
+    style: &FrameStyle,
+    confirm: &ConfirmDialog,
+    pinned: Rect,
+    first: usize,
+    is_compact: bool,
+) {
     // Skip the hint line above the options. The compact layout has no hint, and two options per row.
     let (per_row, skip) = if is_compact { (2, 0) } else { (1, 1) };
     for (index, (choice, _)) in confirm.shown_choices().into_iter().enumerate() {

@@ -15,7 +15,7 @@ pub const COLUMNS: &[PodColumn] = &[
         .sort_by(|_, pod| (0, pod.key.to_string())),
     PodColumn::new("STATUS", ColumnWidth::flexible(1, 12, 24), |model, pod| status_badge(model, pod).cell())
         .filter_by(&["state"], |_, pod| vec![pod_status(pod).1.to_owned()])
-        .sort_by(|_, pod| (pod_status(pod).0.into(), String::new())),
+        .sort_by(|_, pod| (pod_status(pod).0 as i64, String::new())),
     PodColumn::new("RESTARTS", ColumnWidth::right_aligned(3), |_, pod| {
         text_cell(if pod.restarts > 0 { Tone::Warn } else { Tone::Muted }, pod.restarts.to_string())
     })
@@ -54,30 +54,40 @@ fn owner_fields(pod: &PodRow) -> Vec<String> {
     pod.owner.iter().flat_map(|owner| [owner.kind.to_string(), owner.name.to_string()]).collect()
 }
 
-/// Returns a pod's urgency and its kubectl-style status. The urgency is 0 for broken, 1 for in transition, 2 for
-/// healthy and 3 for completed.
-pub fn pod_status(pod: &PodRow) -> (u8, &str) {
+/// How a pod is doing, in the order in which pods are sorted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
+    Broken,
+    Changing,
+    Ready,
+    Completed,
+}
+
+/// Returns a pod's health and its kubectl-style status.
+pub fn pod_status(pod: &PodRow) -> (Health, &str) {
     match (pod.deleting, &pod.waiting, pod.phase) {
-        (Some(_), ..) => (1, "Terminating"),
-        (_, _, PodPhase::Failed) => (0, "Failed"),
-        (_, _, PodPhase::Succeeded) => (3, "Completed"),
-        (_, _, PodPhase::Unknown) => (0, "Unknown"),
-        (_, Some(reason), _) if matches!(&**reason, "ContainerCreating" | "PodInitializing") => (1, reason),
-        (_, Some(reason), PodPhase::Running) => (0, reason),
-        (_, Some(_), PodPhase::Pending) => (0, "Pending"),
-        (_, None, PodPhase::Pending) => (1, "Pending"),
-        (_, None, PodPhase::Running) if pod.ready => (2, "Ready"),
-        (_, None, PodPhase::Running) => (0, "not Ready"),
+        (Some(_), ..) => (Health::Changing, "Terminating"),
+        (_, _, PodPhase::Failed) => (Health::Broken, "Failed"),
+        (_, _, PodPhase::Succeeded) => (Health::Completed, "Completed"),
+        (_, _, PodPhase::Unknown) => (Health::Broken, "Unknown"),
+        (_, Some(reason), _) if matches!(&**reason, "ContainerCreating" | "PodInitializing") => {
+            (Health::Changing, reason)
+        }
+        (_, Some(reason), PodPhase::Running) => (Health::Broken, reason),
+        (_, Some(_), PodPhase::Pending) => (Health::Broken, "Pending"),
+        (_, None, PodPhase::Pending) => (Health::Changing, "Pending"),
+        (_, None, PodPhase::Running) if pod.ready => (Health::Ready, "Ready"),
+        (_, None, PodPhase::Running) => (Health::Broken, "not Ready"),
     }
 }
 
 fn status_badge(model: &Model, pod: &PodRow) -> StatusBadge {
-    let (glyphs, (urgency, label)) = (model.glyphs(), pod_status(pod));
-    let (tone, glyph) = match urgency {
-        0 => (Tone::Bad, glyphs.bad),
-        1 => (Tone::Warn, glyphs.warn),
-        2 => (Tone::Good, glyphs.good),
-        _ => (Tone::Muted, glyphs.dot),
+    let (glyphs, (health, label)) = (model.glyphs(), pod_status(pod));
+    let (tone, glyph) = match health {
+        Health::Broken => (Tone::Bad, glyphs.bad),
+        Health::Changing => (Tone::Warn, glyphs.warn),
+        Health::Ready => (Tone::Good, glyphs.good),
+        Health::Completed => (Tone::Muted, glyphs.dot),
     };
     StatusBadge::new(glyph, label, tone)
 }

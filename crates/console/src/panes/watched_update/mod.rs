@@ -54,6 +54,7 @@ pub const COLUMNS: &[TrackColumn] = &[
 /// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes, finished nodes
 /// (latest first) and idle surge nodes.
 fn urgency(track: &NodeTracker) -> i64 {
+    // Larger than any time in milliseconds, so that the offset orders nodes only within their group.
     const GROUP: i64 = 1 << 50;
     let group = match track.phase {
         NodePhase::Waiting | NodePhase::Done if track.is_extra => 4,

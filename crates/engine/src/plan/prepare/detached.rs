@@ -114,8 +114,8 @@ pub async fn find_later_obstacles(backends: &Backends, prepared: &Prepared) -> V
     }
     if plan.applicable_steps().any(|step| step.kind == StepKind::Health) {
         let accepted = Overrides::from_reasons(&plan.accept);
-        obstacles
-            .extend(Box::pin(health::preview(backends, &plan, &prepared.facts.cluster, &accepted)).await.1);
+        let (_, stops) = Box::pin(health::preview(backends, &plan, &prepared.facts.cluster, &accepted)).await;
+        obstacles.extend(stops);
     }
     if plan.drain.disable_eviction
         && let Ok(Some(denial)) = backends.cluster.review_access("delete", "", "pods", "", "").await

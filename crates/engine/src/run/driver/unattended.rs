@@ -65,9 +65,11 @@ impl Driver {
         }
         shared.accepted.add_all(&accepted);
         // A roll records the decisions about its nodes, with their author.
-        for (gate, reason) in accepted.into_iter().filter(|_| shared.plan.parent.is_none()) {
-            let command = RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason };
-            shared.events.emit(RunChange::Decided { step: 0, command, by: self.commands.author() }).await;
+        if shared.plan.parent.is_none() {
+            for (gate, reason) in accepted {
+                let command = RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason };
+                shared.events.emit(RunChange::Decided { step: 0, command, by: self.commands.author() }).await;
+            }
         }
         self.record_decision(index, command, ()).await;
     }
