@@ -1,10 +1,11 @@
 //! The domain model of pitstop: cluster data and the rules that apply to it.
 //!
-//! This crate is pure, with no I/O, clock, async code or terminal access. Backends fill in its types, the engine
-//! evaluates them and the console renders them. Backends sanitize all strings before storing them in rows.
+//! This crate is pure, with no I/O, clock, async code or terminal access. Backends fill in its types, the
+//! engine evaluates them and the console renders them. Backends sanitize all strings before storing them in
+//! rows.
 //!
-//! Each top-level module is a layer, and imports only those that follow it in this list: [`run`], [`observe`], [`remedy`],
-//! [`health`], [`forecast`], [`cluster`], [`base`].
+//! Each top-level module is a layer, and imports only those that follow it in this list: [`run`],
+//! [`observe`], [`remedy`], [`health`], [`forecast`], [`cluster`], [`base`].
 
 #[macro_use]
 mod macros;

@@ -46,7 +46,8 @@ macro_rules! impl_row {
     };
 }
 
-/// Implements the conversions for `#[serde(into = "String", try_from = "String")]` with `Display` and `FromStr`.
+/// Implements the conversions for `#[serde(into = "String", try_from = "String")]` with `Display` and
+/// `FromStr`.
 macro_rules! impl_string_conversions {
     ($($name:ident),*) => {$(
         impl From<$name> for String {

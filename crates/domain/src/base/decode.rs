@@ -17,18 +17,20 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
-/// Describes a code fence, curly quote or invisible character that was pasted into a line of TOML or YAML. Quoted text
-/// and comments are ignored.
+/// Describes a code fence, curly quote or invisible character that was pasted into a line of TOML or YAML.
+/// Quoted text and comments are ignored.
 pub fn diagnose_paste_artifact(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
         return Some("``` is a Markdown code fence; remove the ``` lines".to_owned());
     }
+
     let mut quote = None;
     for ch in line.chars() {
         if let Some(open) = quote {
             quote = Some(open).filter(|open| *open != ch);
             continue;
         }
+
         match ch {
             '#' => return None,
             '"' | '\'' => quote = Some(ch),
@@ -78,6 +80,7 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
+
         assert_eq!(decode(b"").as_deref(), Ok(""));
         assert_eq!(decode(b"a = 1\rb = 2\r").as_deref(), Ok("a = 1\nb = 2\n"));
     }

@@ -3,8 +3,8 @@
 use super::text::join;
 use serde::{Deserialize, Serialize};
 
-/// The category of a failure, which determines how callers react. It is derived from status codes and causes, never
-/// from message text.
+/// The category of a failure, which determines how callers react. It is derived from status codes and causes,
+/// never from message text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureKind {
@@ -95,7 +95,8 @@ impl_display!(Failure, |failure| "{}", failure.to_line());
 
 impl std::error::Error for Failure {}
 
-/// The reason why an SSH login failed. Only `Silent` suggests a dead machine. The others indicate a setup problem.
+/// The reason why an SSH login failed. Only `Silent` suggests a dead machine. The others indicate a setup
+/// problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LoginFailure {

@@ -38,7 +38,8 @@ name_type! {
     NodeName, Text
 }
 name_type! {
-    /// The ID of a run, `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`. It also names the journal file and is stored in the lock.
+    /// The ID of a run, `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`. It also names the journal file and is stored in the
+    /// lock.
     RunId, String
 }
 
@@ -62,8 +63,8 @@ pub struct BudgetKey {
 
 impl_display!(BudgetKey, |key| "{}/{}", key.namespace, key.name);
 
-/// Identifies an operation within this process, displayed as `#7`. An operation is a run or a single action, which is a
-/// run of one step.
+/// Identifies an operation within this process, displayed as `#7`. An operation is a run or a single action,
+/// which is a run of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OpId(pub u64);

@@ -1,4 +1,5 @@
-//! Values that do not depend on the state of a cluster: IDs, time, text, labels, selectors, commands, secrets and failures.
+//! Values that do not depend on the state of a cluster: IDs, time, text, labels, selectors, commands, secrets
+//! and failures.
 
 pub mod command;
 pub mod decode;

@@ -1,7 +1,7 @@
 //! An ordered, copy-on-write collection of rows.
 //!
-//! A clone shares its rows with the original, and only the parts that are modified later get copied. This lets a
-//! forecast work on a cheap snapshot of the cluster.
+//! A clone shares its rows with the original, and only the parts that are modified later get copied. This
+//! lets a forecast work on a cheap snapshot of the cluster.
 
 use super::shared::Shared;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -30,7 +30,8 @@ pub struct Table<R> {
     leaves: Vec<Shared<Vec<Shared<R>>>>,
     len: usize,
     key_set: KeySetId,
-    /// The leaf and position of the last key found. Lookups in key order try the next position before searching.
+    /// The leaf and position of the last key found. Lookups in key order try the next position before
+    /// searching.
     cursor: [AtomicUsize; 2],
 }
 
@@ -124,12 +125,14 @@ impl<R: Row> Table<R> {
             self.key_set = KeySetId::new();
             return None;
         };
+
         match position {
             Ok(found) => return Some(std::mem::replace(&mut leaf[found], row)),
             Err(position) => leaf.insert(position, row),
         }
         self.len += 1;
         self.key_set = KeySetId::new();
+
         if leaf.len() > LEAF_CAPACITY {
             let upper = leaf.split_off(LEAF_CAPACITY / 2);
             leaf.shrink_to_fit();

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 /// Removes characters that could control a terminal or forge a log line.
 ///
-/// This covers control characters (C0, DEL, C1), line and paragraph separators and bidirectional overrides. Tabs and
-/// line breaks become one space. The input is truncated after 4,096 characters.
+/// This covers control characters (C0, DEL, C1), line and paragraph separators and bidirectional overrides.
+/// Tabs and line breaks become one space. The input is truncated after 4,096 characters.
 pub fn sanitize(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len().min(4096));
     let mut chars = raw.chars();
@@ -15,12 +15,14 @@ pub fn sanitize(raw: &str) -> String {
             out.push('…');
             break;
         }
+
         taken += 1;
         // Skip a CSI sequence (colors, cursor movement) up to its final byte.
         if ch == '\u{9b}' || ch == '\u{1b}' && chars.as_str().starts_with('[') {
             chars.by_ref().skip(usize::from(ch == '\u{1b}')).find(|ch| ('@'..='~').contains(ch));
             continue;
         }
+
         match ch {
             '\t' | '\n' | '\r' if out.ends_with(' ') => {}
             '\t' | '\n' | '\r' => out.push(' '),
@@ -31,17 +33,22 @@ pub fn sanitize(raw: &str) -> String {
     out
 }
 
-/// Returns true for characters that can control a terminal or hide text: control characters, line and paragraph
-/// separators, zero-width characters and bidirectional overrides.
+/// Returns true for characters that can control a terminal or hide text: control characters, line and
+/// paragraph separators, zero-width characters and bidirectional overrides.
 pub fn is_unprintable(ch: char) -> bool {
     ch.is_control()
         || matches!(ch, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200b}'..='\u{200f}' | '\u{feff}')
 }
 
-/// Returns whether `text` matches `pattern`, in which `*` matches any number of characters and `?` exactly one.
+/// Returns whether `text` matches `pattern`, in which `*` matches any number of characters and `?` exactly
+/// one.
 pub fn matches_glob(pattern: &str, text: &str) -> bool {
-    let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-    let (mut p, mut t, mut star, mut backtrack) = (0, 0, None, 0);
+    let pattern: Vec<char> = pattern.chars().collect();
+    let text: Vec<char> = text.chars().collect();
+    let mut p = 0;
+    let mut t = 0;
+    let mut star = None;
+    let mut backtrack = 0;
     while t < text.len() {
         match pattern.get(p) {
             Some('*') => (star, backtrack, p) = (Some(p), t, p + 1),
@@ -49,7 +56,8 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
             _ => {
                 let Some(star_index) = star else { return false };
                 backtrack += 1;
-                (p, t) = (star_index + 1, backtrack);
+                p = star_index + 1;
+                t = backtrack;
             }
         }
     }
@@ -61,22 +69,29 @@ pub fn natural_cmp(a: &str, b: &str) -> std::cmp::Ordering {
     // Names often share a long prefix. Skip it, except for a number that may continue after it.
     let common = a.bytes().zip(b.bytes()).take_while(|(lhs, rhs)| lhs == rhs && lhs.is_ascii()).count();
     let start = a[..common].trim_end_matches(|ch: char| ch.is_ascii_digit()).len();
-    let (mut a_rest, mut b_rest) = (&a[start..], &b[start..]);
+    let mut a_rest = &a[start..];
+    let mut b_rest = &b[start..];
     loop {
-        let (a_digits, b_digits) = (leading_digits(a_rest), leading_digits(b_rest));
+        let a_digits = leading_digits(a_rest);
+        let b_digits = leading_digits(b_rest);
         if !a_digits.is_empty() && !b_digits.is_empty() {
-            let (lhs, rhs) = (a_digits.trim_start_matches('0'), b_digits.trim_start_matches('0'));
+            let lhs = a_digits.trim_start_matches('0');
+            let rhs = b_digits.trim_start_matches('0');
             let ordering = lhs.len().cmp(&rhs.len()).then_with(|| lhs.cmp(rhs));
             if ordering.is_ne() {
                 return ordering;
             }
-            (a_rest, b_rest) = (&a_rest[a_digits.len()..], &b_rest[b_digits.len()..]);
+            a_rest = &a_rest[a_digits.len()..];
+            b_rest = &b_rest[b_digits.len()..];
             continue;
         }
-        let (mut a_chars, mut b_chars) = (a_rest.chars(), b_rest.chars());
+
+        let mut a_chars = a_rest.chars();
+        let mut b_chars = b_rest.chars();
         match (a_chars.next(), b_chars.next()) {
             (Some(lhs), Some(rhs)) if lhs == rhs => {
-                (a_rest, b_rest) = (a_chars.as_str(), b_chars.as_str());
+                a_rest = a_chars.as_str();
+                b_rest = b_chars.as_str();
             }
             (None, None) => return a.cmp(b),
             (lhs, rhs) => return lhs.cmp(&rhs),
@@ -91,7 +106,8 @@ fn leading_digits(text: &str) -> &str {
 /// Formats a size in binary units with one decimal, such as `20.4 MiB`.
 pub fn format_bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut scaled, mut unit) = (count, 0);
+    let mut scaled = count;
+    let mut unit = 0;
     let mut rest = 0;
     while scaled >= 1024 && unit < UNITS.len() - 1 {
         rest = scaled % 1024;

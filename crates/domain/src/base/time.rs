@@ -14,8 +14,8 @@ impl Stamp {
         text.parse::<jiff::Timestamp>().ok().map(|time| Stamp(time.as_millisecond()))
     }
 
-    /// Returns the time elapsed since `earlier`, or zero if it is in the future, as can happen with clock skew between
-    /// hosts.
+    /// Returns the time elapsed since `earlier`, or zero if it is in the future, as can happen with clock
+    /// skew between hosts.
     pub fn since(self, earlier: Stamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
@@ -39,7 +39,8 @@ impl Stamp {
     }
 }
 
-/// Formats a duration with at most two units, as kubectl does for ages: `850ms`, `42s`, `3m12s`, `5h2m`, `12d`.
+/// Formats a duration with at most two units, as kubectl does for ages: `850ms`, `42s`, `3m12s`, `5h2m`,
+/// `12d`.
 pub fn format_duration(duration: Duration) -> String {
     let secs = duration.as_secs();
     match secs {
@@ -80,8 +81,8 @@ pub fn format_timer(duration: Duration) -> String {
     }
 }
 
-/// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), with `d` for days
-/// as an extension.
+/// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), with `d`
+/// for days as an extension.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let invalid = || format!("invalid duration {text:?}: use a format such as 90s, 5m or 1h30m");
     let is_digit = |ch: char| ch.is_ascii_digit() || ch == '.';
@@ -92,6 +93,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if rest.is_empty() {
         return Err(invalid());
     }
+
     let mut total = Duration::ZERO;
     while !rest.is_empty() {
         let (number, tail) = rest.split_at(rest.find(|ch| !is_digit(ch)).ok_or_else(invalid)?);
@@ -106,6 +108,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             "d" => 86_400.0,
             _ => return Err(invalid()),
         };
+
         let number: f64 = number.parse().map_err(|_| invalid())?;
         let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| invalid())?;
         total = total.checked_add(part).ok_or_else(invalid)?;
@@ -114,8 +117,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(total)
 }
 
-/// Serializes a `Duration` as a number of seconds (`1800`, `0.5`). Serde's default representation is also accepted as
-/// input.
+/// Serializes a `Duration` as a number of seconds (`1800`, `0.5`). Serde's default representation is also
+/// accepted as input.
 pub mod seconds {
     use serde::{Deserialize, Deserializer, Serializer};
     use std::time::Duration;
@@ -171,6 +174,7 @@ mod tests {
             (86_400, "24h"),
             (1_036_800, "12d"),
         ];
+
         for (secs, text) in cases {
             assert_eq!(format_duration(Duration::from_secs(secs)), text, "{secs}");
         }
@@ -194,6 +198,7 @@ mod tests {
             (".5h", 1_800_000),
             ("2d", 172_800_000),
         ];
+
         for (text, ms) in cases {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }

@@ -2,7 +2,8 @@
 
 const MAX_SUGGESTIONS: usize = 3;
 
-/// Returns up to three names similar to `input`, closest first. Case, punctuation and a domain suffix are ignored.
+/// Returns up to three names similar to `input`, closest first. Case, punctuation and a domain suffix are
+/// ignored.
 pub fn closest_matches<'a>(input: &str, names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let normalized = normalize(input);
     let max_distance = (normalized.chars().count() / 4).max(1);
@@ -19,6 +20,7 @@ pub fn closest_matches<'a>(input: &str, names: impl IntoIterator<Item = &'a str>
         .collect();
     candidates.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| super::text::natural_cmp(a.1, b.1)));
     candidates.dedup();
+
     // An exact match makes the other suggestions unnecessary.
     if candidates.first().is_some_and(|(distance, _)| *distance == 0) {
         candidates.retain(|(distance, _)| *distance == 0);

@@ -17,7 +17,8 @@ pub struct Application {
 }
 
 impl Application {
-    /// Returns the workload that manages `pod`, or `None` for bare pods, static pods and pods that run to completion.
+    /// Returns the workload that manages `pod`, or `None` for bare pods, static pods and pods that run to
+    /// completion.
     pub fn from_pod(pod: &PodRow) -> Option<Self> {
         let owner = pod.owner.as_ref().filter(|owner| owner.kind != "Node" && !pod.runs_to_completion())?;
         let name = pod.workload()?;
@@ -37,8 +38,8 @@ impl Application {
 
 impl_display!(Application, |app| "{} {}/{}", app.kind, app.namespace, app.name);
 
-/// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed to have
-/// been Ready before, and is not measured.
+/// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed
+/// to have been Ready before, and is not measured.
 pub const MAX_STARTUP_TIME: Duration = Duration::from_mins(15);
 
 /// Returns how many Ready pods an application needs to count as recovered: as many as it had, unless it has
@@ -78,7 +79,8 @@ impl AppPods<'_> {
         (!owner.is_builtin()).then(|| owner.api_version.clone())
     }
 
-    /// Estimates how long a pod takes from its scheduling to Ready, or returns zero if no pod can be measured.
+    /// Estimates how long a pod takes from its scheduling to Ready, or returns zero if no pod can be
+    /// measured.
     ///
     /// Uses the fastest pod, because one that restarted or whose node was down became Ready a second time.
     pub fn startup_time(&self) -> Duration {
@@ -104,8 +106,8 @@ pub struct AppBefore {
     pub api_version: Option<Text>,
 }
 
-/// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an application from
-/// the journal once they had reported it as under-replicated.
+/// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an
+/// application from the journal once they had reported it as under-replicated.
 pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
     let app_pods: BTreeSet<&Application> = baseline.iter().map(|one| &one.app).collect();
     let missing: Vec<AppBefore> =
@@ -125,7 +127,8 @@ pub fn group_by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<
     apps
 }
 
-/// Builds the offender for an application that has fewer than `desired` Ready pods, with the likely cause and a hint.
+/// Builds the offender for an application that has fewer than `desired` Ready pods, with the likely cause and
+/// a hint.
 pub fn under_replicated(
     app: &Application,
     pods: &AppPods<'_>,
@@ -143,6 +146,7 @@ pub fn under_replicated(
         let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
         return offender(format!("{ready_summary}: {reason}")).hint(hint);
     };
+
     let default_reason = if pod.phase == PodPhase::Pending { "not started" } else { "not Ready" };
     let reason = pod.waiting.as_deref().unwrap_or(default_reason);
     let name = &pod.key.name;
@@ -161,6 +165,7 @@ pub fn under_replicated(
         }
         _ => format!("check for a missing image, volume or secret: {describe}"),
     };
+
     let since = pods.unready.iter().filter_map(|pod| unready_since(pod)).min();
     let offender = offender(format!("{ready_summary}: {reason} ({name})"));
     Offender { pod: Some(name.to_string()), since, ..offender }.on_node(pod.node.as_ref()).hint(hint)
@@ -183,18 +188,21 @@ mod tests {
             Application::from_pod(&pod).map(|app| app.to_string()).as_deref(),
             Some("ReplicaSet shop/web")
         );
+
         let owned = |kind: &str, name: &str| Owner {
             api_version: "apps/v1".into(),
             kind: kind.into(),
             name: name.into(),
             uid: "u".into(),
         };
+
         pod.owner = Some(owned("ReplicaSet", "web-5d9").into());
         pod.labels.insert("pod-template-hash".into(), "5d9".into());
         assert_eq!(
             Application::from_pod(&pod).map(|app| app.to_string()).as_deref(),
             Some("Deployment shop/web")
         );
+
         pod.owner = Some(owned("Job", "migrate").into());
         assert_eq!(Application::from_pod(&pod), None);
         let step = PodRow { owner: Some(owned("Workflow", "export").into()), may_exit: true, ..pod };
@@ -214,15 +222,20 @@ mod tests {
         let offender = under_replicated(app, pods, 3, None);
         assert_eq!(offender.describe(), "shop/web has 1/3 pods Ready: ImagePullBackOff (c)");
         assert!(offender.hint.is_some_and(|hint| hint.contains("registry")));
+
         let ready = |secs: i64, restarts| PodRow {
             created: Some(Stamp(0)),
             ready_changed: Some(Stamp(secs * 1000)),
             restarts,
             ..sample("shop", "d")
         };
-        let (late, quick, restarted) = (ready(600, 0), ready(20, 0), ready(5, 1));
+
+        let late = ready(600, 0);
+        let quick = ready(20, 0);
+        let restarted = ready(5, 1);
         let app_pods = AppPods { ready: vec![&late, &quick, &restarted], unready: Vec::new() };
         assert_eq!(app_pods.startup_time(), Duration::from_secs(20));
+
         let offender = under_replicated(app, &AppPods::default(), 2, Some("exceeded quota: pods"));
         assert_eq!(offender.describe(), "shop/web has 0/2 pods Ready: exceeded quota: pods");
     }

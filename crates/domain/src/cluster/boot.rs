@@ -1,7 +1,8 @@
 //! Detects pod statuses that date from before a reboot.
 //!
-//! A kubelet reports its new boot ID before it updates its pods, so they can still look Ready. Start times are only compared
-//! with each other for equality, which makes the result independent of clock skew and of a clock that is reset at boot.
+//! A kubelet reports its new boot ID before it updates its pods, so they can still look Ready. Start times
+//! are only compared with each other for equality, which makes the result independent of clock skew and of a
+//! clock that is reset at boot.
 
 use super::node::NodeRow;
 use super::pod::PodRow;
@@ -19,7 +20,8 @@ pub struct ContainerStarts {
 }
 
 impl ContainerStarts {
-    /// Records the start times of those `pods` that run on `node`. Returns `None` if the node reports no boot ID.
+    /// Records the start times of those `pods` that run on `node`. Returns `None` if the node reports no boot
+    /// ID.
     pub fn record<'a>(node: &NodeRow, pods: impl Iterator<Item = &'a PodRow>) -> Option<Self> {
         let on_node = pods.filter(|pod| pod.node.as_ref() == Some(&node.name));
         let pods = on_node.filter_map(|pod| Some((pod.key.uid.to_string(), pod.started?))).collect();

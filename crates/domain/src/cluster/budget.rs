@@ -1,4 +1,5 @@
-//! PodDisruptionBudgets (PDBs): their status arithmetic, overlaps, and detection of PDBs that never allow an eviction.
+//! PodDisruptionBudgets (PDBs): their status arithmetic, overlaps, and detection of PDBs that never allow an
+//! eviction.
 
 use super::pod::PodRow;
 use crate::base::ids::{BudgetKey, PodKey};
@@ -17,8 +18,8 @@ pub enum Amount {
 }
 
 impl Amount {
-    /// Returns the number of pods out of `total`. Percentages round up, as the disruption controller does for both
-    /// fields.
+    /// Returns the number of pods out of `total`. Percentages round up, as the disruption controller does for
+    /// both fields.
     pub fn resolve(self, total: i32) -> i32 {
         match self {
             Self::Pods(count) => count,
@@ -125,15 +126,16 @@ impl BudgetRow {
 
     /// Returns the reason why this PDB will never allow an eviction.
     ///
-    /// Returns `None` if it may allow one, or if that cannot be determined yet because the status is stale or an
-    /// accepted eviction is in progress.
+    /// Returns `None` if it may allow one, or if that cannot be determined yet because the status is stale or
+    /// an accepted eviction is in progress.
     ///
-    /// Follows the disruption controller (`disruption.go`), which allows nothing while `desiredHealthy` is at least
-    /// `expectedPods`, while `expectedPods` is 0, or after `SyncFailed`.
+    /// Follows the disruption controller (`disruption.go`), which allows nothing while `desiredHealthy` is at
+    /// least `expectedPods`, while `expectedPods` is 0, or after `SyncFailed`.
     pub fn permanent_block_reason(&self) -> Option<String> {
         if let Some(error) = &self.sync_failed {
             return Some(format!("status cannot be computed: {error}"));
         }
+
         Some(match self.demand {
             BudgetConstraint::Nothing => "sets neither minAvailable nor maxUnavailable".to_owned(),
             BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
@@ -177,6 +179,7 @@ pub fn find_overlaps<'a>(
     for budget in budgets {
         by_namespace.entry(&budget.key.namespace).or_default().push(budget);
     }
+
     let mut groups: BTreeMap<BTreeSet<BudgetKey>, Vec<PodKey>> = BTreeMap::new();
     for pod in pods.into_iter().filter(|pod| !pod.is_finished()) {
         let Some(budgets @ [_, _, ..]) = by_namespace.get(&*pod.key.namespace).map(Vec::as_slice) else {
@@ -197,7 +200,8 @@ pub fn sample(demand: BudgetConstraint, healthy: i32, desired: i32, expected: i3
     sample_of("shop", "web", demand, [healthy, desired, expected])
 }
 
-/// Builds a test PDB that covers pods labeled `app=NAME`. `pods` holds the healthy, desired and expected counts.
+/// Builds a test PDB that covers pods labeled `app=NAME`. `pods` holds the healthy, desired and expected
+/// counts.
 #[doc(hidden)]
 pub fn sample_of(namespace: &str, name: &str, demand: BudgetConstraint, pods: [i32; 3]) -> BudgetRow {
     let [healthy, desired, expected] = pods;
@@ -237,6 +241,7 @@ mod tests {
     fn detects_budgets_that_never_allow_eviction() {
         use Amount::{Percent, Pods};
         use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
+
         let is_blocked = |demand, healthy, desired, expected| {
             budget(demand, healthy, desired, expected).permanent_block_reason().is_some()
         };
@@ -273,9 +278,11 @@ mod tests {
             pod.labels.insert("app".into(), app.into());
             pod
         };
+
         let mut all = budget(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
         all.key.name = "all".into();
         all.selector = Selector::default().into();
+
         let web = budget(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
         let pods = [
             pod("a", "web", "shop"),
@@ -283,6 +290,7 @@ mod tests {
             pod("c", "web", "other"),
             pod("d", "web", "shop"),
         ];
+
         let budgets = [all, web];
         let found = find_overlaps(&pods, &budgets);
         assert_eq!(found.len(), 1);

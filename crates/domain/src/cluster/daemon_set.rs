@@ -5,8 +5,8 @@ use super::scheduling::SchedulingRules;
 use crate::base::labels::Labels;
 use serde::{Deserialize, Serialize};
 
-/// The prefix of the taints that mirror a node's conditions and cordon. They are temporary, and the controller tolerates
-/// most of them, so they do not excuse a missing pod.
+/// The prefix of the taints that mirror a node's conditions and cordon. They are temporary, and the
+/// controller tolerates most of them, so they do not excuse a missing pod.
 const CONDITION_TAINTS: &str = "node.kubernetes.io/";
 
 /// The node selector, node affinity and tolerations of a DaemonSet's pod template.

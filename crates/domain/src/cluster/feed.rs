@@ -147,8 +147,8 @@ pub enum Observation {
     /// The current maintenance lock, or `None` if it is not held.
     Lock(Option<LeaseRow>),
     Event(LogLine),
-    /// A table cannot be read even though the API server may be reachable, for example because access is forbidden.
-    /// `None` clears the failure.
+    /// A table cannot be read even though the API server may be reachable, for example because access is
+    /// forbidden. `None` clears the failure.
     #[serde(rename = "trouble")]
     TableFailure(TableKind, Option<Failure>),
     Liveness(Liveness),
@@ -176,7 +176,8 @@ pub enum SourceState {
     Live(Duration),
     /// The last response is getting old but is still trusted.
     Delayed(Duration),
-    /// The source is failing or has not responded for too long. Holds the age of the last response, if there was one.
+    /// The source is failing or has not responded for too long. Holds the age of the last response, if there
+    /// was one.
     Lost(Option<Duration>),
 }
 

@@ -43,8 +43,8 @@ impl Privilege {
 /// A condition on the host that affects a reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFinding {
-    /// Stable name of the check (`kexec`, `soft-reboot`, `scheduled-shutdown`, `inhibitor`, `package-manager`,
-    /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `patch-sudo`).
+    /// Stable name of the check (`kexec`, `soft-reboot`, `scheduled-shutdown`, `inhibitor`,
+    /// `package-manager`, `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `patch-sudo`).
     pub check: String,
     /// Whether the condition blocks a reboot. Otherwise it is a warning.
     pub blocks: bool,

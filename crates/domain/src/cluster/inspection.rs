@@ -13,10 +13,11 @@ pub enum Hazard {
     DataLoss(String),
     /// The replacement needs an object that is missing, or would not be admitted.
     CannotStart(String),
-    /// No replacement can be created now, but waiting should resolve that: an admission webhook is unavailable, or the
-    /// pod is about to be deleted with its namespace or owner.
+    /// No replacement can be created now, but waiting should resolve that: an admission webhook is
+    /// unavailable, or the pod is about to be deleted with its namespace or owner.
     Transient(String),
-    /// The dry run was denied but the pod's controller may be treated differently, or an image pull secret is missing.
+    /// The dry run was denied but the pod's controller may be treated differently, or an image pull secret is
+    /// missing.
     Inconclusive(String),
 }
 

@@ -1,13 +1,14 @@
 //! Predicts whether a Job survives the termination of its pods.
 //!
-//! Follows the Job controller (`job_controller.go`, `pod_failure_policy.go`): a pod that is stopped before it completes
-//! counts as failed, regardless of who stopped it and of `podReplacementPolicy`. Only a `podFailurePolicy` can change
-//! that.
+//! Follows the Job controller (`job_controller.go`, `pod_failure_policy.go`): a pod that is stopped before it
+//! completes counts as failed, regardless of who stopped it and of `podReplacementPolicy`. Only a
+//! `podFailurePolicy` can change that.
 
 use crate::base::ids::Text;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The exit codes of a container that is stopped: 143 after SIGTERM, or 137 if it is killed after its grace period.
+/// The exit codes of a container that is stopped: 143 after SIGTERM, or 137 if it is killed after its grace
+/// period.
 const STOP_CODES: [i32; 2] = [143, 137];
 
 /// The action of a `podFailurePolicy` rule.
@@ -89,7 +90,8 @@ fn stored_rules<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Failur
 impl_row!(JobRow, uid, Text);
 
 impl JobRow {
-    /// Describes how the Job fails, such as `will fail permanently: …`, or returns `None` if it recreates the pod.
+    /// Describes how the Job fails, such as `will fail permanently: …`, or returns `None` if it recreates the
+    /// pod.
     pub fn predict_failure(&self, disruption: JobDisruption) -> Option<String> {
         let results = STOP_CODES.map(|code| (code, self.failure_reason(disruption, code)));
         let (code, reason) = results.iter().find_map(|(code, reason)| Some((*code, reason.as_ref()?)))?;
@@ -118,6 +120,7 @@ impl JobRow {
             let earlier = if earlier == 0 { String::new() } else { format!(" {earlier} already failed,") };
             Some(format!("a terminated pod counts as failed,{earlier} and {field} is {limit}"))
         };
+
         // A Job with a failed index fails once its other indexes have ended, even within `maxFailedIndexes`.
         let index_limit = self.limit_per_index.filter(|limit| disruption.index_failures > *limit);
         match (self.first_rule(disruption, code).map(|rule| rule.action).unwrap_or_default(), index_limit) {

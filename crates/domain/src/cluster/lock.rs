@@ -13,8 +13,8 @@ use std::time::Duration;
 pub enum LockChoice {
     #[default]
     Take,
-    /// Also take over a lock that another user's failed run left or that is no longer renewed. Requires the user's
-    /// explicit choice.
+    /// Also take over a lock that another user's failed run left or that is no longer renewed. Requires the
+    /// user's explicit choice.
     Adopt,
     /// Run without the lock because it is unavailable. Requires the user's explicit choice.
     Without,
@@ -82,22 +82,25 @@ pub struct LeaseRow {
 }
 
 impl LeaseRow {
-    /// Returns whether a watch has seen no renewal for the lease's duration. Does not depend on the holder's clock.
+    /// Returns whether a watch has seen no renewal for the lease's duration. Does not depend on the holder's
+    /// clock.
     pub fn is_stale(&self, now: Stamp) -> bool {
         self.observed.is_some_and(|observed| now.since(observed) > self.lasts)
     }
 
-    /// Returns whether the renewal time written by the holder has expired at `now`. Clock skew makes this unreliable, so it is
-    /// never evidence that a holder has stopped; use [`is_stale`](Self::is_stale) or watch the lease.
+    /// Returns whether the renewal time written by the holder has expired at `now`. Clock skew makes this
+    /// unreliable, so it is never evidence that a holder has stopped; use [`is_stale`](Self::is_stale) or
+    /// watch the lease.
     pub fn is_expired(&self, now: Stamp) -> bool {
         self.renewed.is_none_or(|renewed| now.since(renewed) > self.lasts)
     }
 
-    /// Describes the lock if it prevents `holder` from starting a run, or returns `None` if the run may start.
+    /// Describes the lock if it prevents `holder` from starting a run, or returns `None` if the run may
+    /// start.
     ///
-    /// A failed run's lock stays until someone handles it. Its own holder may take it again, but others must adopt it
-    /// explicitly. An expired lock may belong to a process that is only frozen, so it must be adopted too, and the lock
-    /// step first verifies that it stays unchanged.
+    /// A failed run's lock stays until someone handles it. Its own holder may take it again, but others must
+    /// adopt it explicitly. An expired lock may belong to a process that is only frozen, so it must be
+    /// adopted too, and the lock step first verifies that it stays unchanged.
     pub fn conflict(&self, holder: &str, choice: LockChoice, now: Stamp) -> Option<String> {
         let may_begin = match choice {
             LockChoice::Take => self.failure_note.is_some() && self.holder == holder,
@@ -112,7 +115,8 @@ impl LeaseRow {
         self.holder == holder && self.run.is_some() && node.is_some() && self.node.as_ref() == node
     }
 
-    /// Returns `true` if the lock has not been renewed, marked as failed or taken over since `earlier` was read.
+    /// Returns `true` if the lock has not been renewed, marked as failed or taken over since `earlier` was
+    /// read.
     pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
         self.holder == earlier.holder
             && self.run == earlier.run
@@ -154,6 +158,7 @@ mod tests {
     #[test]
     fn taking_over_foreign_lock_requires_adopt() {
         use LockChoice::{Adopt, Take, Without};
+
         let alive = LeaseRow {
             holder: "ann@desk".into(),
             run: None,
@@ -165,6 +170,7 @@ mod tests {
             failure_note: None,
             observed: Some(Stamp(60_000)),
         };
+
         let frozen = Stamp(60_000);
         for now in [Stamp(0), frozen] {
             assert!(
@@ -175,6 +181,7 @@ mod tests {
             assert!(alive.conflict("bob@desk", Without, now).is_some());
         }
         assert!(alive.conflict("bob@desk", Adopt, frozen).is_none());
+
         let abandoned = LeaseRow { failure_note: Some("drain failed".into()), ..alive };
         let conflict = abandoned.conflict("bob@desk", Take, frozen);
         assert!(conflict.is_some_and(|conflict| conflict.contains("drain failed")));
@@ -196,12 +203,14 @@ mod tests {
             failure_note: None,
             observed: Some(Stamp(60_000)),
         };
+
         assert!(!row.is_expired(Stamp(90_000)) && row.is_expired(Stamp(90_001)));
         assert_eq!(
             row.describe(Stamp(90_000)),
             "ann@desk, run reboot-cp-1 on cp-1, step drain, held for 90s"
         );
         assert!(row.describe(Stamp(100_000)).ends_with("no longer renewed"));
+
         let skewed = LeaseRow { renewed: Some(Stamp(-3_600_000)), ..row };
         assert!(!skewed.is_stale(Stamp(90_000)) && skewed.is_stale(Stamp(90_001)));
         assert!(!LeaseRow { observed: None, ..skewed }.is_stale(Stamp(900_000)));

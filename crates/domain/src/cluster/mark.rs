@@ -1,6 +1,7 @@
 //! Recognizes the labels, annotations and taints that other maintenance tools put on nodes.
 //!
-//! A mark can mean that work is in progress, is wanted or has failed. To support another tool, add an entry to `MARKS`.
+//! A mark can mean that work is in progress, is wanted or has failed. To support another tool, add an entry
+//! to `MARKS`.
 
 use super::node::condition::{DRAINED, MAINTENANCE_IN_PROGRESS, NodeCondition};
 use crate::base::labels::Labels;
@@ -81,11 +82,13 @@ impl NodeMark {
 
     /// Returns the mark for a node that a pitstop roll has tainted.
     pub(crate) fn scheduled_by_pitstop() -> Self {
-        let (tool, what) = ("pitstop".to_owned(), "scheduled for update".to_owned());
+        let tool = "pitstop".to_owned();
+        let what = "scheduled for update".to_owned();
         Self { tool, what, meaning: ToCome, clear: String::new() }
     }
 
-    /// Returns the mark for a node that still has pitstop's autoscaler annotations after someone else uncordoned it.
+    /// Returns the mark for a node that still has pitstop's autoscaler annotations after someone else
+    /// uncordoned it.
     pub fn leftover_autoscaler_guard() -> Self {
         Self {
             tool: "pitstop".to_owned(),
@@ -95,12 +98,14 @@ impl NodeMark {
         }
     }
 
-    /// Returns the mark for a node that still has pitstop's load balancer label after someone else uncordoned it.
+    /// Returns the mark for a node that still has pitstop's load balancer label after someone else uncordoned
+    /// it.
     pub fn leftover_load_balancer_label() -> Self {
         Self { what: "still excluded from load balancers".to_owned(), ..Self::leftover_autoscaler_guard() }
     }
 
-    /// Returns the mark for a lifecycle condition that another tool has set to `True`. A stale one is only noted.
+    /// Returns the mark for a lifecycle condition that another tool has set to `True`. A stale one is only
+    /// noted.
     pub fn from_condition(condition: &NodeCondition, is_stale: bool) -> Option<Self> {
         let (what, meaning) = match condition.kind.as_str() {
             _ if condition.status != Some(true) || condition.is_own() => return None,
@@ -111,6 +116,7 @@ impl NodeMark {
             DRAINED => ("drained", Noted),
             _ => return None,
         };
+
         let is_stale = is_stale && meaning == AtWork;
         let kind = &condition.kind;
         let patch = format!(r#"{{"status":{{"conditions":[{{"type":"{kind}","$patch":"delete"}}]}}}}"#);
@@ -318,6 +324,7 @@ pub fn detect_marks<'a>(
             marks.push(known.to_node_mark());
         }
     }
+
     if let Some(desired_drain) = annotations.get("machineconfiguration.openshift.io/desiredDrain")
         && desired_drain.starts_with("drain-")
         && annotations.get("machineconfiguration.openshift.io/lastAppliedDrain") != Some(desired_drain)
@@ -381,9 +388,11 @@ mod tests {
         ] {
             assert!(by_taint(key)[0].meaning.is_in_use(), "{key}");
         }
+
         for key in ["DeletionCandidateOfClusterAutoscaler", "node.cluster.x-k8s.io/outdated-revision"] {
             assert!(!by_taint(key)[0].meaning.is_in_use(), "{key}");
         }
+
         for key in
             ["kops.k8s.io/needs-update", "weave.works/kured-reboot-in-progress", "cluster.x-k8s.io/paused"]
         {
@@ -391,6 +400,7 @@ mod tests {
             assert!(!mark.meaning.is_in_use(), "{key}");
             assert_eq!(mark.clear_command("cp-1"), Some(format!("kubectl annotate node cp-1 {key}-")));
         }
+
         let gpu = |state: &str| {
             detect_marks(&map(&[("nvidia.com/gpu-driver-upgrade-state", state)]), &map(&[]), [])
         };

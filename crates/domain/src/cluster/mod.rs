@@ -1,4 +1,5 @@
-//! The cluster as observed: nodes, pods, PDBs, etcd, hosts and the markers of other tools. `state` holds all of it.
+//! The cluster as observed: nodes, pods, PDBs, etcd, hosts and the markers of other tools. `state` holds all
+//! of it.
 
 pub mod actor;
 pub mod apps;

@@ -93,8 +93,8 @@ pub struct PodRow {
     /// The number of earlier failures of the pod's index, if its Job has a `backoffLimitPerIndex`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index_failures: Option<u16>,
-    /// The first container waiting reason, such as `CrashLoopBackOff`, the reason why the pod is unschedulable, or the
-    /// readiness gates that it waits for.
+    /// The first container waiting reason, such as `CrashLoopBackOff`, the reason why the pod is
+    /// unschedulable, or the readiness gates that it waits for.
     pub waiting: Option<String>,
     pub created: Option<Stamp>,
     /// The seconds that passed between its creation and its scheduling, if any.
@@ -125,7 +125,8 @@ pub struct PodSpecRow {
     pub finalizers: Vec<String>,
     /// `spec.nodeSelector`.
     pub node_selector: Shared<Labels>,
-    /// Whether the pod tolerates `node.kubernetes.io/unschedulable` or all taints, and so can run on a cordoned node.
+    /// Whether the pod tolerates `node.kubernetes.io/unschedulable` or all taints, and so can run on a
+    /// cordoned node.
     pub tolerates_cordon: bool,
     #[serde(default)]
     pub requests: ResourceAmounts,
@@ -170,8 +171,8 @@ impl PodRow {
 
     /// Returns `true` if the pod does work that ends, such as a Job or a pipeline step.
     ///
-    /// The pods of some operators, such as virtual machines and Longhorn's instance managers, are never restarted either,
-    /// but they are services.
+    /// The pods of some operators, such as virtual machines and Longhorn's instance managers, are never
+    /// restarted either, but they are services.
     pub fn runs_to_completion(&self) -> bool {
         let is_service = || self.owner_kind() == "VirtualMachineInstance" || self.operator().is_some();
         self.owner_kind() == "Job" || self.may_exit && !is_service()
@@ -192,7 +193,8 @@ impl PodRow {
         crate::cluster::operators::Operator::from_labels(&self.labels)
     }
 
-    /// Returns `true` for an OpenShift guard pod, which has no owner but is recreated when its node is schedulable.
+    /// Returns `true` for an OpenShift guard pod, which has no owner but is recreated when its node is
+    /// schedulable.
     pub fn is_guard(&self) -> bool {
         self.owner.is_none()
             && self.key.namespace.starts_with("openshift-")
@@ -204,7 +206,8 @@ impl PodRow {
         self.runs_to_completion() && self.owner_kind() != "Job"
     }
 
-    /// Returns `true` for a pod that only reserves capacity for an autoscaler, going by its priority and its name.
+    /// Returns `true` for a pod that only reserves capacity for an autoscaler, going by its priority and its
+    /// name.
     pub fn is_placeholder(&self) -> bool {
         const USUAL_NAMES: [&str; 6] =
             ["overprovision", "placeholder", "balloon", "pause", "headroom", "capacity-res"];
@@ -224,7 +227,8 @@ impl PodRow {
         self.owner.as_ref().map_or("", |owner| &owner.kind)
     }
 
-    /// Returns the scheduler's message if the pod is unschedulable, without the trailing part about preemption.
+    /// Returns the scheduler's message if the pod is unschedulable, without the trailing part about
+    /// preemption.
     pub fn unschedulable_reason(&self) -> Option<&str> {
         let reason = self
             .waiting
@@ -245,8 +249,8 @@ impl PodRow {
         self.rules.as_ref().and_then(|rules| rules.stays_for).unwrap_or(UnreachableToleration::DEFAULT)
     }
 
-    /// Returns the name of the pod's workload, derived from the pod alone. For a ReplicaSet, the template hash is
-    /// stripped to get the Deployment's name.
+    /// Returns the name of the pod's workload, derived from the pod alone. For a ReplicaSet, the template
+    /// hash is stripped to get the Deployment's name.
     pub fn workload(&self) -> Option<&str> {
         let owner = self.owner.as_ref()?.name.as_str();
         let hash = TEMPLATE_HASH_LABELS.iter().find_map(|label| self.labels.get(label));
@@ -279,16 +283,19 @@ impl PodRow {
                 own.clone_from(other);
             }
         }
+
         share_if_equal(&mut self.key.namespace, &like.key.namespace);
         share_if_equal(&mut self.key.name, &like.key.name);
         share_if_equal(&mut self.key.uid, &like.key.uid);
         share_if_equal(&mut self.node, &like.node);
         share_if_equal(&mut self.owner, &like.owner);
         share_if_equal(&mut self.labels, &like.labels);
+
         if Shared::is_unique(&self.labels) {
             self.labels.share_with(&like.labels);
         }
         share_if_equal(&mut self.spec, &like.spec);
+
         if Shared::is_unique(&self.spec) {
             share_if_equal(&mut self.node_selector, &like.node_selector);
             share_if_equal(&mut self.rules, &like.rules);
@@ -306,7 +313,8 @@ impl PodRow {
         self.is_host_pod() || self.is_runner()
     }
 
-    /// Returns `true` for a pod of a Job that drives a run. It leaves a node on its own before that node is drained.
+    /// Returns `true` for a pod of a Job that drives a run. It leaves a node on its own before that node is
+    /// drained.
     pub fn is_runner(&self) -> bool {
         self.owner_kind() == "Job"
             && self.labels.get("app.kubernetes.io/name") == Some("pitstop")
@@ -320,7 +328,8 @@ impl PodRow {
             && self.owner.is_none()
     }
 
-    /// Returns `true` if an `apps/v1` DaemonSet controls the pod. `kubectl drain` recognizes no other API version.
+    /// Returns `true` if an `apps/v1` DaemonSet controls the pod. `kubectl drain` recognizes no other API
+    /// version.
     pub fn is_daemon(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.kind == "DaemonSet" && owner.api_version == "apps/v1")
     }
@@ -348,6 +357,7 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
         name: "web".into(),
         uid: "rs".into(),
     };
+
     PodRow {
         key: PodKey { namespace: namespace.into(), name: name.into(), uid },
         node: Some("worker-1".into()),
@@ -364,7 +374,8 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
 pub fn sample_of(namespace: &str, app: &str, name: &str) -> PodRow {
     let mut pod = sample(namespace, name);
     if let Some(owner) = &mut pod.owner {
-        (owner.name, owner.uid) = (app.into(), format!("uid-{app}").into());
+        owner.name = app.into();
+        owner.uid = format!("uid-{app}").into();
     }
     pod.labels.insert("app".into(), app.into());
     pod

@@ -188,8 +188,8 @@ pub struct PodTerm {
 pub type NamespaceLabels = BTreeMap<Text, Labels>;
 
 impl PodTerm {
-    /// Returns `true` if this term, declared by a pod in the namespace `own`, selects `other`. A namespace whose labels are
-    /// unknown matches any selector.
+    /// Returns `true` if this term, declared by a pod in the namespace `own`, selects `other`. A namespace
+    /// whose labels are unknown matches any selector.
     pub(crate) fn selects(&self, own: &Text, other: &PodRow, namespaces: Option<&NamespaceLabels>) -> bool {
         let namespace = &other.key.namespace;
         let is_in_scope = if self.namespaces.contains(namespace) {
@@ -278,12 +278,14 @@ mod tests {
             exists: false,
             effect: effect.into(),
         };
+
         let exists = |key: &str, effect: &str| Toleration {
             key: key.into(),
             exists: true,
             effect: effect.into(),
             ..Toleration::default()
         };
+
         for (toleration, taint, expected) in [
             (exists("", ""), "a=b:NoExecute", true),
             (exists("a", ""), "a=b:NoSchedule", true),

@@ -15,8 +15,8 @@ const NAMESPACE: &str = "kube-system";
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long all pods must be Ready on one template before a rollout counts as finished. This covers the gap between an
-/// old pod and its replacement.
+/// How long all pods must be Ready on one template before a rollout counts as finished. This covers the gap
+/// between an old pod and its replacement.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Tracks the rollouts in `kube-system`.
@@ -53,12 +53,14 @@ impl WorkloadRollouts {
         if !std::mem::take(&mut self.is_news) && !in_progress {
             return Vec::new();
         }
+
         let mut by_workload: BTreeMap<&str, Vec<(&str, &PodRow)>> = BTreeMap::new();
         for pod in pods.in_namespace(&NAMESPACE.into()).filter(|pod| !pod.is_finished()) {
             if let (Some(workload), Some(template)) = (pod.workload(), pod.template_hash()) {
                 by_workload.entry(workload).or_default().push((template, pod));
             }
         }
+
         let report = |(name, pods): (&str, Vec<(&str, &PodRow)>)| {
             let state = self.workloads.entry(name.to_owned()).or_default();
             state.poll(at, &pods).map(|message| format!("{NAMESPACE}/{name} {message}"))
@@ -74,12 +76,14 @@ impl WorkloadTemplates {
         if self.templates.len() < 2 {
             return None;
         }
+
         let total = pluralize(pods.len(), "pod");
         let is_healthy = |pod: &PodRow| pod.ready && pod.deleting.is_none();
         let first_template = pods.first().map(|(template, _)| *template);
         let is_steady =
             pods.iter().all(|(template, pod)| Some(*template) == first_template && is_healthy(pod));
         self.steady = if is_steady { self.steady.or(Some(at)) } else { None };
+
         if self.steady.is_some_and(|since| at.since(since) >= SETTLE_TIME) {
             *self = Self {
                 templates: first_template.map(str::to_owned).into_iter().collect(),
@@ -91,6 +95,7 @@ impl WorkloadTemplates {
                 format!("rolled back to its previous template: {total}")
             });
         }
+
         let ready = pods.iter().filter(|(template, pod)| *template == new && is_healthy(pod)).count();
         let message = format!("is rolling out: {ready} of {total} updated and Ready");
         let is_due = self.last_report.as_ref().is_none_or(|(last_message, reported_at)| {
@@ -99,6 +104,7 @@ impl WorkloadTemplates {
         if !is_due {
             return None;
         }
+
         self.last_report = Some((message.clone(), at));
         Some(message)
     }
@@ -132,6 +138,7 @@ mod tests {
             name: owner.into(),
             uid: "u".into(),
         };
+
         let labels = crate::base::labels::Labels::from([("pod-template-hash", template)]);
         PodRow {
             owner: Some(owner.into()),
@@ -156,16 +163,20 @@ mod tests {
         let mut rollouts = WorkloadRollouts::default();
         let old = [dns(1, "old", true), dns(2, "old", true)];
         assert_eq!(poll_at(&mut rollouts, 0, &old), [""; 0]);
+
         let begun = [dns(1, "old", true), dns(2, "old", true), dns(3, "new", false)];
         let message = "kube-system/coredns is rolling out: 0 of 3 pods updated and Ready";
         assert_eq!(poll_at(&mut rollouts, 1, &begun), [message]);
+
         // A drain that reschedules a pod of the old template does not start another rollout.
         let moved = [dns(4, "old", true), dns(3, "new", true)];
         assert_eq!(poll_at(&mut rollouts, 2, &moved), [""; 0], "reported every ten seconds");
+
         let message = "kube-system/coredns is rolling out: 1 of 2 pods updated and Ready";
         assert_eq!(poll_at(&mut rollouts, 12, &moved), [message]);
         let new = [dns(3, "new", true), dns(5, "new", true)];
         assert_eq!(poll_at(&mut rollouts, 13, &new), [""; 0]);
+
         let message = "kube-system/coredns rolled out: 2 pods updated";
         assert_eq!(poll_at(&mut rollouts, 18, &new), [message]);
         assert_eq!(poll_at(&mut rollouts, 30, &new), [""; 0]);

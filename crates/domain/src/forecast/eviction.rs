@@ -40,7 +40,8 @@ pub fn allows_unready_eviction(budget: &BudgetRow, healthy: i32) -> bool {
     budget.unhealthy == UnhealthyPolicy::AlwaysAllow || (budget.desired > 0 && healthy >= budget.desired)
 }
 
-/// Checks an eviction against one PDB. On success, returns whether the eviction uses up an allowed disruption.
+/// Checks an eviction against one PDB. On success, returns whether the eviction uses up an allowed
+/// disruption.
 pub fn check_budget(budget: &BudgetRow, counts: BudgetCounts, is_ready: bool) -> Result<bool, Refusal> {
     if !is_ready && allows_unready_eviction(budget, counts.healthy) {
         Ok(false)
@@ -74,6 +75,7 @@ mod tests {
             allowed,
             ..sample(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3)
         };
+
         let pod = crate::cluster::pod::sample("shop", "web-1");
         let unready = PodRow { ready: false, ..pod.clone() };
         assert_eq!(check(&pod, &[]), Ok(()));
@@ -82,10 +84,12 @@ mod tests {
         assert_eq!(check(&pod, &[&budget(1), &budget(1)]), Err(Refusal::MultipleBudgets));
         assert_eq!(check(&PodRow { phase: PodPhase::Pending, ..pod.clone() }, &[&budget(0)]), Ok(()));
         assert_eq!(check(&unready, &[&budget(0)]), Ok(()), "the budget is met without it");
+
         let unmet = BudgetRow { healthy: 1, ..budget(0) };
         assert_eq!(check(&unready, &[&unmet]), Err(Refusal::Exhausted));
         let always = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
         assert_eq!(check(&unready, &[&always]), Ok(()));
+
         let stale = BudgetRow { generation: 2, observed: 1, ..budget(1) };
         assert_eq!(check(&pod, &[&stale]), Err(Refusal::Stale));
     }

@@ -1,4 +1,5 @@
-//! Predicts what Kubernetes will do: whether it allows an eviction, where it places a pod, and how a drain ends.
+//! Predicts what Kubernetes will do: whether it allows an eviction, where it places a pod, and how a drain
+//! ends.
 
 pub mod drain;
 pub mod eviction;

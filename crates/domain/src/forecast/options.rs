@@ -17,8 +17,8 @@ pub struct DrainOptions {
     pub force: bool,
     /// The termination grace period in seconds, or -1 to use the pod's own (`--grace-period`).
     pub grace_period: i64,
-    /// The timeout for draining one node, or zero for none (`--timeout`). Unlike in kubectl, it defaults to 30 minutes
-    /// so that a drain cannot hang unnoticed.
+    /// The timeout for draining one node, or zero for none (`--timeout`). Unlike in kubectl, it defaults to
+    /// 30 minutes so that a drain cannot hang unnoticed.
     #[serde(rename = "timeout_seconds", alias = "timeout", with = "crate::base::time::seconds")]
     pub timeout: Duration,
     /// An unparsed label selector that limits the drain to matching pods (`--pod-selector`).
@@ -66,7 +66,8 @@ impl DrainOptions {
 
     /// Like `flags`, but without those that kubectl does not have.
     pub fn kubectl_flags(&self) -> String {
-        let (timeout, skip_wait) = (self.timeout, self.skip_wait_for_delete);
+        let timeout = self.timeout;
+        let skip_wait = self.skip_wait_for_delete;
         let flags = [
             (self.ignore_daemonsets, " --ignore-daemonsets"),
             (self.delete_emptydir_data, " --delete-emptydir-data"),

@@ -1,4 +1,5 @@
-//! Identifies the pods that lose work when they are evicted, and those that a run waits for (`--wait-for-pods`).
+//! Identifies the pods that lose work when they are evicted, and those that a run waits for
+//! (`--wait-for-pods`).
 
 use super::options::DrainOptions;
 use super::pod_class::{PodClass, classify};
@@ -44,7 +45,8 @@ impl PodWait {
         Ok(())
     }
 
-    /// Returns `true` if `pod` is selected and has not ended. DaemonSet and static pods never end, so they are ignored.
+    /// Returns `true` if `pod` is selected and has not ended. DaemonSet and static pods never end, so they
+    /// are ignored.
     pub fn awaits(&self, pod: &PodRow) -> bool {
         let is_selected = |text: &String| match text.as_str() {
             AUTO => pod.runs_to_completion() || pod.do_not_disrupt.is_some(),
@@ -86,13 +88,15 @@ impl PodWait {
 }
 
 impl DrainOptions {
-    /// Returns `true` if the run waits for `pod` and the pod is expected to finish, so that it needs no eviction.
+    /// Returns `true` if the run waits for `pod` and the pod is expected to finish, so that it needs no
+    /// eviction.
     pub fn expects_completion(&self, pod: &PodRow) -> bool {
         pod.runs_to_completion() && self.wait.as_ref().is_some_and(|wait| wait.awaits(pod))
     }
 }
 
-/// Like [`classify`], but for a time before the wait. A pod that will have finished is neither evicted nor refused.
+/// Like [`classify`], but for a time before the wait. A pod that will have finished is neither evicted nor
+/// refused.
 pub(crate) fn classify_before_wait(
     pod: &PodRow,
     options: &DrainOptions,
@@ -113,6 +117,7 @@ pub(crate) fn warning(pod: &PodRow, options: &DrainOptions) -> Option<String> {
             "does not run to completion, but the run waits {timeout} for it (--wait-for-pods)"
         ));
     }
+
     let lost = "runs to completion and loses its work if evicted";
     let reason = match (pod.runs_to_completion(), pod.do_not_disrupt) {
         (true, None) => lost.to_owned(),

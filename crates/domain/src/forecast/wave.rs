@@ -1,7 +1,8 @@
 //! Determines the order of evictions.
 //!
-//! Ordinary pods go first, followed by pods of increasing priority. Admission webhook backends come next, because pod
-//! creation can fail while they are down. Cluster DNS goes last because terminating pods still need it.
+//! Ordinary pods go first, followed by pods of increasing priority. Admission webhook backends come next,
+//! because pod creation can fail while they are down. Cluster DNS goes last because terminating pods still
+//! need it.
 
 use crate::cluster::pod::PodRow;
 use std::collections::BTreeMap;
@@ -84,6 +85,7 @@ mod tests {
             row.labels.insert(key.into(), value.into());
             row
         };
+
         let service = |namespace: &str, app: &str| {
             (namespace.to_owned(), BTreeMap::from([("app".to_owned(), app.to_owned())]))
         };
@@ -98,6 +100,7 @@ mod tests {
             labelled("policy", "app", "policy"),
             labelled("coredns", "k8s-app", "kube-dns"),
         ];
+
         let waves = pods.each_ref().map(|pod| Wave::of(pod, &webhooks));
         assert!(waves.is_sorted());
         assert_eq!(waves[0], waves[1], "nothing is more ordinary than ordinary");

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredBaseline")]
 pub struct Baseline {
-    /// Names of critical pods that were not Ready or not scheduled, keyed by workload (and by node for per-node
-    /// workloads).
+    /// Names of critical pods that were not Ready or not scheduled, keyed by workload (and by node for
+    /// per-node workloads).
     pub pods: BTreeMap<String, BTreeSet<String>>,
     /// Nodes that were not Ready.
     pub nodes: BTreeSet<NodeName>,
@@ -19,7 +19,8 @@ pub struct Baseline {
     pub cordoned: BTreeSet<NodeName>,
     /// The number of times that each node had already become NotReady.
     pub stops: BTreeMap<NodeName, u32>,
-    /// Workloads whose pods are all ignored. Set only by older journals, which did not record individual pods.
+    /// Workloads whose pods are all ignored. Set only by older journals, which did not record individual
+    /// pods.
     pub owners: BTreeSet<String>,
 }
 

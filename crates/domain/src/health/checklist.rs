@@ -1,7 +1,7 @@
 //! Counts the Ready and expected pods of cluster components before and after maintenance.
 //!
-//! Essential components are detected automatically: static pods, DaemonSets and Deployments with a system priority
-//! class, CNI plugins, `kube-proxy` and DNS. The configuration can add more.
+//! Essential components are detected automatically: static pods, DaemonSets and Deployments with a system
+//! priority class, CNI plugins, `kube-proxy` and DNS. The configuration can add more.
 
 use crate::base::selector::Selector;
 use crate::base::table::Table;
@@ -59,7 +59,8 @@ pub struct ExpectedComponent {
     /// Whether it is a group of static pods or a DaemonSet, which are counted without configuration.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_built_in: bool,
-    /// Whether it could not be counted because it is not configured on this machine. `now` is meaningless then.
+    /// Whether it could not be counted because it is not configured on this machine. `now` is meaningless
+    /// then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unknown: bool,
 }
@@ -106,6 +107,7 @@ pub fn count_components(
     for component in &mut components {
         component.is_built_in = true;
     }
+
     components.extend(count_system_workloads(pods));
     components.sort_by(|a, b| a.name.cmp(&b.name));
     components.extend(specs.iter().map(|spec| {
@@ -144,8 +146,8 @@ fn qualified_name(namespace: &str, name: &str) -> String {
     if namespace == "kube-system" { name.to_owned() } else { format!("{namespace}/{name}") }
 }
 
-/// Counts static pods, grouped by name without the node suffix. A pod that runs on most control-plane nodes is expected
-/// on all of them.
+/// Counts static pods, grouped by name without the node suffix. A pod that runs on most control-plane nodes
+/// is expected on all of them.
 fn count_static_pods(
     nodes: &Table<NodeRow>,
     pods: &[&PodRow],
@@ -160,6 +162,7 @@ fn count_static_pods(
         counts.0 += usize::from(pod.ready);
         counts.1 += 1;
     }
+
     let to_component = |(name, (ready, existing)): (String, (usize, usize))| {
         let expected = if existing * 2 > control_planes { existing.max(control_planes) } else { existing };
         ExpectedComponent::new(name, ready, expected)
@@ -175,7 +178,8 @@ fn count_daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> V
         .map(|daemon| {
             let owned = |pod: &&PodRow| pod.is_active() && daemon.owns(pod);
             let owned: Vec<&PodRow> = pods.iter().copied().filter(owned).collect();
-            let (existing, ready) = (owned.len(), owned.iter().filter(|pod| pod.ready).count());
+            let existing = owned.len();
+            let ready = owned.iter().filter(|pod| pod.ready).count();
             // The status of a new DaemonSet briefly lags behind its pods.
             let expected =
                 daemon.desired.map_or(existing, |desired| desired.max(existing)).min(nodes.max(existing));
@@ -210,6 +214,7 @@ fn count_system_workloads(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
             by_workload.entry(qualified_name(&pod.key.namespace, name)).or_default().push(pod);
         }
     }
+
     let to_component = |(name, pods): (String, Vec<&PodRow>)| {
         let ready = pods.iter().filter(|pod| pod.ready).count();
         let component = ExpectedComponent::new(name, ready, pods.len());
@@ -218,8 +223,8 @@ fn count_system_workloads(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
     by_workload.into_iter().map(to_component).collect()
 }
 
-/// Annotates the current counts with those from `before`. Components that have disappeared stay in the list with no
-/// Ready pods.
+/// Annotates the current counts with those from `before`. Components that have disappeared stay in the list
+/// with no Ready pods.
 pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) -> Vec<ExpectedComponent> {
     for component in &mut now {
         let previous = before.iter().find(|previous| previous.name == component.name);
@@ -230,6 +235,7 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
             component.now.expected = component.now.expected.max(previous.now.expected);
         }
     }
+
     for old in before {
         if !now.iter().any(|component| component.name == old.name) {
             let count = Count { ready: 0, expected: old.now.expected };
@@ -241,8 +247,8 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
     now
 }
 
-/// Summarizes the checklist in one line: the number of complete components, the incomplete ones, and those whose
-/// template changed.
+/// Summarizes the checklist in one line: the number of complete components, the incomplete ones, and those
+/// whose template changed.
 pub fn summary(components: &[ExpectedComponent]) -> String {
     let (complete, incomplete): (Vec<_>, Vec<_>) = components.iter().partition(|one| one.is_complete());
     let mut parts = vec![format!("{} complete", pluralize(complete.len(), "component"))];
@@ -342,12 +348,15 @@ mod tests {
             selector: crate::base::selector::parse("app=gateway").expect("a selector"),
             expected: ExpectedCount::Count(2),
         };
+
         let specs = std::slice::from_ref(&gateway);
         let before = tally(specs, &nodes(), &pods(), &[daemon("kube-proxy", 4)]);
         assert_eq!(describe_all(&before), ["coredns 2/2", "etcd 3/3", "kube-proxy 4/4", "gateway 0/2"]);
+
         let mut later = pods();
         later.retain(|pod| pod.key.name != "coredns-6f-b" && pod.key.name != "etcd-cp-3");
         later.iter_mut().filter(|pod| pod.key.name == "proxy-w").for_each(|pod| pod.ready = false);
+
         let after = compare(&before, tally(specs, &nodes(), &later, &[daemon("kube-proxy", 4)]));
         assert_eq!(
             regressions(&after),

@@ -1,5 +1,5 @@
-//! Detects control-plane nodes that run the same component with different flags or versions, and so may behave
-//! differently.
+//! Detects control-plane nodes that run the same component with different flags or versions, and so may
+//! behave differently.
 
 use super::upgrade::Component;
 use crate::base::offender::Offender;
@@ -16,7 +16,8 @@ const PER_NODE_FLAGS: [&str; 3] = ["--advertise-address", "--bind-address", "--e
 /// Maps a component and setting to each observed value and the nodes that have it.
 type NodesBySetting = BTreeMap<(String, String), BTreeMap<String, BTreeSet<String>>>;
 
-/// Returns one offender for each component version or API server flag that differs between control-plane nodes.
+/// Returns one offender for each component version or API server flag that differs between control-plane
+/// nodes.
 pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<NodeRow>) -> Vec<Offender> {
     let mut settings = NodesBySetting::new();
     for component in components.iter().filter(|one| one.name.starts_with("kube-") && one.name != "kube-proxy")
@@ -26,6 +27,7 @@ pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<
             values.entry(component.version.clone()).or_default().insert(node.to_string());
         }
     }
+
     let servers: Vec<&ControlPod> = pods.iter().filter(|pod| pod.name.contains("kube-apiserver")).collect();
     let flags: BTreeSet<&str> = servers.iter().flat_map(|pod| parse_flags(pod).into_keys()).collect();
     for pod in &servers {
@@ -38,6 +40,7 @@ pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<
             values.entry(value).or_default().insert(row.name.to_string());
         }
     }
+
     settings.retain(|_, values| values.len() > 1);
     settings.iter().map(|(setting, values)| drift_offender(setting, values)).collect()
 }
@@ -82,6 +85,7 @@ mod tests {
         let nodes: Table<NodeRow> = ["cp-1", "cp-2"].map(row).into_iter().collect();
         let flags = ["--advertise-address=127.0.0.11", "--v=2"];
         assert_eq!(differences(&[pod("cp-1", &flags), pod("cp-2", &flags[1..])], &[], &nodes).len(), 0);
+
         let offenders = differences(
             &[pod("cp-1", &["--v=2", "--audit-log-path=/a"]), pod("cp-2", &["--v=2"])],
             &[],

@@ -7,7 +7,8 @@ use crate::base::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The effect of a finding on a run. It is the same for every kind of run, in the console and on the command line.
+/// The effect of a finding on a run. It is the same for every kind of run, in the console and on the command
+/// line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
@@ -54,8 +55,8 @@ impl Finding {
     }
 }
 
-/// Returns one finding per object, most severe first. An object on a node that is down is listed as a consequence of that node.
-/// A full etcd comes first, with its symptoms as consequences.
+/// Returns one finding per object, most severe first. An object on a node that is down is listed as a
+/// consequence of that node. A full etcd comes first, with its symptoms as consequences.
 pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let failed = || gates.iter().filter(|gate| gate.verdict == Verdict::Failed);
     let offenders = || failed().flat_map(|gate| gate.offenders.iter().map(move |offender| (gate, offender)));
@@ -66,10 +67,12 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
         })
         .map(|(_, offender)| offender.name.as_str())
         .collect();
+
     let mut positions = BTreeMap::new();
     let mut merged: Vec<Finding> = Vec::new();
     let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let is_full = nospace_alarm(gates).is_some();
+
     let mut symptoms: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (gate, offender) in offenders() {
         // A missing member or leader affects the whole cluster, so it remains a finding of its own.
@@ -82,10 +85,12 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             }
             continue;
         }
+
         if let Some(symptom) = nospace_symptom(gate, offender).filter(|_| is_full) {
             symptoms.entry(symptom).or_default().insert(&offender.name);
             continue;
         }
+
         let position =
             *positions.entry((&offender.kind, &offender.namespace, &offender.name)).or_insert(merged.len());
         match merged.get_mut(position) {
@@ -100,9 +105,11 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             }),
         }
     }
+
     for finding in merged.iter_mut().filter(|finding| finding.offender.kind == OffenderKind::Node) {
         finding.consequences = by_node.remove(&finding.offender.name).unwrap_or_default();
     }
+
     merged.sort_by_key(|finding| {
         (finding.offender.kind != OffenderKind::EtcdAlarm, std::cmp::Reverse(finding.weight))
     });
@@ -113,7 +120,8 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     merged
 }
 
-/// Names the symptom if rejected writes explain `offender`: leases cannot be renewed, and API servers cannot start.
+/// Names the symptom if rejected writes explain `offender`: leases cannot be renewed, and API servers cannot
+/// start.
 fn nospace_symptom(gate: &Gate, offender: &Offender) -> Option<&'static str> {
     match gate.name {
         GateId::Api => Some("unready API servers"),
@@ -183,6 +191,7 @@ mod tests {
             ),
             Gate::new("dns", "x", Verdict::Passed, "fine", now),
         ];
+
         let lines: Vec<String> =
             collect_findings(&gates, now).iter().map(|finding| finding.line(now)).collect();
         assert_eq!(

@@ -1,4 +1,5 @@
-//! Judges the cluster: checks, findings, the assessment, probes, and the rules for upgrading it and restoring etcd.
+//! Judges the cluster: checks, findings, the assessment, probes, and the rules for upgrading it and restoring
+//! etcd.
 
 pub mod assessment;
 pub mod baseline;

@@ -61,7 +61,8 @@ impl BlockLog {
     pub fn totals(&self) -> Vec<BlockTotal> {
         let mut totals: BTreeMap<&BudgetKey, BlockTotal> = BTreeMap::new();
         for block in &self.0 {
-            let (budget, span) = (block.budget.clone(), block.until.since(block.since));
+            let budget = block.budget.clone();
+            let span = block.until.since(block.since);
             let empty = BlockTotal {
                 budget,
                 count: 0,
@@ -69,11 +70,13 @@ impl BlockLog {
                 longest: Duration::ZERO,
                 last: block.until,
             };
+
             let total = totals.entry(&block.budget).or_insert(empty);
             total.count += 1;
             total.total += span;
             (total.longest, total.last) = (total.longest.max(span), total.last.max(block.until));
         }
+
         let mut totals: Vec<BlockTotal> = totals.into_values().collect();
         totals.sort_by_key(|total| std::cmp::Reverse(total.total));
         totals
@@ -130,6 +133,7 @@ mod tests {
         ] {
             log.record(block(name, node, since, until));
         }
+
         let totals = log.totals();
         let figures: Vec<_> = totals
             .iter()

@@ -1,4 +1,5 @@
-//! The timeline chart of an update: a row per node and a bar per phase. The console draws it, and reports include it.
+//! The timeline chart of an update: a row per node and a bar per phase. The console draws it, and reports
+//! include it.
 
 use super::impact::{AppOutage, AppRecord};
 use super::watched_update::{NodePhase, NodeTracker, WatchedUpdate};
@@ -86,7 +87,8 @@ impl ChartRow {
         }
     }
 
-    /// Returns the time from the start of the first bar to the end of the last one that is not merely expected.
+    /// Returns the time from the start of the first bar to the end of the last one that is not merely
+    /// expected.
     pub fn duration(&self) -> Option<Duration> {
         let last = self.bars.iter().rfind(|bar| bar.kind != BarKind::Expected)?;
         Some(last.to.since(self.bars.first()?.from))
@@ -100,6 +102,7 @@ impl ChartRow {
         for (phase, span) in track.spent.iter().map(|(phase, span)| (*phase, *span)).chain(current) {
             *spent.entry(BarKind::of_phase(phase)).or_default() += span;
         }
+
         if let Some(drain) = spent.get_mut(&BarKind::Drain) {
             let drained = track.emptied_after.map_or(Duration::ZERO, |after| drain.saturating_sub(after));
             *drain -= drained;
@@ -107,6 +110,7 @@ impl ChartRow {
             *drain -= blocked;
             spent.extend([(BarKind::Blocked, blocked), (BarKind::Drained, drained)]);
         }
+
         for (kind, span) in spent {
             self.push(kind, at, at.plus(span));
             at = at.plus(span);
@@ -153,7 +157,8 @@ impl AppRecord {
 }
 
 impl WatchedUpdate {
-    /// Returns the chart's rows: the nodes that the update has reached, in that order, and then the pending ones.
+    /// Returns the chart's rows: the nodes that the update has reached, in that order, and then the pending
+    /// ones.
     pub fn chart(&self, now: Stamp) -> Vec<ChartRow> {
         let new_row = |track: &NodeTracker, state| {
             ChartRow::new(&track.name, track.pool.as_deref().unwrap_or(track.role.label()), state)
@@ -162,6 +167,7 @@ impl WatchedUpdate {
             self.counted_nodes().filter(|track| !track.is_pending()).collect();
         reached
             .sort_by_key(|track| (track.entered.filter(|_| track.is_touched()), track.role, track.done_at));
+
         let mut rows = Vec::new();
         for track in reached {
             let mut row = new_row(track, row_state(track.phase));
@@ -172,12 +178,14 @@ impl WatchedUpdate {
             if row.state == RowState::Active {
                 row.push(BarKind::Expected, now, self.expected_end(track, now).unwrap_or(now));
             }
+
             row.note = match row.state {
                 RowState::Done => row.duration().map_or_else(|| "done earlier".to_owned(), format_duration),
                 _ => chart_note(track, now),
             };
             rows.push(row);
         }
+
         let blocks = self.expected_blocks().iter().rev();
         let blockers: BTreeMap<_, _> =
             blocks.flat_map(|block| block.nodes.iter().map(move |node| (node, &block.budget))).collect();

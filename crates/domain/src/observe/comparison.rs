@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 enum_table! {
     /// The category of an inventory item, ordered by its importance for a migration.
     ///
-    /// Categories that can prevent applications from running come first, and those that only describe their state come
-    /// last.
+    /// Categories that can prevent applications from running come first, and those that only describe their
+    /// state come last.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
     #[serde(rename_all = "snake_case")]
     pub enum Area {
@@ -76,9 +76,11 @@ pub struct Difference {
 pub fn compare(a: &Inventory, b: &Inventory) -> Vec<Difference> {
     let keys: BTreeSet<&(Area, String)> = a.keys().chain(b.keys()).collect();
     let diff_item = |key: &(Area, String)| {
-        let (in_a, in_b) = (a.get(key), b.get(key));
+        let in_a = a.get(key);
+        let in_b = b.get(key);
         let fields = in_a.zip(in_b).map(|(a, b)| diff_fields(a, b)).unwrap_or_default();
-        let (in_a, in_b) = (in_a.is_some(), in_b.is_some());
+        let in_a = in_a.is_some();
+        let in_b = in_b.is_some();
         let difference = Difference { area: key.0, name: key.1.clone(), in_a, in_b, fields };
         (!(in_a && in_b && difference.fields.is_empty())).then_some(difference)
     };
@@ -105,6 +107,7 @@ mod tests {
             item(Area::Workload, "same", "1"),
             item(Area::Workload, "only", "1"),
         ]);
+
         let b = Inventory::from([item(Area::Budget, "x", "2"), item(Area::Workload, "same", "1")]);
         let differences = compare(&a, &b);
         let names: Vec<(&str, bool, usize)> = differences

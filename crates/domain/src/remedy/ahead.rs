@@ -1,7 +1,7 @@
 //! Applies a diagnosis to a PDB that will block nodes which a rolling update has not reached.
 //!
-//! Moving a pod now does not help, because its replacement may start on another pending node. A surge does, if it is kept until
-//! the update has passed all of the PDB's pods.
+//! Moving a pod now does not help, because its replacement may start on another pending node. A surge does,
+//! if it is kept until the update has passed all of the PDB's pods.
 
 use super::{Analysis, Condition, Met, Remedy};
 use crate::base::ids::NodeName;
@@ -40,8 +40,8 @@ impl PendingNodes {
 }
 
 impl Analysis {
-    /// Makes a surge last until the update has passed the PDB's pods. Unless a drain `is_waiting` for the targets, the other
-    /// remedies that pitstop applies are not available yet.
+    /// Makes a surge last until the update has passed the PDB's pods. Unless a drain `is_waiting` for the
+    /// targets, the other remedies that pitstop applies are not available yet.
     pub fn adapt_to_pending_nodes(&mut self, pending: PendingNodes, is_waiting: bool) {
         let node =
             self.targets.first().map_or_else(|| "the node".to_owned(), |target| target.node.to_string());
@@ -53,8 +53,8 @@ impl Analysis {
                     "the workload is scaled back down when none of its pods is on a pending node".to_owned();
                 offer.traps.push("pitstop must keep running until then".to_owned());
             } else if offer.remedy.is_automated() && !is_waiting {
-                let (what, why) =
-                    ("a drain is waiting".to_owned(), format!("the update has not reached {node} yet"));
+                let what = "a drain is waiting".to_owned();
+                let why = format!("the update has not reached {node} yet");
                 offer.conditions.insert(0, Condition { what, met: Met::No, why });
             }
         }

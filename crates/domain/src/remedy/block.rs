@@ -71,6 +71,7 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
         if row.cordoned || node.is_some() {
             keys.extend(budgets_blocking(cluster, &row.name));
         }
+
         for budget in keys.iter().filter_map(|key| cluster.budgets().get(key)) {
             let mut facts = BudgetFacts::from_state(budget, cluster, now);
             facts.select(&Targets::OnNode(row.name.clone()));

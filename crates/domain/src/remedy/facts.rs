@@ -1,6 +1,7 @@
 //! The inputs for diagnosing a PDB.
 //!
-//! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for healthy.
+//! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for
+//! healthy.
 
 use super::block::NodeChoice;
 use super::impact::is_interchangeable;
@@ -19,8 +20,8 @@ use crate::cluster::state::ClusterState;
 use crate::cluster::temporary_change::{BudgetSpec, ObjectKey};
 use std::time::Duration;
 
-/// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews its lease
-/// every 2s and loses it after 15s.
+/// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews
+/// its lease every 2s and loses it after 15s.
 const LEASE_STALE_AFTER: Duration = Duration::from_secs(30);
 /// The age after which an unready pod is considered unhealthy rather than starting.
 pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
@@ -49,7 +50,8 @@ impl CoveredPod {
         Self { row, is_target, pins: Vec::new(), resource_version: String::new() }
     }
 
-    /// Returns whether the pod is unready, is not terminating, and has restarted repeatedly or has a container error.
+    /// Returns whether the pod is unready, is not terminating, and has restarted repeatedly or has a
+    /// container error.
     pub fn is_failing(&self) -> bool {
         !self.row.ready
             && self.row.deleting.is_none()
@@ -103,10 +105,11 @@ pub struct Rollout {
     pub available: i32,
     /// `spec.paused`.
     pub is_paused: bool,
-    /// The status and reason of the `Progressing` condition. A `false` status means that the rollout is stuck.
+    /// The status and reason of the `Progressing` condition. A `false` status means that the rollout is
+    /// stuck.
     pub progressing: Option<(bool, String)>,
-    /// The message of the `ReplicaFailure` condition, which is set if pods cannot be created, for example because of a
-    /// quota.
+    /// The message of the `ReplicaFailure` condition, which is set if pods cannot be created, for example
+    /// because of a quota.
     pub failure: Option<String>,
 }
 
@@ -145,7 +148,8 @@ pub struct Workload {
 impl Workload {
     /// Returns whether the status reflects the current spec, and all replicas are updated and available.
     pub fn is_rolled_out(&self) -> bool {
-        let (rollout, desired) = (&self.rollout, self.replicas.unwrap_or(0));
+        let rollout = &self.rollout;
+        let desired = self.replicas.unwrap_or(0);
         rollout.observed >= rollout.generation
             && rollout.replicas == desired
             && rollout.available >= desired
@@ -185,15 +189,16 @@ pub struct BudgetFacts {
     pub server_minor: Fetched<u32>,
     /// The whole cluster, in which remedies are played.
     pub cluster: Fetched<Shared<ClusterState>>,
-    /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under another PDB.
+    /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under
+    /// another PDB.
     pub peers: Vec<Shared<PodRow>>,
 }
 
 impl BudgetFacts {
     /// Builds the facts from the cached cluster state.
     ///
-    /// This is enough to classify a block. Offering remedies requires the remaining fields, which must be fetched
-    /// separately.
+    /// This is enough to classify a block. Offering remedies requires the remaining fields, which must be
+    /// fetched separately.
     pub fn from_state(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Self {
         let unread = || "not loaded".to_owned();
         let neighbors = || cluster.pods().in_namespace(&budget.key.namespace);
@@ -206,6 +211,7 @@ impl BudgetFacts {
         let is_operated = pods.iter().any(|pod| Operator::from_labels(&pod.labels).is_some());
         let peers = is_operated.then(neighbors).into_iter().flatten();
         let others = cluster.budgets_in(&budget.key.namespace).filter(|other| other.key != budget.key);
+
         Self {
             now,
             budget: budget.clone(),
@@ -228,8 +234,8 @@ impl BudgetFacts {
         }
     }
 
-    /// Returns whether the PDB's status is unreliable because it is outdated, was not computed, or the controller is
-    /// down.
+    /// Returns whether the PDB's status is unreliable because it is outdated, was not computed, or the
+    /// controller is down.
     pub fn is_status_stale(&self) -> bool {
         !self.budget.has_valid_status() || self.is_controller_down()
     }
@@ -281,8 +287,8 @@ impl BudgetFacts {
         }
     }
 
-    /// Returns the pods, including finished ones, whose owner has no replica count. They prevent the controller from
-    /// computing a PDB that depends on replica counts.
+    /// Returns the pods, including finished ones, whose owner has no replica count. They prevent the
+    /// controller from computing a PDB that depends on replica counts.
     pub fn unscalable_pods(&self) -> impl Iterator<Item = &PodRow> {
         let all = self.pods.iter().map(|pod| &pod.row).chain(&self.finished_pods).map(|row| &**row);
         all.filter(|row| {
@@ -323,8 +329,8 @@ impl BudgetFacts {
         i32::try_from(pods.count()).unwrap_or(i32::MAX)
     }
 
-    /// Returns how many pods can be healthy. With an absolute `minAvailable`, the PDB's status counts every pod that
-    /// exists, so a stranded or finished pod is counted in addition to its replacement.
+    /// Returns how many pods can be healthy. With an absolute `minAvailable`, the PDB's status counts every
+    /// pod that exists, so a stranded or finished pod is counted in addition to its replacement.
     pub(super) fn expected(&self) -> i32 {
         let expected = self.budget.expected;
         let workloads = self.workloads.as_ref().ok().filter(|workloads| !workloads.is_empty());

@@ -67,7 +67,8 @@ pub fn autoscaler(min: Option<i32>, max: i32) -> Autoscaler {
     Autoscaler { key, min, max, ownership: Ownership::default() }
 }
 
-/// Builds a Deployment with `replicas` healthy pods under a PDB. The first pod runs on `worker-1`, which is cordoned.
+/// Builds a Deployment with `replicas` healthy pods under a PDB. The first pod runs on `worker-1`, which is
+/// cordoned.
 pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
     let desired = size::desired_healthy(demand, replicas);
     let nodes = (1..=3).map(|number| node(&format!("worker-{number}"), number == 1)).collect();
@@ -78,6 +79,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         row.created = Some(Stamp(NOW.0 - 3_600_000));
         CoveredPod::new(row.into(), &nodes)
     });
+
     let budget = crate::cluster::budget::sample(demand, replicas, desired, replicas);
     let budget = BudgetRow { uid: "uid-budget".into(), ..budget };
     BudgetFacts {

@@ -45,6 +45,7 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
             needs.add(GateId::MembersDown, evidence);
         }
     }
+
     let members = removed.iter().filter(|pod| !is_interchangeable(pod)).count();
     if members > 1 {
         needs.add(

@@ -5,8 +5,8 @@ use crate::base::ids::PodKey;
 use crate::cluster::temporary_change::{BudgetSpec, TemporaryChange};
 use serde_json::json;
 
-/// Formats a command that evicts one pod. It uses `kubectl create --raw` because kubectl has no subcommand for a single
-/// eviction.
+/// Formats a command that evicts one pod. It uses `kubectl create --raw` because kubectl has no subcommand
+/// for a single eviction.
 pub fn evict(pod: &PodKey) -> String {
     let body = json!({
         "apiVersion": "policy/v1", "kind": "Eviction",
@@ -28,7 +28,8 @@ pub fn delete(pod: &PodKey, version: Option<&str>) -> String {
     crate::cmd!("echo {} | kubectl delete --raw {} -f -", body, path)
 }
 
-/// Formats the commands that apply the `patched` spec to the PDB and that restore the original, in that order.
+/// Formats the commands that apply the `patched` spec to the PDB and that restore the original, in that
+/// order.
 pub fn patch(facts: &BudgetFacts, patched: BudgetSpec) -> (String, String) {
     let change = |before, patched| TemporaryChange::BudgetChanged {
         budget: facts.budget.key.clone(),
@@ -42,7 +43,8 @@ pub fn patch(facts: &BudgetFacts, patched: BudgetSpec) -> (String, String) {
 
 /// Formats a command that scales a workload, provided that it still has `from` replicas.
 pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
-    let (namespace, name) = (&workload.key.namespace, workload.kubectl_name());
+    let namespace = &workload.key.namespace;
+    let name = workload.kubectl_name();
     crate::cmd!("kubectl -n {} scale {} --current-replicas={} --replicas={}", namespace, name, from, to)
 }
 

@@ -67,8 +67,8 @@ pub struct FieldManager {
 impl Ownership {
     /// Returns the deployment tool that manages one of `fields`, according to `managedFields`.
     ///
-    /// A tool that only tracks the object is ignored, because Argo CD and Flux do not touch fields that their source
-    /// leaves unset.
+    /// A tool that only tracks the object is ignored, because Argo CD and Flux do not touch fields that their
+    /// source leaves unset.
     pub fn manager_of(&self, fields: &[&str]) -> Option<FieldManager> {
         fields.iter().find_map(|field| {
             let mut manager = self.managers.get(*field)?.iter().rev();
@@ -79,6 +79,7 @@ impl Ownership {
                 (DeployTool::Helm, true) => DeployTool::Flux,
                 (tool, _) => tool,
             };
+
             Some(FieldManager {
                 tool,
                 manager: manager.clone(),

@@ -1,8 +1,9 @@
 //! Diagnoses blocked evictions and offers remedies, safest first.
 //!
-//! `analyze` turns `BudgetFacts` into an `Analysis`, which contains the causes of the block with their evidence and an
-//! `Offer` for each applicable `Remedy`. An offer lists its preconditions, its impact, the equivalent commands, the
-//! risks and what is reverted afterwards. A precondition that cannot be verified never counts as met.
+//! `analyze` turns `BudgetFacts` into an `Analysis`, which contains the causes of the block with their
+//! evidence and an `Offer` for each applicable `Remedy`. An offer lists its preconditions, its impact, the
+//! equivalent commands, the risks and what is reverted afterwards. A precondition that cannot be verified
+//! never counts as met.
 
 mod ahead;
 mod block;
@@ -121,8 +122,8 @@ impl Remedy {
         matches!(self, Self::Surge | Self::AllowUnhealthy | Self::Relax)
     }
 
-    /// Returns whether the remedy removes a PDB's protection from a pod. The user must type a name to confirm such a
-    /// remedy.
+    /// Returns whether the remedy removes a PDB's protection from a pod. The user must type a name to confirm
+    /// such a remedy.
     pub fn weakens_protection(self) -> bool {
         matches!(self.means(), Means::LoosensBudget | Means::BypassesBudget)
     }
@@ -161,7 +162,8 @@ pub struct Resolution {
     pub targets: Vec<PodToMove>,
     /// Whether a precondition could not be verified, which requires stronger confirmation.
     pub is_unsure: bool,
-    /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record it.
+    /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record
+    /// it.
     pub healthy: Option<i32>,
     /// The lower number of Ready pods that the forecast expects until the node is uncordoned, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -172,7 +174,8 @@ pub struct Resolution {
     /// Whether the pod is not expected to run again, so that there is no recovery to wait for.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unreplaced: bool,
-    /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that ends at once.
+    /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that
+    /// ends at once.
     #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
     pub pending: PendingNodes,
 }
@@ -247,8 +250,8 @@ impl Analysis {
         self.offers.iter().find(|offer| offer.remedy == remedy)
     }
 
-    /// Like `choose`, but targets all of the node's pods when relaxing the PDB (one eviction at a time) or skipping
-    /// pods.
+    /// Like `choose`, but targets all of the node's pods when relaxing the PDB (one eviction at a time) or
+    /// skipping pods.
     pub fn choose_all(&self, remedy: Remedy) -> Resolution {
         let chosen = self.choose(remedy);
         let is_per_pod = matches!(remedy, Remedy::Relax | Remedy::SkipPod)
@@ -259,8 +262,8 @@ impl Analysis {
         Resolution { targets, ..chosen }
     }
 
-    /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that they apply
-    /// to.
+    /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that
+    /// they apply to.
     pub fn choose(&self, remedy: Remedy) -> Resolution {
         let mut targets = self.targets.clone();
         match remedy {
@@ -270,6 +273,7 @@ impl Analysis {
             Remedy::Relax => targets.sort_by_key(|target| !target.is_ready),
             _ => {}
         }
+
         if matches!(remedy, Remedy::DeleteUnready | Remedy::DeleteHealthy | Remedy::Relax | Remedy::SkipPod) {
             targets.truncate(1);
         }
@@ -278,6 +282,7 @@ impl Analysis {
         {
             targets.retain(|target| target.node == first);
         }
+
         let is_unsure = self.offer(remedy).is_some_and(Offer::is_uncertain);
         let healthy = Some(self.healthy);
         let pending = if remedy == Remedy::Surge { self.pending.clone() } else { PendingNodes::default() };
@@ -286,6 +291,7 @@ impl Analysis {
             .filter(|offer| offer.leaves_shortfall())
             .and_then(|offer| offer.forecast.as_ref());
         let ready_while_cordoned = shortfall.map(|forecast| forecast.ready_after);
+
         Resolution {
             budget: self.budget.clone(),
             remedy,
@@ -300,8 +306,8 @@ impl Analysis {
     }
 }
 
-/// Returns the PDBs to diagnose for the pods on those `nodes` that are dead. A pod without a PDB is keyed by its
-/// application name.
+/// Returns the PDBs to diagnose for the pods on those `nodes` that are dead. A pod without a PDB is keyed by
+/// its application name.
 pub fn budgets_on_dead_nodes<'a>(
     cluster: &ClusterState,
     nodes: impl IntoIterator<Item = &'a NodeName>,
@@ -352,6 +358,7 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
     };
     let dead_node = facts.dead_node().map(|node| &node.name);
+
     let others = facts.pods.iter().filter(|pod| !pod.is_target).filter_map(to_move);
     let (offers, notes) = offer::build_offers(facts, &findings);
     Analysis {

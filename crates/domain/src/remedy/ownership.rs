@@ -3,7 +3,8 @@
 use super::{Analysis, Condition, Met, Remedy};
 use crate::cluster::node::NodeRow;
 
-/// Why `holder` (`user@host`) must not uncordon `node`. Returns `None` if that user's pitstop cordoned it and no other tool uses it.
+/// Why `holder` (`user@host`) must not uncordon `node`. Returns `None` if that user's pitstop cordoned it and
+/// no other tool uses it.
 pub fn foreign_cordon(node: &NodeRow, holder: &str) -> Option<String> {
     let name = &node.name;
     if let Some(mark) = node.foreign_locks.iter().find(|mark| mark.meaning.is_in_use()) {
@@ -20,14 +21,16 @@ pub fn foreign_cordon(node: &NodeRow, holder: &str) -> Option<String> {
 }
 
 impl Analysis {
-    /// Marks `skip-pod` and `skip-node` as unavailable, with the reason, unless the drain belongs to `holder`.
+    /// Marks `skip-pod` and `skip-node` as unavailable, with the reason, unless the drain belongs to
+    /// `holder`.
     ///
-    /// `node` is the node of the first target. `is_draining` is whether a run of this process is draining it; `skip-node` then
-    /// aborts that run, which reverts only its own cordon.
+    /// `node` is the node of the first target. `is_draining` is whether a run of this process is draining it;
+    /// `skip-node` then aborts that run, which reverts only its own cordon.
     pub fn restrict_skips(&mut self, node: Option<&NodeRow>, holder: &str, is_draining: bool) {
         if is_draining {
             return;
         }
+
         let foreign =
             node.map_or_else(|| Some("node not found".to_owned()), |node| foreign_cordon(node, holder));
         for offer in &mut self.offers {

@@ -39,6 +39,7 @@ impl Offer {
         if !is_narrow || !self.needs.risks.is_empty() || !(self.is_runnable() || self.is_forbidden) {
             return None;
         }
+
         let preempts = self.forecast.as_ref().is_some_and(|forecast| !forecast.preempts.is_empty());
         Some(if self.loses_pod() {
             Harm::Loss
@@ -93,6 +94,7 @@ impl Analysis {
             }
             .to_owned(),
         ];
+
         let mut gentler = rated().filter(|(offer, _)| offer.remedy < best.remedy);
         if let Some(tool) = &best.reverted_by {
             reason.push(format!("suspend {tool} first, and resume it afterward"));
@@ -101,9 +103,11 @@ impl Analysis {
                 Some(format!("{} may revert {}", offer.reverted_by.as_ref()?, offer.remedy))
             }));
         }
+
         if let Some((better, _)) = rated().find(|(_, other)| *other < harm) {
             reason.push(format!("{} is safer, but your role does not allow it", better.remedy));
         }
+
         let surge = self.offer(Remedy::Surge).filter(|surge| surge.forecast.is_some() && !surge.is_forbidden);
         if let Some(unmet) = surge.and_then(Offer::first_unmet).filter(|_| best.downtime) {
             reason.push(format!("no surge: {}", unmet.unmet_reason()));
@@ -134,6 +138,7 @@ impl Analysis {
         if !offer.remedy.is_automated() {
             return offer.commands.clone();
         }
+
         let mut commands = Vec::from_iter(offer.suspend_command.clone());
         let apply = match self.choose(offer.remedy).targets.first().filter(|_| self.pending.is_empty()) {
             Some(target) => {

@@ -5,7 +5,8 @@ use crate::cluster::budget::{Amount, BudgetConstraint};
 /// The largest surge that is offered. Adding more pods than this is impractical during maintenance.
 pub const MAX_SURGE: i32 = 2;
 
-/// Computes `desiredHealthy` for `pods` replicas as `disruption.go` does. Percentages round up for both fields.
+/// Computes `desiredHealthy` for `pods` replicas as `disruption.go` does. Percentages round up for both
+/// fields.
 pub fn desired_healthy(demand: BudgetConstraint, pods: i32) -> i32 {
     match demand {
         BudgetConstraint::MinAvailable(amount) => amount.resolve(pods),
@@ -39,7 +40,8 @@ pub fn relaxed_demand(demand: BudgetConstraint, healthy: i32, expected: i32) -> 
         return None;
     }
     Some(match demand {
-        // An integer `minAvailable` does not depend on the owners' scale, so it works even if that lookup fails.
+        // An integer `minAvailable` does not depend on the owners' scale, so it works even if that lookup
+        // fails.
         BudgetConstraint::MinAvailable(_) | BudgetConstraint::Nothing => {
             BudgetConstraint::MinAvailable(Amount::Pods(healthy - 1))
         }

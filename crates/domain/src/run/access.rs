@@ -38,8 +38,8 @@ impl Permission {
 
     /// Returns `true` if a drain uses this permission before it has changed anything.
     ///
-    /// This covers the reads for the forecast and the cordon, which is the first change. For these, the response to the
-    /// real request is as good as an access review.
+    /// This covers the reads for the forecast and the cordon, which is the first change. For these, the
+    /// response to the real request is as good as an access review.
     pub fn is_used_before_changes(&self) -> bool {
         self.subresource != "eviction" && !self.is_for_lease()
     }
@@ -53,7 +53,8 @@ impl Permission {
         }
     }
 
-    /// Formats the permission as an RBAC rule: `apiGroups: [""], resources: ["pods/eviction"], verbs: ["create"]`.
+    /// Formats the permission as an RBAC rule:
+    /// `apiGroups: [""], resources: ["pods/eviction"], verbs: ["create"]`.
     pub fn to_rbac_rule(&self) -> String {
         let slash = if self.subresource.is_empty() { "" } else { "/" };
         format!(
@@ -69,8 +70,8 @@ impl Permission {
     }
 }
 
-/// A permission and the result of its access review: `None` if it is allowed, otherwise a description of the missing
-/// rule.
+/// A permission and the result of its access review: `None` if it is allowed, otherwise a description of the
+/// missing rule.
 pub type AccessReview = (Permission, Option<String>);
 
 /// A verb, an API group (empty for the core group) and a resource.
@@ -102,7 +103,8 @@ const LOCK: &[AccessRule] = &[
     ("patch", "coordination.k8s.io", "leases"),
 ];
 
-/// Returns the permissions that a run of `kind` requires, including those for the maintenance lock if the run takes it.
+/// Returns the permissions that a run of `kind` requires, including those for the maintenance lock if the run
+/// takes it.
 pub fn required(kind: Kind, lock: LockChoice) -> Vec<Permission> {
     let rules = kind.rules();
     let is_locked = rules.lock == LockUse::Takes && lock != LockChoice::Without;
@@ -126,8 +128,8 @@ pub fn denial_reason(reviews: &[AccessReview], kind: Kind) -> Option<String> {
     first_denied(reviews, kind).map(|(_, reason)| reason.to_owned())
 }
 
-/// Returns a `Forbidden` failure with the RBAC rule to add, or `None` if no review denies a permission that `kind`
-/// requires.
+/// Returns a `Forbidden` failure with the RBAC rule to add, or `None` if no review denies a permission that
+/// `kind` requires.
 pub fn denial_failure(reviews: &[AccessReview], kind: Kind) -> Option<Failure> {
     let (permission, reason) = first_denied(reviews, kind)?;
     let failure =
@@ -165,16 +167,20 @@ mod tests {
                 })
                 .collect()
         };
+
         assert_eq!(denial_reason(&[], Kind::Reboot), None, "an unchecked permission is not missing");
         let reviews = reviews_denying("create pods/eviction");
         assert_eq!(denial_reason(&reviews, Kind::Drain).as_deref(), Some("may not create pods/eviction"));
         assert!(denial_reason(&reviews, Kind::Reboot).is_some());
+
         let failure = denial_failure(&reviews, Kind::Drain).expect("a refusal");
         assert_eq!(failure.kind, FailureKind::Forbidden);
+
         let rule = "apiGroups: [\"\"], resources: [\"pods/eviction\"], verbs: [\"create\"]";
         assert!(failure.hint.is_some_and(|hint| hint.contains(rule)));
         assert_eq!((denial_reason(&reviews, Kind::Cordon), lock_denial_reason(&reviews)), (None, None));
         assert_eq!(denial_reason(&reviews, Kind::PowerCycle), None, "a cut of the power evicts nothing");
+
         let reviews = reviews_denying("create leases");
         assert_eq!(denial_reason(&reviews, Kind::Reboot), None);
         assert!(lock_denial_reason(&reviews).is_some());

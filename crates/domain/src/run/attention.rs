@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long evictions may be refused without any progress before the drain counts as blocked, even if waiting may help.
+/// How long evictions may be refused without any progress before the drain counts as blocked, even if waiting
+/// may help.
 const PATIENCE: Duration = Duration::from_mins(5);
 /// How long a stop must last to be reported, if it may end without a person.
 const GRACE: Duration = Duration::from_secs(5);
@@ -78,6 +79,7 @@ impl BlockedDrain {
             pod.status <= EvictionStatus::Stuck
                 || pod.status == EvictionStatus::Waiting && pod.budget.is_some()
         };
+
         for pod in progress.pods.iter().filter(is_held) {
             self.pods += 1;
             self.terminating += usize::from(pod.status == EvictionStatus::Stuck);
@@ -85,6 +87,7 @@ impl BlockedDrain {
                 self.budgets.push(budget.clone());
             }
         }
+
         self.budgets.sort_by_key(|key| {
             progress.waits.iter().any(|wait| wait.budget == *key && wait.waiting == Waiting::Helps)
         });
@@ -174,6 +177,7 @@ impl AttentionTracker {
             alerts.extend(self.raised.take().map(|_| Alert::Withdraw));
             return alerts;
         };
+
         let urgency = urgency_of(run, attention.obstacle);
         let is_known = self.raised.as_ref().is_some_and(|raised| {
             // A stop consists of several events, of which the first may not show how urgent it is.
@@ -182,6 +186,7 @@ impl AttentionTracker {
                 || event.at.since(raised.at) >= GRACE;
             raised.obstacle == attention.obstacle && raised.step == attention.step && is_final
         });
+
         if !is_known {
             self.raised = Some(Raised {
                 obstacle: attention.obstacle,
@@ -218,6 +223,7 @@ impl AttentionTracker {
             self.last_progress = event.at;
         }
         self.completed_items = completed_items;
+
         let is_stalled = event.at.since(self.last_progress) >= PATIENCE;
         let previous = self.attention.take();
         if run.ended.is_none() {
@@ -280,6 +286,7 @@ fn find_decision(run: &RunView) -> Option<Attention> {
         RunState::Paused => Obstacle::Paused,
         _ => return None,
     };
+
     let paced = target.roll.as_ref().map(|roll| roll.paced.clone()).filter(|text| !text.is_empty());
     let reason = match step.and_then(|step| target.steps.get(step)).map(|view| &view.state) {
         Some(StepState::Ended(Outcome::Failed(failure), _)) => Some(failure.to_line()),
@@ -297,6 +304,7 @@ fn find_postponed(run: &RunView) -> Option<Attention> {
     let group = queued().map(|node_run| node_run.group).min()?;
     let mut candidates = queued().filter(|node_run| node_run.group == group);
     let step = candidates.clone().next()?.step;
+
     candidates.all(|node_run| node_run.put_off.is_some()).then(|| Attention {
         obstacle: Obstacle::Postponed,
         step: (run.id.clone(), Some(step)),
@@ -306,7 +314,8 @@ fn find_postponed(run: &RunView) -> Option<Attention> {
     })
 }
 
-/// Returns whether the pod of an earlier block is still waiting for its eviction. Its status varies with each attempt.
+/// Returns whether the pod of an earlier block is still waiting for its eviction. Its status varies with each
+/// attempt.
 fn is_being_retried(run: &RunView, block: &Attention) -> bool {
     let (Some(pod), (id, Some(index))) = (&block.pod, &block.step) else { return false };
     let run = active_runs(run).into_iter().find(|run| run.id == *id);

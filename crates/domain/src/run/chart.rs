@@ -10,8 +10,8 @@ use crate::observe::watched_update::WatchedUpdate;
 use std::time::Duration;
 
 impl RunView {
-    /// Returns the chart's rows for a roll. The view keeps only the start and end of a finished node, so its phases come from
-    /// the `observed` update.
+    /// Returns the chart's rows for a roll. The view keeps only the start and end of a finished node, so its
+    /// phases come from the `observed` update.
     pub fn chart(&self, now: Stamp, observed: &WatchedUpdate) -> Vec<ChartRow> {
         let Some(roll) = &self.roll else { return Vec::new() };
         let now = self.ended.unwrap_or(now);
@@ -20,24 +20,30 @@ impl RunView {
         };
         let mut reached: Vec<&NodeRunView> = roll.node_runs.iter().filter(|node| !is_queued(node)).collect();
         reached.sort_by_key(|node| (node.began, node.step));
+
         let mut rows: Vec<ChartRow> =
             reached.into_iter().map(|node| self.node_row(node, now, observed)).collect();
         let mut durations: Vec<Duration> =
             rows.iter().filter(|row| row.state == RowState::Done).filter_map(ChartRow::duration).collect();
         durations.sort();
+
         let typical = durations.get(durations.len() / 2).copied().filter(|_| self.ended.is_none());
-        let (mut free_at, mut active) = (roll.until.unwrap_or(now).max(now), 0);
+        let mut free_at = roll.until.unwrap_or(now).max(now);
+        let mut active = 0;
         for row in rows.iter_mut().filter(|row| row.state == RowState::Active) {
             let end = row.bars.first().zip(typical).map_or(now, |(first, typical)| first.from.plus(typical));
             row.push(BarKind::Expected, now, end);
-            (free_at, active) = (free_at.max(end), active + 1);
+            free_at = free_at.max(end);
+            active = active + 1;
         }
+
         let queue: Vec<&NodeRunView> = roll
             .queue
             .iter()
             .filter_map(|step| roll.node_run(*step))
             .filter(|node| is_queued(node))
             .collect();
+
         for wave in queue.chunks(active.max(1)) {
             let end = free_at.plus(typical.unwrap_or_default());
             for node in wave {
@@ -61,6 +67,7 @@ impl RunView {
             Some(StepState::Ended(..)) => RowState::Skipped,
             _ => RowState::Active,
         };
+
         let mut row = ChartRow::new(&node.node, node.group.name(), state);
         if let Some(began) = node.began {
             let ended = node.ended.filter(|_| state != RowState::Active).unwrap_or(now);
@@ -72,6 +79,7 @@ impl RunView {
                 row.push(BarKind::Other, began, track.entered.unwrap_or(began));
                 at = row.push_phases(track, now).unwrap_or(began);
             }
+
             row.push(BarKind::Other, at, ended);
             if let Some((down, back)) = node.down {
                 row.bars.retain(|bar| bar.from < down);
@@ -82,6 +90,7 @@ impl RunView {
                 row.push(BarKind::Verify, back.unwrap_or(ended), ended);
             }
         }
+
         let step = node.child.as_deref().and_then(|child| child.steps.get(child.current()?));
         row.note = match state {
             RowState::Active => step.map(|view| view.step.kind.label().to_owned()).unwrap_or_default(),

@@ -157,9 +157,11 @@ mod tests {
         };
         assert_eq!(change.state_for(&ObjectReading::Budget(spec(2))), LeftoverState::Still);
         assert_eq!(change.state_for(&ObjectReading::Budget(spec(3))), LeftoverState::PutBack);
+
         for other in [ObjectReading::Budget(spec(1)), ObjectReading::Replaced, ObjectReading::Gone] {
             assert!(matches!(change.state_for(&other), LeftoverState::Changed(_)), "{other:?}");
         }
+
         let line =
             LeftoverChange { what: "x".into(), now: Some(LeftoverState::Unknown("no answer".into())) }.line();
         assert_eq!(line, "[unknown: no answer] x");

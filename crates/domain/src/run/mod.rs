@@ -1,4 +1,5 @@
-//! pitstop's own runs: their kinds, permits, plans, progress, policy and results, and how they are resumed and undone.
+//! pitstop's own runs: their kinds, permits, plans, progress, policy and results, and how they are resumed
+//! and undone.
 
 pub mod access;
 pub mod attention;

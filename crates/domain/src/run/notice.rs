@@ -1,4 +1,5 @@
-//! Notifications for runs that need attention, fail or finish, and the terminal escape sequences that deliver them.
+//! Notifications for runs that need attention, fail or finish, and the terminal escape sequences that deliver
+//! them.
 //!
 //! All text is sanitized so that it cannot inject control sequences.
 
@@ -87,20 +88,22 @@ pub fn headline(run: &RunView) -> String {
     format!("{subject}{}{state}", position.unwrap_or_default())
 }
 
-/// Says in a sentence where a run stands, such as `roll awaits confirmation at cp-2 (1 of 5 nodes done)`. Unlike the
-/// [`headline`], it has no step numbers, which mean nothing to someone who does not see the plan.
+/// Says in a sentence where a run stands, such as `roll awaits confirmation at cp-2 (1 of 5 nodes done)`.
+/// Unlike the [`headline`], it has no step numbers, which mean nothing to someone who does not see the plan.
 pub fn situation(run: &RunView) -> String {
     let mut text = run.operation_name();
     let node_runs = run.roll.as_ref().map_or(&[][..], |roll| roll.node_runs.as_slice());
     if node_runs.len() <= 1 && !run.nodes.is_empty() {
         text += &format!(" of {}", abbreviate(&run.nodes, 3));
     }
+
     text += " ";
     text += match run.state {
         RunState::Waiting => "awaits confirmation",
         RunState::Running => "is waiting",
         other => other.verb_phrase(),
     };
+
     let current = run.current().filter(|_| run.state != RunState::Done && run.state != RunState::Aborted);
     if let Some(view) = current.and_then(|position| run.steps.get(position)) {
         text += &match &view.step.node {
@@ -108,6 +111,7 @@ pub fn situation(run: &RunView) -> String {
             _ => format!(" at step \"{}\"", view.step.kind.label()),
         };
     }
+
     if node_runs.len() > 1 {
         let is_done = |step: usize| run.steps.get(step).is_some_and(|step| step.state.is_done());
         let done = node_runs.iter().filter(|node_run| is_done(node_run.step)).count();

@@ -61,7 +61,8 @@ enum_table! {
         #[serde(rename = "turn")]
         NodeRun => "turn",
         Command => "command",
-        /// Runs all cluster-wide checks twice, at least 10 seconds apart, against the state before the rolling update.
+        /// Runs all cluster-wide checks twice, at least 10 seconds apart, against the state before the
+        /// rolling update.
         ///
         /// This happens at the end and after each node that stays cordoned.
         Components => "look at all",
@@ -146,8 +147,8 @@ impl StepKind {
         )
     }
 
-    /// Returns `true` if the step has a confirmation of its own. Checks, waits and bookkeeping do not, and a change
-    /// such as the leader move belongs to the action before it.
+    /// Returns `true` if the step has a confirmation of its own. Checks, waits and bookkeeping do not, and a
+    /// change such as the leader move belongs to the action before it.
     pub fn is_action(self) -> bool {
         matches!(
             self,
@@ -170,7 +171,8 @@ impl StepKind {
         )
     }
 
-    /// Returns `true` if the step needs no confirmation because it only waits for the effects of earlier ones.
+    /// Returns `true` if the step needs no confirmation because it only waits for the effects of earlier
+    /// ones.
     pub fn follows_automatically(self) -> bool {
         matches!(self, Self::Down | Self::Back | Self::Join | Self::WorkloadRecovery | Self::HealthAfter)
     }
@@ -181,7 +183,8 @@ impl StepKind {
             || self == Self::HealthAfter
     }
 
-    /// Returns `true` if the step undoes something. Such a step needs no lock and runs even after the lock is lost.
+    /// Returns `true` if the step undoes something. Such a step needs no lock and runs even after the lock is
+    /// lost.
     pub fn is_cleanup(self) -> bool {
         matches!(
             self,
@@ -189,7 +192,8 @@ impl StepKind {
         )
     }
 
-    /// Returns `true` for the last steps of a run, which `--yes` runs even after a warning so that the lock is released.
+    /// Returns `true` for the last steps of a run, which `--yes` runs even after a warning so that the lock
+    /// is released.
     pub fn is_closing(self) -> bool {
         matches!(self, Self::Settle | Self::Unlock)
     }
@@ -352,7 +356,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the context that a migration moves to, which its first step checks. Returns `None` for other plans.
+    /// Returns the context that a migration moves to, which its first step checks. Returns `None` for other
+    /// plans.
     pub fn destination(&self) -> Option<String> {
         let check = self.steps.iter().find(|step| step.kind == StepKind::Inspect)?;
         crate::base::shell::split(&check.command)
@@ -367,7 +372,8 @@ impl Plan {
         self.roll.as_ref().map(|roll| &roll.options.action)
     }
 
-    /// Returns whether the plan only checks which hosts need a reboot, as the first phase of `--if-needed` does.
+    /// Returns whether the plan only checks which hosts need a reboot, as the first phase of `--if-needed`
+    /// does.
     pub fn is_query(&self) -> bool {
         self.steps.iter().any(|step| step.kind == StepKind::Query)
     }

@@ -105,12 +105,14 @@ impl RunView {
         RunPosition { run: run.id.clone(), step, attempt, is_stopped: self.state != RunState::Running }
     }
 
-    /// Returns the contact with the process that drives this run, if the run is unfinished and its view is not live.
+    /// Returns the contact with the process that drives this run, if the run is unfinished and its view is
+    /// not live.
     pub fn degraded_contact(&self) -> Option<&Contact> {
         self.contact.as_ref().filter(|contact| **contact != Contact::Live && self.ended.is_none())
     }
 
-    /// Returns the nodes that the run has tried or is about to drain, and has not drained yet. Postponed nodes come last.
+    /// Returns the nodes that the run has tried or is about to drain, and has not drained yet. Postponed
+    /// nodes come last.
     pub fn nodes_awaiting_drain(&self) -> Vec<&NodeName> {
         let is_drained = |run: &Self| {
             let mut drains = run.steps.iter().filter(|view| view.step.kind == StepKind::Drain);
@@ -130,11 +132,15 @@ impl RunView {
     /// Returns why a command from another machine, sent for `position`, must not be applied now.
     pub fn remote_refusal(&self, command: &RunCommand, position: &RunPosition) -> Option<String> {
         use RunCommand as C;
+
         let current = self.position();
-        // These mean the same at every step. While the run advances, the others name their step or decide nothing.
+        // These mean the same at every step. While the run advances, the others name their step or decide
+        // nothing.
         let is_general =
             matches!(command, C::Pause | C::Abort | C::Settle(_) | C::Interval { .. } | C::Unblock { .. });
-        // A pod of the same name may be on the next node of a roll. A single run may still be on its way to the drain.
+
+        // A pod of the same name may be on the next node of a roll. A single run may still be on its way to
+        // the drain.
         let is_for_one_drain = matches!(command, C::SkipPod(_))
             && (self.roll.is_some() || current.step == position.step && position.attempt > 0);
         let has_advanced =

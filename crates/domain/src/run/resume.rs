@@ -1,8 +1,9 @@
 //! Decides whether an interrupted run can be resumed and which of its steps run again.
 //!
-//! The journal alone is not trusted. Until the reboot has been requested, completed steps run again, which is safe
-//! because each step reads the current state and changes only what is missing. After that, the steps before the reboot
-//! are not repeated, and the reboot is requested again only if the boot ID proves that it did not happen.
+//! The journal alone is not trusted. Until the reboot has been requested, completed steps run again, which is
+//! safe because each step reads the current state and changes only what is missing. After that, the steps
+//! before the reboot are not repeated, and the reboot is requested again only if the boot ID proves that it
+//! did not happen.
 
 use super::kinds::Kind;
 use super::plan::StepKind;
@@ -34,8 +35,8 @@ pub fn resume_blocker(view: &RunView) -> Option<String> {
 
 /// Returns the action for each step of the plan.
 ///
-/// `request_sent` is true if the reboot may have been requested, the upgrade has started, or the removal of a lost node
-/// may have begun.
+/// `request_sent` is true if the reboot may have been requested, the upgrade has started, or the removal of a
+/// lost node may have begun.
 pub fn resume_actions(view: &RunView, request_sent: bool) -> Vec<OnResume> {
     let steps: Vec<&StepView> = view.steps.iter().filter(|step| !step.is_undo).collect();
     // The results of a query are outdated by now, and nothing has acted on them.
@@ -52,6 +53,7 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
         let is_passed = request_sent && is_before_reboot(step.step.kind) && !is_after_patch;
         return if is_passed && step.step.kind != StepKind::Lock { OnResume::Keep } else { OnResume::Run };
     }
+
     let is_skipped_by_user =
         matches!(&step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _));
     if is_skipped_by_user || step.step.not_applicable.is_some() {
@@ -60,6 +62,7 @@ fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sen
     if view.has_nodes_left() && is_reopened(view, step.step.kind) {
         return OnResume::Recheck;
     }
+
     let node_steps = |kind: StepKind| {
         steps.iter().filter(move |other| other.step.kind == kind && other.step.node == step.step.node)
     };
@@ -94,8 +97,8 @@ const BRACKETS: [(StepKind, StepKind); 3] = [
     (StepKind::Taint, StepKind::Untaint),
 ];
 
-/// With `--keep-going`, a roll runs its last steps although a node has failed. The retry of that node needs the lock, the
-/// hooks and the final check again.
+/// With `--keep-going`, a roll runs its last steps although a node has failed. The retry of that node needs
+/// the lock, the hooks and the final check again.
 fn is_reopened(view: &RunView, kind: StepKind) -> bool {
     let has_started = |kind| {
         view.steps
@@ -116,7 +119,8 @@ impl RunView {
         self.steps.iter().any(|step| step.step.kind == StepKind::NodeRun && !step.state.is_done_or_skipped())
     }
 
-    /// Makes the counterpart of a repeated step due again, so that it runs even if this process dies after the last node.
+    /// Makes the counterpart of a repeated step due again, so that it runs even if this process dies after
+    /// the last node.
     pub(crate) fn reopen_counterpart(&mut self, started: usize) {
         let kind = self.steps.get(started).map(|step| step.step.kind);
         let Some((_, counterpart)) = BRACKETS.iter().find(|(first, _)| Some(*first) == kind) else { return };
@@ -131,18 +135,21 @@ impl RunView {
     }
 }
 
-/// Repeats the `before` hooks that still have a node to protect. Use it if their `after` hooks may have run unrecorded.
+/// Repeats the `before` hooks that still have a node to protect. Use it if their `after` hooks may have run
+/// unrecorded.
 pub fn repeat_hooks(view: &RunView, actions: &mut [OnResume]) {
     let is_ahead = |(step, action): (&StepView, &OnResume)| {
         let disrupts = matches!(step.step.kind, StepKind::Drain | StepKind::Reboot | StepKind::NodeRun);
         disrupts && *action != OnResume::Keep
     };
+
     let is_closed = |step: &StepView| {
         matches!(step.step.kind, StepKind::After | StepKind::AfterNode) && step.state.is_done_or_skipped()
     };
     if !view.steps.iter().zip(actions.iter()).any(is_ahead) || view.steps.iter().any(is_closed) {
         return;
     }
+
     for (step, action) in view.steps.iter().zip(actions) {
         if matches!(step.step.kind, StepKind::Before | StepKind::BeforeNode) && step.state.is_done() {
             *action = OnResume::Recheck;
@@ -150,8 +157,9 @@ pub fn repeat_hooks(view: &RunView, actions: &mut [OnResume]) {
     }
 }
 
-/// Repeats a reboot step that saw no response to its request, unless the node has returned. Otherwise every resume would
-/// wait for a reboot that was never requested. The step sends nothing unless the boot ID proves that the request was lost.
+/// Repeats a reboot step that saw no response to its request, unless the node has returned. Otherwise every
+/// resume would wait for a reboot that was never requested. The step sends nothing unless the boot ID proves
+/// that the request was lost.
 pub fn repeat_presumed_reboot(view: &RunView, actions: &mut [OnResume]) {
     if view.steps.iter().any(|step| step.step.kind == StepKind::Back && step.state.is_done_or_skipped()) {
         return;
@@ -163,10 +171,12 @@ pub fn repeat_presumed_reboot(view: &RunView, actions: &mut [OnResume]) {
     }
 }
 
-/// Returns whether the node's upgrade has started and not failed. kubeadm keeps running in a systemd unit on the host,
-/// so the run resumes at that step regardless of the node's state. If a reboot is still pending, all checks run again.
+/// Returns whether the node's upgrade has started and not failed. kubeadm keeps running in a systemd unit on
+/// the host, so the run resumes at that step regardless of the node's state. If a reboot is still pending,
+/// all checks run again.
 ///
-/// A patch command that may still be running counts as an upgrade too: a preflight would fail on the run's own package manager.
+/// A patch command that may still be running counts as an upgrade too: a preflight would fail on the run's
+/// own package manager.
 pub fn is_upgrading(view: &RunView) -> bool {
     if is_patching(view) {
         return true;

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// Describes what resuming or aborting a run on this machine would do. All text is safe to print.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeoverReview {
-    /// Progress, options and accepted checks from the in-cluster copy, and differences from the local configuration.
+    /// Progress, options and accepted checks from the in-cluster copy, and differences from the local
+    /// configuration.
     pub details: Vec<String>,
     /// Commands and destinations from the in-cluster copy that need explicit approval.
     pub unapproved: Vec<String>,

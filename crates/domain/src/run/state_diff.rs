@@ -87,8 +87,8 @@ impl StateDiff {
 /// The placeholder for a value that could not be read.
 const UNKNOWN: &str = "unknown";
 
-/// Compares each property before and after a run. A value that could not be read is shown as unknown instead of being
-/// assumed unchanged.
+/// Compares each property before and after a run. A value that could not be read is shown as unknown instead
+/// of being assumed unchanged.
 pub fn compare(
     nodes: &[NodeName],
     found: Option<&StateSnapshot>,
@@ -107,28 +107,34 @@ pub fn compare(
             };
             (format_node(before), format_node(after))
         };
+
         let is_known = matches!((before, after), (Some(Some(_)), Some(Some(_))));
         let mut add = |what: &str, is_intended: bool, property: fn(&NodeSnapshot) -> String| {
             let (found, left) = format_pair(property);
             let difference = StateDiff::new(format!("{name} {what}"), found, left);
             diffs.push(StateDiff { is_expected: is_intended && is_known, ..difference });
         };
+
         let is_replaced = matches!((before, after), (Some(Some(a)), Some(Some(b))) if a.uid != b.uid);
         if is_replaced {
             add("object", intended.replaces, |node| format!("uid {}", node.uid));
         }
+
         let scheduling =
             |node: &NodeSnapshot| if node.cordoned { "cordoned" } else { "schedulable" }.to_owned();
         let is_cordoned = after.flatten().is_some_and(|node| node.cordoned);
         add("scheduling", intended.cordons && is_cordoned, scheduling);
+
         let is_recovered =
             (intended.boots || intended.replaces) && after.flatten().is_some_and(|node| node.is_ready);
         add("condition", is_recovered, |node| if node.is_ready { "Ready" } else { "not Ready" }.to_owned());
         add("boot", intended.boots, |node| node.boot_id.clone());
+
         let has_version = before.flatten().is_none_or(|node| !node.version.is_empty());
         if has_version {
             add("version", intended.upgrades, |node| node.version.clone());
         }
+
         let is_counted =
             |node: Option<Option<&NodeSnapshot>>| node.flatten().is_some_and(|node| node.pods.is_some());
         if is_counted(before) || is_counted(after) {
@@ -138,6 +144,7 @@ pub fn compare(
             });
         }
     }
+
     let lock = |found: Option<&StateSnapshot>| match found.and_then(|found| found.lock.as_ref()) {
         None => UNKNOWN.to_owned(),
         Some(LockSnapshot::Free) => "free".to_owned(),
@@ -149,8 +156,8 @@ pub fn compare(
     diffs
 }
 
-/// Compares the original value of a temporary change with the current one. `now` is `None` if the object could not be
-/// read.
+/// Compares the original value of a temporary change with the current one. `now` is `None` if the object
+/// could not be read.
 pub fn compare_reverted(change: &TemporaryChange, now: Option<&ObjectReading>) -> StateDiff {
     let now = now.map_or_else(|| UNKNOWN.to_owned(), ObjectReading::describe);
     StateDiff::new(change.title(), change.describe_original(), now)
@@ -175,7 +182,8 @@ mod tests {
 
     #[test]
     fn separates_changed_from_unchanged_properties() {
-        let (found, left) = (snapshot(false, "b1", None), snapshot(false, "b2", None));
+        let found = snapshot(false, "b1", None);
+        let left = snapshot(false, "b2", None);
         let diffs = compare(&["cp-1".into()], Some(&found), Some(&left), IntendedChanges::default());
         let changed: Vec<String> =
             diffs.iter().filter(|diff| !diff.is_unchanged()).map(StateDiff::describe).collect();
@@ -219,6 +227,7 @@ mod tests {
             left.nodes.values_mut().for_each(change);
             left
         };
+
         let unexpected = |left: &StateSnapshot, intended: IntendedChanges| -> Vec<String> {
             let diffs = compare(&["cp-1".into()], Some(&found), Some(left), intended);
             diffs
@@ -227,6 +236,7 @@ mod tests {
                 .map(StateDiff::describe)
                 .collect()
         };
+
         let boots = IntendedChanges { boots: true, ..IntendedChanges::default() };
         assert_eq!(unexpected(&node(|node| node.pods = Some(1)), boots), [""; 0]);
         assert_eq!(unexpected(&node(|node| node.pods = None), boots), ["cp-1 pods: was 3, now unknown"]);
@@ -234,9 +244,11 @@ mod tests {
             unexpected(&node(|node| node.is_ready = false), boots),
             ["cp-1 condition: was Ready, now not Ready"]
         );
+
         let recovery =
             compare(&["cp-1".into()], Some(&node(|node| node.is_ready = false)), Some(&found), boots);
         assert!(recovery.iter().all(|diff| diff.is_unchanged() || diff.is_expected), "{recovery:?}");
+
         let replaced = unexpected(&node(|node| node.uid = "u2".into()), boots);
         assert_eq!(replaced, ["cp-1 object: was uid u1, now uid u2"]);
         assert_eq!(unexpected(&node(|_| {}), IntendedChanges::default()), ["cp-1 boot: was b1, now b2"]);

@@ -1,7 +1,8 @@
 //! Builds every command that pitstop prints, so that it is safe to paste into a POSIX shell.
 //!
-//! [`cmd!`](crate::cmd) quotes each argument, keeps names that start with `-` from being parsed as options, and adds the
-//! flags that select the cluster (see [`CommandTarget`]). `tests/architecture` rejects commands formatted manually.
+//! [`cmd!`](crate::cmd) quotes each argument, keeps names that start with `-` from being parsed as options,
+//! and adds the flags that select the cluster (see [`CommandTarget`]). `tests/architecture` rejects commands
+//! formatted manually.
 
 mod quote;
 mod target;
@@ -15,10 +16,11 @@ use std::fmt::Display;
 
 /// Builds a command line for the user to paste, as a `String`.
 ///
-/// The template is trusted shell text. Each `{}` takes one argument: a `Display` value, `..list` for one word per item, or
-/// `DrainOptions` for the flags of a drain. Do not quote placeholders. Other braces are literal. Commands may be joined
-/// with `; `, ` | ` and ` && `, and may end with ` -- ARGS`, ` > FILE` or a comment. A word that follows an option without
-/// `=` is taken as the option's value, so write operands before boolean options.
+/// The template is trusted shell text. Each `{}` takes one argument: a `Display` value, `..list` for one word
+/// per item, or `DrainOptions` for the flags of a drain. Do not quote placeholders. Other braces are literal.
+/// Commands may be joined with `; `, ` | ` and ` && `, and may end with ` -- ARGS`, ` > FILE` or a comment. A
+/// word that follows an option without `=` is taken as the option's value, so write operands before boolean
+/// options.
 ///
 /// ```text
 /// cmd!("kubectl -n {} delete pdb {}", key.namespace, key.name)
@@ -66,7 +68,8 @@ impl<T: Display + ?Sized> From<&T> for Argument {
     }
 }
 
-/// A constant message that contains a command. It is built on each use, because the command depends on the current target.
+/// A constant message that contains a command. It is built on each use, because the command depends on the
+/// current target.
 #[derive(Debug, Clone, Copy)]
 pub struct LazyText(pub fn() -> String);
 
@@ -81,7 +84,8 @@ impl From<LazyText> for String {
 /// Counts the `{}` placeholders in a template.
 pub const fn placeholders(template: &str) -> usize {
     let bytes = template.as_bytes();
-    let (mut at, mut count) = (1, 0);
+    let mut at = 1;
+    let mut count = 0;
     while at < bytes.len() {
         if bytes[at - 1] == b'{' && bytes[at] == b'}' {
             count += 1;
@@ -93,11 +97,13 @@ pub const fn placeholders(template: &str) -> usize {
 
 type Arguments<'a> = std::slice::Iter<'a, Argument>;
 
-/// Fills in a template that is only known at run time, such as one from a table. Prefer [`cmd!`](crate::cmd), which
-/// describes the syntax and checks the number of arguments.
+/// Fills in a template that is only known at run time, such as one from a table. Prefer [`cmd!`](crate::cmd),
+/// which describes the syntax and checks the number of arguments.
 pub fn render(template: &str, arguments: &[Argument]) -> String {
-    let (target, mut arguments) = (CommandTarget::current(), arguments.iter());
-    let (mut line, mut rest) = (String::new(), template);
+    let target = CommandTarget::current();
+    let mut arguments = arguments.iter();
+    let mut line = String::new();
+    let mut rest = template;
     while let Some((at, separator)) = find_first(rest, &["; ", " | ", " && "]) {
         line += &simple_command(&rest[..at], &mut arguments, &target);
         line += separator;
@@ -106,7 +112,8 @@ pub fn render(template: &str, arguments: &[Argument]) -> String {
     line + simple_command(rest, &mut arguments, &target).as_str()
 }
 
-/// Builds a command that runs `script` on `host`. Values in the script must already be quoted for the remote shell.
+/// Builds a command that runs `script` on `host`. Values in the script must already be quoted for the remote
+/// shell.
 pub fn ssh_script(host: impl Display, script: &str) -> String {
     format!("{} {}", cmd!("ssh {}", host), quote(script))
 }
@@ -144,9 +151,11 @@ fn ssh_args(host: &str, remote: &[&str], arguments: &mut Arguments<'_>) -> Vec<S
     words
 }
 
-/// Adds the target's flags. An operand that looks like an option, and every operand after it, moves behind `--`.
+/// Adds the target's flags. An operand that looks like an option, and every operand after it, moves behind
+/// `--`.
 fn local_args(parts: &[&str], arguments: &mut Arguments<'_>, target: &CommandTarget) -> Vec<String> {
-    let (mut words, mut operands) = (Vec::<String>::new(), Vec::new());
+    let mut words = Vec::<String>::new();
+    let mut operands = Vec::new();
     let mut expects_value = false;
     for part in parts {
         for word in expand(part, arguments, |value| quote(value)) {
@@ -162,9 +171,10 @@ fn local_args(parts: &[&str], arguments: &mut Arguments<'_>, target: &CommandTar
         }
         expects_value = part.len() > 1 && part.starts_with('-') && !part.contains('=');
     }
+
     let (context, files) = target.flags_for(parts);
-    // The context comes first, so that a wrapped or truncated line is never a complete command for another cluster.
-    // kubectl rejects flags before the name of a plugin.
+    // The context comes first, so that a wrapped or truncated line is never a complete command for another
+    // cluster. kubectl rejects flags before the name of a plugin.
     let at = if matches!(parts, ["kubectl", "cnpg", ..]) { 2 } else { words.len().min(1) };
     words.splice(at..at, context);
     words.extend(files);
@@ -198,6 +208,7 @@ fn expand(part: &str, arguments: &mut Arguments<'_>, escape: fn(&str) -> String)
             Some(Argument::Options(_)) | None => Vec::new(),
         };
     }
+
     let mut pieces = part.split("{}");
     let mut text = pieces.next().unwrap_or_default().to_owned();
     let mut looks_like_option = false;

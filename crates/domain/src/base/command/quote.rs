@@ -5,7 +5,8 @@ use std::fmt::Display;
 
 /// Quotes a value as one POSIX shell word that fits on one line and contains no control characters.
 ///
-/// Unlike [`crate::base::shell::quote`], which quotes for execution, this spells out characters that a terminal would interpret.
+/// Unlike [`crate::base::shell::quote`], which quotes for execution, this spells out characters that a
+/// terminal would interpret.
 pub fn quote(value: impl Display) -> String {
     let text = value.to_string();
     let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "_@%+:,./-=".contains(ch);
@@ -16,7 +17,9 @@ pub fn quote(value: impl Display) -> String {
     if !text.contains(is_unprintable) {
         return crate::base::shell::quote(text);
     }
-    // Command substitution strips trailing newlines, and dash has no `$'\n'`. The default IFS ends with a newline.
+
+    // Command substitution strips trailing newlines, and dash has no `$'\n'`. The default IFS ends with a
+    // newline.
     let body = text.trim_end_matches('\n');
     let newlines = "${IFS#??}".repeat(text.len() - body.len());
     let escape = |byte: u8| match byte {

@@ -1,8 +1,8 @@
 //! The cluster that printed commands must reach.
 //!
-//! Messages are built deep inside code that has no handle on a cluster, so the target is ambient, like a tracing span. The
-//! process has a default. Code that works on another cluster overrides it, such as a run that continues after the console
-//! has switched contexts.
+//! Messages are built deep inside code that has no handle on a cluster, so the target is ambient, like a
+//! tracing span. The process has a default. Code that works on another cluster overrides it, such as a run
+//! that continues after the console has switched contexts.
 
 use super::quote;
 use std::cell::RefCell;
@@ -81,7 +81,8 @@ impl CommandTarget {
         })
     }
 
-    /// Returns a target that specifies its context even if it is the current one, for commands that run much later.
+    /// Returns a target that specifies its context even if it is the current one, for commands that run much
+    /// later.
     pub fn pinned(&self) -> Arc<Self> {
         let current_context = self.current_context.as_ref().map(|_| String::new());
         Arc::new(Self { current_context, ..self.clone() })
@@ -94,7 +95,8 @@ impl CommandTarget {
         flags.join(" ")
     }
 
-    /// Returns the context flags and the `--kubeconfig` and `--config` flags to add to a command, given the words of its template.
+    /// Returns the context flags and the `--kubeconfig` and `--config` flags to add to a command, given the
+    /// words of its template.
     pub(super) fn flags_for(&self, template: &[&str]) -> (Vec<String>, Vec<String>) {
         let uses_cluster = match template {
             ["pitstop", "demo" | "sim" | "replay" | "explain", ..] | [] => false,
@@ -103,12 +105,14 @@ impl CommandTarget {
         if !uses_cluster || template.contains(&"--kubeconfig") {
             return (Vec::new(), Vec::new());
         }
+
         let mut context = Vec::new();
         if !template.contains(&"--context") {
             let differs = self.current_context.as_ref().is_some_and(|current| *current != self.context);
             context.extend((differs && !self.context.is_empty()).then(|| flag("--context", &self.context)));
             context.extend(self.overrides.iter().map(|(name, value)| flag(name, value)));
         }
+
         let needs_config = template.first() == Some(&"pitstop") && !template.contains(&"--config");
         let config = self.config.iter().filter(|_| needs_config).map(|path| flag("--config", path));
         (context, self.kubeconfig.iter().map(|path| flag("--kubeconfig", path)).chain(config).collect())

@@ -1,9 +1,9 @@
 //! Redacts passwords, tokens, keys and certificates from text that may leave this machine.
 //!
-//! A value is redacted if its context identifies it as a secret (`password=…`, `"token": "…"`, `Bearer …`, `--token …`,
-//! credentials in a URL) or if it looks like one (PEM blocks, JSON web tokens, bootstrap tokens, well-known service
-//! prefixes, long base64 strings). Plain hexadecimal strings are kept because UIDs, boot IDs and image digests look the
-//! same.
+//! A value is redacted if its context identifies it as a secret (`password=…`, `"token": "…"`, `Bearer …`,
+//! `--token …`, credentials in a URL) or if it looks like one (PEM blocks, JSON web tokens, bootstrap tokens,
+//! well-known service prefixes, long base64 strings). Plain hexadecimal strings are kept because UIDs, boot
+//! IDs and image digests look the same.
 
 mod output;
 
@@ -114,17 +114,20 @@ fn redact_token(token: &str, state: ScanState, out: &mut String) -> ScanState {
         out.push_str(token);
         return if is_value || !value.is_empty() { ScanState::ExpectValue } else { ScanState::Plain };
     }
+
     if is_value {
         out.push_str(&token[..token.len() - value.len()]);
         out.push_str(REDACTED);
         return ScanState::Plain;
     }
+
     let is_named_secret = |prefix: &str| prefix.split_once('=').is_some_and(|(name, _)| is_secret_name(name));
     if let Some((scheme, url)) = token.split_once("://").filter(|(prefix, _)| !is_named_secret(prefix)) {
         out.push_str(&format!("{scheme}://"));
         out.push_str(&redact_url(url));
         return ScanState::Plain;
     }
+
     if let Some(index) = token.find(['=', ':']) {
         let (name, value) = token.split_at(index);
         if is_secret_name(name) {
@@ -137,6 +140,7 @@ fn redact_token(token: &str, state: ScanState, out: &mut String) -> ScanState {
             return ScanState::Plain;
         }
     }
+
     out.push_str(&redact_by_pattern(token));
     match is_secret_name(token) {
         true if token.starts_with("--") => ScanState::ExpectValue,
@@ -154,6 +158,7 @@ fn redact_url(url: &str) -> String {
     if lower.contains("hook") {
         return if path.len() > 1 { format!("{host}/{REDACTED}") } else { host };
     }
+
     match path.split_once('?') {
         Some((path, query)) => {
             let (name, value) = query.split_once('=').unwrap_or((query, ""));
@@ -169,6 +174,7 @@ fn redact_by_pattern(token: &str) -> String {
     if matches_secret_pattern(token) {
         return REDACTED.to_owned();
     }
+
     let mut out = String::with_capacity(token.len());
     let mut rest = token;
     while !rest.is_empty() {
@@ -196,8 +202,8 @@ fn is_bootstrap_token(part: &str) -> bool {
     id.len() == 6 && secret.len() == 16 && is_plain(id) && is_plain(secret) && part.contains(char::is_numeric)
 }
 
-/// Returns whether `part` is at least 32 characters of standard or URL-safe base64 with at least three each of
-/// uppercase letters, lowercase letters and digits.
+/// Returns whether `part` is at least 32 characters of standard or URL-safe base64 with at least three each
+/// of uppercase letters, lowercase letters and digits.
 fn is_long_base64(part: &str) -> bool {
     let is_base64 = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '+' | '/' | '_' | '-' | '=');
     let count = |predicate: fn(&char) -> bool| part.chars().filter(predicate).count();
@@ -247,6 +253,7 @@ mod tests {
             ("SECRET_URL=https://host/abc", "SECRET_URL=[removed]"),
             ("https://host/x?token=abc", "https://host/x?token=[removed]"),
         ];
+
         for (text, expected) in cases {
             assert_eq!(redact(text), expected);
         }

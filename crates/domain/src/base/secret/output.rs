@@ -1,7 +1,7 @@
 //! Reduces a command's output to what may be stored in the cluster.
 //!
-//! A command can print its environment, and the name of a variable does not reveal whether its value is secret. Unlike
-//! [`redact`], this therefore removes the value of every variable.
+//! A command can print its environment, and the name of a variable does not reveal whether its value is
+//! secret. Unlike [`redact`], this therefore removes the value of every variable.
 
 use super::{REDACTED, is_secret_name, redact};
 
@@ -25,7 +25,8 @@ pub struct OutputFilter {
 }
 
 impl OutputFilter {
-    /// Creates a filter that also recognizes the values of `environment` when they are printed without their names.
+    /// Creates a filter that also recognizes the values of `environment` when they are printed without their
+    /// names.
     pub fn new(environment: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut values = Vec::new();
         for (name, value) in environment {
@@ -37,6 +38,7 @@ impl OutputFilter {
             // The output may already have been through `redact`.
             values.extend(value.lines().flat_map(|line| [line.trim().to_owned(), redact(line.trim())]));
         }
+
         values.retain(|value| value.len() >= MIN_VALUE_BYTES && !matches!(value.as_str(), "true" | "false"));
         values.sort_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
         values.dedup();
@@ -66,7 +68,8 @@ impl OutputFilter {
 
 /// Replaces `value` wherever it is not part of a longer word.
 fn remove_value(line: &str, value: &str) -> String {
-    let (mut out, mut copied) = (String::new(), 0);
+    let mut out = String::new();
+    let mut copied = 0;
     for (start, _) in line.match_indices(value) {
         let end = start + value.len();
         if !line[..start].ends_with(char::is_alphanumeric) && !line[end..].starts_with(char::is_alphanumeric)
@@ -79,8 +82,8 @@ fn remove_value(line: &str, value: &str) -> String {
     out + &line[copied..]
 }
 
-/// Returns where the value of the first variable starts: `name=` at the start of the line, and `NAME=`, `"NAME":` or
-/// `PASSWORD:` anywhere.
+/// Returns where the value of the first variable starts: `name=` at the start of the line, and `NAME=`,
+/// `"NAME":` or `PASSWORD:` anywhere.
 fn find_value(line: &str) -> Option<usize> {
     line.match_indices(['=', ':']).find_map(|(index, delimiter)| {
         let unspaced = line[..index].trim_end();

@@ -1,12 +1,13 @@
 //! Parses selectors such as `app=web,tier!=db,zone in (a,b),!legacy`, following the grammar of apimachinery's
 //! `labels.Parse`.
 //!
-//! Keys and values are validated against the label syntax. No label can have an invalid value, so a negated requirement
-//! with one would match every object. For example, `pool!='gpu'` would select the gpu nodes too.
+//! Keys and values are validated against the label syntax. No label can have an invalid value, so a negated
+//! requirement with one would match every object. For example, `pool!='gpu'` would select the gpu nodes too.
 
 use super::{Requirement, Selector, SelectorOperator};
 
-/// Parses a selector. An empty string matches everything. Returns a message for the user if the syntax is invalid.
+/// Parses a selector. An empty string matches everything. Returns a message for the user if the syntax is
+/// invalid.
 pub fn parse(text: &str) -> Result<Selector, String> {
     let mut tokens = SelectorTokens { tokens: tokenize(text), position: 0 };
     let mut selector = Selector::default();
@@ -72,10 +73,12 @@ fn parse_requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String>
     if is_negated {
         tokens.next();
     }
+
     let key = tokens.next();
     if key.is_empty() || key.starts_with(is_symbol) {
         return Err(unexpected_token("a label key", key));
     }
+
     validate_key(key)?;
     let requirement = |operator, values| Requirement { key: key.to_owned(), operator, values };
     if is_negated {
@@ -84,6 +87,7 @@ fn parse_requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String>
     if matches!(tokens.peek(), "" | ",") {
         return Ok(requirement(SelectorOperator::Exists, Vec::new()));
     }
+
     let (operator, values) = match tokens.next() {
         "in" => (SelectorOperator::In, parse_value_set(tokens)?),
         "notin" => (SelectorOperator::NotIn, parse_value_set(tokens)?),
@@ -134,7 +138,8 @@ fn parse_value_set(tokens: &mut SelectorTokens) -> Result<Vec<String>, String> {
     }
 }
 
-/// Returns whether `text` has at most 63 letters, digits, `-`, `_` and `.`, and starts and ends with a letter or digit.
+/// Returns whether `text` has at most 63 letters, digits, `-`, `_` and `.`, and starts and ends with a letter
+/// or digit.
 fn is_valid_name(text: &str) -> bool {
     let is_end = |ch: Option<char>| ch.is_some_and(|ch| ch.is_ascii_alphanumeric());
     text.len() <= 63

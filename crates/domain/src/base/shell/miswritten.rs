@@ -1,17 +1,21 @@
-//! Detects configured commands that would exit 0, or do something else, without running what their author wrote.
+//! Detects configured commands that would exit 0, or do something else, without running what their author
+//! wrote.
 //!
-//! A command is a list of arguments that no shell interprets. People write it as they would in a shell all the same.
+//! A command is a list of arguments that no shell interprets. People write it as they would in a shell all
+//! the same.
 
 use super::placeholder;
 
-/// Why a command does not, or may not, run as written, and how to correct it. It quotes no value, which could be a secret.
+/// Why a command does not, or may not, run as written, and how to correct it. It quotes no value, which could
+/// be a secret.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mistake {
     Certain(String),
     Possible(String),
 }
 
-/// Programs that neither have a use for a shell operator nor pass one to a shell. For any other, that is unknown.
+/// Programs that neither have a use for a shell operator nor pass one to a shell. For any other, that is
+/// unknown.
 const PLAIN_PROGRAMS: [&str; 13] = [
     "true",
     "test",
@@ -49,7 +53,9 @@ fn name_of(program: &str) -> &str {
 /// Finds a shell operator that would be passed to the program as an argument.
 fn find_operator(args: &[&str]) -> Option<Mistake> {
     let position = args.iter().position(|arg| matches!(*arg, "&&" | "||" | "|" | ";"))?;
-    let (before, operator) = (&args[..position], args[position]);
+    let before = &args[..position];
+    let operator = args[position];
+
     // ssh and its relatives pass the rest of their arguments to a remote shell.
     let is_passed_on =
         before.iter().any(|arg| name_of(arg).contains("ssh") || matches!(*arg, "eval" | "-exec"));
@@ -57,6 +63,7 @@ fn find_operator(args: &[&str]) -> Option<Mistake> {
     if is_passed_on || is_separator || position + 1 == args.len() {
         return None;
     }
+
     let why = format!("no shell interprets {operator}; use sh -c with a script");
     let is_prefix = |arg: &str| WRAPPERS.contains(&name_of(arg)) || arg.starts_with('-') || arg.contains('=');
     let program = before.iter().find(|arg| !is_prefix(arg));
@@ -88,11 +95,13 @@ fn find_idle_program(args: &[&str]) -> Option<Mistake> {
     if SHELLS.contains(&program) {
         return find_idle_shell(program, rest);
     }
+
     // `env -S` splits its value into a command.
     let splits = |arg: &&str| arg.starts_with("-S") || arg.starts_with("--split-string");
     if !WRAPPERS.contains(&program) || rest.iter().any(splits) {
         return None;
     }
+
     match rest.iter().position(|arg| !arg.starts_with('-') && !arg.contains('=')) {
         Some(start) => find_idle_program(&rest[start..]),
         None if program == "env" => Some(Mistake::Certain(
@@ -103,7 +112,8 @@ fn find_idle_program(args: &[&str]) -> Option<Mistake> {
 }
 
 fn find_idle_shell(shell: &str, args: &[&str]) -> Option<Mistake> {
-    let (mut operands, mut has_script) = (args, false);
+    let mut operands = args;
+    let mut has_script = false;
     while let Some(option) = operands.first().and_then(|arg| arg.strip_prefix(['-', '+'])) {
         let is_short = !option.starts_with('-');
         has_script |= is_short && option.contains('c');
@@ -111,6 +121,7 @@ fn find_idle_shell(shell: &str, args: &[&str]) -> Option<Mistake> {
         let length = if is_short && option.contains(['o', 'O']) { 2 } else { 1 };
         operands = operands.get(length..).unwrap_or_default();
     }
+
     let Some((script, parameters)) = operands.split_first() else {
         return Some(Mistake::Certain(format!("{shell} has no script to run; add -c and the script")));
     };
@@ -120,12 +131,14 @@ fn find_idle_shell(shell: &str, args: &[&str]) -> Option<Mistake> {
     if script.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Some(Mistake::Certain(format!("the script of {shell} -c has no command")));
     }
+
     // The first parameter is only the script's name.
     let name = parameters.first().filter(|_| !may_read_parameters(script))?;
     let why = format!("{shell} -c runs only its first string; give the whole script as one");
     if SHELLS.contains(name) || matches!(*name, "_" | "-" | "--") {
         return (parameters.len() > 1).then_some(Mistake::Possible(why));
     }
+
     let is_split_into_lines = name.contains(char::is_whitespace);
     let is_split_into_words = !script.contains(|ch: char| ch.is_whitespace() || ch == '$');
     let only_sets_options = script.starts_with("set -") && !script.contains(['\n', ';', '&']);

@@ -31,8 +31,8 @@ pub fn join_for_ssh<T: Display>(args: impl IntoIterator<Item = T>) -> String {
 
 /// Splits a command into arguments at unquoted whitespace, without any expansion.
 ///
-/// Single quotes preserve everything. Elsewhere, a backslash escapes the next character, or continues the line.
-/// CRLF counts as LF. Returns an error for an unclosed quote or a trailing backslash.
+/// Single quotes preserve everything. Elsewhere, a backslash escapes the next character, or continues the
+/// line. CRLF counts as LF. Returns an error for an unclosed quote or a trailing backslash.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let mut args = Vec::new();
     let mut arg = None::<String>;
@@ -56,9 +56,11 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
             _ => arg.get_or_insert_default().push(ch),
         }
     }
+
     if let Some(open) = quote {
         return Err(format!("missing closing {open}"));
     }
+
     args.extend(arg);
     Ok(args)
 }
@@ -99,6 +101,7 @@ mod tests {
             "!",
             "ü",
         ];
+
         let command = format!(r"printf '%s\0' {}", join(args));
         let output = std::process::Command::new("sh").args(["-c", &command]).output().expect("sh");
         let text = String::from_utf8(output.stdout).expect("text");

@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 
-/// Finds each name in braces, with the position of the braces. A shell's `${name}` and a template's `{{name}}` do not count.
+/// Finds each name in braces, with the position of the braces. A shell's `${name}` and a template's
+/// `{{name}}` do not count.
 pub(super) fn find(text: &str) -> impl Iterator<Item = (Range<usize>, &str)> {
     text.match_indices('{').filter_map(|(start, _)| {
         let length = text[start + 1..].find(['{', '}'])?;
         let (name, rest) = text[start + 1..].split_at(length);
-        let (before, after) = (&text[..start], rest.strip_prefix('}')?);
+        let before = &text[..start];
+        let after = rest.strip_prefix('}')?;
         let is_foreign = before.ends_with('$') || before.ends_with('{') && after.starts_with('}');
         (!is_foreign).then_some((start..start + length + 2, name))
     })
@@ -24,7 +26,8 @@ pub fn fill_all(argv: &[String], values: &[(&str, &str)]) -> Vec<String> {
 }
 
 fn fill(text: &str, values: &[(&str, &str)]) -> String {
-    let (mut filled, mut copied) = (String::new(), 0);
+    let mut filled = String::new();
+    let mut copied = 0;
     for (range, name) in find(text) {
         if let Some((_, value)) = values.iter().find(|(known, _)| *known == name) {
             filled.push_str(&text[copied..range.start]);

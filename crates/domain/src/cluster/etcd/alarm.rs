@@ -22,7 +22,8 @@ pub struct Alarm {
 }
 
 impl Alarm {
-    /// Parses a line of `Status.errors`, such as `memberID:123 alarm:NOSPACE`. Protobuf omits the member ID if it is 0.
+    /// Parses a line of `Status.errors`, such as `memberID:123 alarm:NOSPACE`. Protobuf omits the member ID
+    /// if it is 0.
     pub fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split_whitespace();
         let first = fields.next()?;

@@ -22,8 +22,8 @@ pub struct KeyspaceHash {
 impl KeyspaceHash {
     /// Returns `Some(true)` if all hashes match, and `Some(false)` if two comparable hashes differ.
     ///
-    /// Returns `None` if there are fewer than two hashes or the compaction revisions differ. The caller should retry in
-    /// that case.
+    /// Returns `None` if there are fewer than two hashes or the compaction revisions differ. The caller
+    /// should retry in that case.
     pub fn is_consistent(&self) -> Option<bool> {
         let comparable = |a: &HashReading, b: &HashReading| a.compacted == b.compacted;
         let all = &self.readings;

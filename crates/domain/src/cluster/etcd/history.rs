@@ -47,7 +47,8 @@ impl MemberHistory {
         self.states.iter().map(|(_, mark)| *mark).rfind(|mark| *mark >= HealthMark::Serviced)
     }
 
-    /// Divides the window into `count` periods, and returns the worst state in each, or `None` before the first sample.
+    /// Divides the window into `count` periods, and returns the worst state in each, or `None` before the
+    /// first sample.
     pub fn strip(&self, now: Stamp, count: u32) -> Vec<Option<HealthMark>> {
         let step = WINDOW / count;
         let period = |index: u32| {
@@ -93,6 +94,7 @@ impl EtcdHistory {
                 if let Some(since) = gap {
                     history.enter(since, HealthMark::Unknown);
                 }
+
                 let mark = if member.health.is_healthy() {
                     HealthMark::Healthy
                 } else if is_serviced(member) {
@@ -102,6 +104,7 @@ impl EtcdHistory {
                 } else {
                     HealthMark::Down
                 };
+
                 history.enter(view.at, mark);
                 if let Some(leader) = cluster.leader() {
                     let is_leader = leader.id == member.id;

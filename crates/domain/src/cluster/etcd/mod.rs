@@ -98,7 +98,8 @@ impl MemberRow {
         self.is_responsive() && self.status.as_ref().is_some_and(|status| status.leader == self.id)
     }
 
-    /// Returns `true` if the member responded to the last poll. An unresponsive member keeps its previous status.
+    /// Returns `true` if the member responded to the last poll. An unresponsive member keeps its previous
+    /// status.
     pub fn is_responsive(&self) -> bool {
         matches!(self.health, MemberHealth::Healthy | MemberHealth::Unhealthy(_))
     }
@@ -118,8 +119,8 @@ impl MemberRow {
         self.lag.is_some_and(|lag| lag >= LAG_LIMIT)
     }
 
-    /// Returns the database size as a percentage of the quota, and whether the default quota was assumed. Servers
-    /// before 3.6 do not report their quota.
+    /// Returns the database size as a percentage of the quota, and whether the default quota was assumed.
+    /// Servers before 3.6 do not report their quota.
     pub fn quota_usage(&self) -> Option<(u64, bool)> {
         let status = self.status.as_ref()?;
         let quota = status.quota.unwrap_or(DEFAULT_QUOTA).max(1);
@@ -138,12 +139,14 @@ impl MemberRow {
             }
             MemberHealth::Unstarted => vec!["was added but never started; it counts as a voter".to_owned()],
         };
+
         if self.learner {
             concerns.push("is a learner (non-voting)".to_owned());
         }
         if let Some(lag) = self.lag.filter(|lag| *lag >= LAG_LIMIT) {
             concerns.push(format!("is {lag} entries behind"));
         }
+
         if let Some((percent @ 80.., false)) = self.quota_usage() {
             concerns.push(format!("database file uses {percent}% of its quota"));
         }
@@ -161,6 +164,7 @@ impl MemberRow {
         let is_fragmented = |status: &MemberStatus| status.db_in_use < status.db_size / 5 * 4;
         let needs_defrag = self.quota_usage().is_some_and(|(percent, _)| percent >= 80)
             && self.status.as_ref().is_some_and(is_fragmented);
+
         alarm.or_else(|| match &self.health {
             _ if needs_defrag => Some(format!("reclaim unused space with {}", crate::cmd!("pitstop defrag"))),
             MemberHealth::Unstarted => {
@@ -260,8 +264,8 @@ impl EtcdView {
 
     /// Checks that `member` may be blocked for a while, as during defragmentation.
     ///
-    /// Returns a quorum summary, or the reason why not. If all voters are serving but there are too few to spare one,
-    /// blocking is still allowed and clients wait.
+    /// Returns a quorum summary, or the reason why not. If all voters are serving but there are too few to
+    /// spare one, blocking is still allowed and clients wait.
     pub fn check_can_block(&self, member: &MemberRow) -> Result<String, String> {
         if !member.is_serving() {
             return Err(format!("{} is not serving", member.label()));
@@ -272,6 +276,7 @@ impl EtcdView {
         if let Some(alarm) = self.alarms().iter().find(|alarm| alarm.kind != AlarmKind::NoSpace) {
             return Err(alarm.describe(&self.member_name(alarm.member)));
         }
+
         let quorum = self.count_voters(MemberRow::is_serving);
         let remaining = quorum.healthy - usize::from(!member.learner);
         let summary = quorum.describe_serving();
@@ -335,8 +340,8 @@ impl EtcdView {
         })
     }
 
-    /// Returns `true` if a majority reports `member` as leader, or if it reports itself while the member list is
-    /// incomplete.
+    /// Returns `true` if a majority reports `member` as leader, or if it reports itself while the member list
+    /// is incomplete.
     pub fn is_led_by(&self, member: &MemberRow) -> bool {
         let claims_leadership = self.unseen.is_some() && member.is_leader();
         claims_leadership || self.leader().is_some_and(|leader| leader.id == member.id)
@@ -350,6 +355,7 @@ impl EtcdView {
             concerns.extend(member.concerns().into_iter().map(|text| format!("{}: {text}", member.label())));
         }
         concerns.extend(self.unseen.iter().cloned());
+
         match self.leader() {
             Some(leader) => {
                 let divergent = self.divergent_voters(leader).into_iter();
@@ -371,7 +377,8 @@ impl EtcdView {
         "no leader is recognized by a majority of voters".to_owned()
     }
 
-    /// Returns the responsive voters whose leader or term differs from the majority's, each with a description.
+    /// Returns the responsive voters whose leader or term differs from the majority's, each with a
+    /// description.
     pub fn divergent_voters(&self, leader: &MemberRow) -> Vec<(&MemberRow, String)> {
         let term = leader.status.as_ref().map(|status| status.term);
         let divergent = self.voters().filter_map(|member| {
@@ -392,15 +399,16 @@ impl EtcdView {
         alarms.into_iter().collect()
     }
 
-    /// Returns the name of the member with `id`. Falls back to the hex ID for an unnamed or unlisted member, and to a
-    /// placeholder for `None`.
+    /// Returns the name of the member with `id`. Falls back to the hex ID for an unnamed or unlisted member,
+    /// and to a placeholder for `None`.
     pub fn member_name(&self, id: Option<u64>) -> String {
         let Some(id) = id else { return "an unidentified member".to_owned() };
         let row = self.members.iter().find(|member| member.id == id);
         row.map_or_else(|| format!("{id:x}"), MemberRow::label)
     }
 
-    /// Returns `true` if there are members but none responded to the last poll, in which case quorum is unknown.
+    /// Returns `true` if there are members but none responded to the last poll, in which case quorum is
+    /// unknown.
     pub fn is_unreachable(&self) -> bool {
         !self.members.is_empty() && !self.members.iter().any(MemberRow::is_responsive)
     }
@@ -410,7 +418,8 @@ impl EtcdView {
         let quorum = self.count_voters(MemberRow::is_responsive);
         let responding = quorum.healthy;
         let verb = if responding == 1 { "responds" } else { "respond" };
-        let (label, needed) = (self.label(), quorum.needed());
+        let label = self.label();
+        let needed = quorum.needed();
         if responding >= needed {
             return format!(
                 "{label} has no quorum: {responding} of {} voters {verb}, but none has a leader",
@@ -449,10 +458,12 @@ impl EtcdView {
                 _ => (": ", format!("{responding} reachable, quorum unknown")),
             });
         }
+
         let quorum = self.quorum()?;
         if self.is_unreachable() {
             return Some((": ", "no member responds".to_owned()));
         }
+
         let is_unobserved = |member: &&MemberRow| matches!(member.health, MemberHealth::Silent(_));
         let unobserved = self.voters().filter(is_unobserved).count();
         let is_access_problem =

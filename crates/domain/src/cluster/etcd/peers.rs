@@ -129,7 +129,8 @@ impl EtcdView {
         self.all_members().filter(move |member| !member.learner && member.node.as_ref() != Some(node))
     }
 
-    /// Describes a voter outside `node` that is up, but is not known to have been so for the stability window.
+    /// Describes a voter outside `node` that is up, but is not known to have been so for the stability
+    /// window.
     pub fn unsettled_peer(&self, node: &NodeName) -> Option<String> {
         self.peers_of(node).find_map(|member| {
             let recovery = self.recovery_of(member).filter(|recovery| !recovery.is_settled)?;

@@ -80,8 +80,8 @@ impl EtcdView {
         self.quorum_presence() == Presence::Down
     }
 
-    /// Returns `true` if the member responds and has no leader. A follower's health port never names its leader, so
-    /// a partial view does not show this.
+    /// Returns `true` if the member responds and has no leader. A follower's health port never names its
+    /// leader, so a partial view does not show this.
     pub fn shows_no_leader_for(&self, member: &MemberRow) -> bool {
         self.unseen.is_none() && member.is_responsive() && !member.is_serving()
     }

@@ -31,8 +31,8 @@ impl Quorum {
         self.healthy.saturating_sub(usize::from(!member.learner && member.health.is_healthy()))
     }
 
-    /// Returns `true` if quorum holds while `member` is down. The member remains a voter, so the cluster size does not
-    /// change.
+    /// Returns `true` if quorum holds while `member` is down. The member remains a voter, so the cluster size
+    /// does not change.
     pub fn can_lose(self, member: &MemberRow) -> bool {
         self.healthy_without(member) >= self.needed()
     }
@@ -44,8 +44,8 @@ impl Quorum {
         Self { voters, healthy: self.healthy_without(member) }
     }
 
-    /// Returns `true` if the current voters have quorum to commit the removal of `member`, and the remaining voters
-    /// keep quorum.
+    /// Returns `true` if the current voters have quorum to commit the removal of `member`, and the remaining
+    /// voters keep quorum.
     pub fn can_remove(self, member: &MemberRow) -> bool {
         let after = self.after_removal(member);
         self.margin().is_some() && after.margin().is_some()

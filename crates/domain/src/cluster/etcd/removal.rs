@@ -3,7 +3,8 @@
 use super::{AlarmKind, EtcdView, MemberRow};
 
 impl EtcdView {
-    /// Returns the command that removes `member`, unless the member shows a sign of life or etcd must not be changed.
+    /// Returns the command that removes `member`, unless the member shows a sign of life or etcd must not be
+    /// changed.
     pub fn removal_command(&self, member: &MemberRow) -> Option<String> {
         let has_other_alarm = self.alarms().iter().any(|alarm| alarm.kind != AlarmKind::NoSpace);
         // A member that the others follow is alive, even if pitstop cannot reach it.

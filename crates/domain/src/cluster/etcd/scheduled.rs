@@ -14,8 +14,8 @@ pub struct BackupJobSummary {
 }
 
 impl BackupJobSummary {
-    /// Returns `true` if the job runs `etcdctl snapshot save`, or if its name, a label or an image mentions both etcd
-    /// and a backup.
+    /// Returns `true` if the job runs `etcdctl snapshot save`, or if its name, a label or an image mentions
+    /// both etcd and a backup.
     ///
     /// Backups of API objects, such as Velero's, do not count.
     pub fn backs_up_etcd(&self) -> bool {
@@ -89,6 +89,7 @@ mod tests {
             let list = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
             BackupJobSummary { name: name.into(), labels: Vec::new(), images: list(images), args: list(args) }
         };
+
         let script =
             "ETCDCTL_API=3 etcdctl --endpoints=https://127.0.0.1:2379 snapshot save /backup/$(date +%F).db";
         for backup_job in [
@@ -100,6 +101,7 @@ mod tests {
         ] {
             assert!(backup_job.backs_up_etcd(), "{backup_job:?}");
         }
+
         for other_job in [
             template("velero-etcd-backup", &["velero/velero:v1.17"], &["velero", "backup"]),
             template("etcd-defrag", &["registry.k8s.io/etcd:3.6.5-0"], &["etcdctl", "defrag"]),
@@ -125,6 +127,7 @@ mod tests {
             ..ScheduledBackup::default()
         };
         assert_eq!(backup.describe(hour(13)), "kube-system/etcd-backup succeeded 3h ago, failed 60m ago");
+
         let early = ScheduledBackup { failed: Some(hour(9)), is_suspended: true, ..backup.clone() };
         assert_eq!(early.describe(hour(13)), "kube-system/etcd-backup succeeded 3h ago, suspended");
         let never = ScheduledBackup { succeeded: None, failed: None, ..backup.clone() };

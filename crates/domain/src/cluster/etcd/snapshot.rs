@@ -4,8 +4,8 @@ use super::{Alarm, EtcdView, MemberRow};
 use crate::base::ids::NodeName;
 
 impl EtcdView {
-    /// Returns a voter that can serve a snapshot, preferably a healthy follower. The member on `excluded` is chosen only
-    /// if it is the only voter.
+    /// Returns a voter that can serve a snapshot, preferably a healthy follower. The member on `excluded` is
+    /// chosen only if it is the only voter.
     ///
     /// Healthy members that keep up rank equally, so the plan, the dialog and the run all name the same one.
     pub fn snapshot_source(&self, excluded: Option<&NodeName>) -> Option<&MemberRow> {
@@ -16,6 +16,7 @@ impl EtcdView {
                 && !member.status.as_ref().is_some_and(|status| is_corrupt(member.id, &status.errors))
                 && (is_only_voter || excluded.is_none() || member.node.as_ref() != excluded)
         };
+
         let rank = |member: &&MemberRow| {
             let is_healthy = member.health.is_healthy();
             let applied = member.status.as_ref().map_or(0, |status| status.applied);

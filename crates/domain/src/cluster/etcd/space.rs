@@ -10,7 +10,8 @@ use std::time::Duration;
 const SLOW_DISK: u64 = 32 * 1024 * 1024;
 
 impl MemberStatus {
-    /// Returns the free disk space in bytes that a defragmentation needs: a copy of the data in use, plus 10%.
+    /// Returns the free disk space in bytes that a defragmentation needs: a copy of the data in use, plus
+    /// 10%.
     pub fn defragment_space(&self) -> u64 {
         self.db_in_use.saturating_add(self.db_in_use / 10)
     }
@@ -60,8 +61,8 @@ impl EtcdView {
 
     /// Whether defragmenting `member` would reclaim less than 10% of its file.
     ///
-    /// Always false for a member that is, or may be, close to its quota: etcd's figure for the space in use lags
-    /// behind a compaction, and even a small gain may get the member below the quota.
+    /// Always false for a member that is, or may be, close to its quota: etcd's figure for the space in use
+    /// lags behind a compaction, and even a small gain may get the member below the quota.
     pub fn has_little_to_gain(&self, member: &MemberRow) -> bool {
         member.current_status().is_some_and(|status| {
             let is_near_quota =
@@ -72,8 +73,8 @@ impl EtcdView {
 
     /// Returns the advice for an unhealthy `node` if a NOSPACE alarm may be all that keeps it so.
     ///
-    /// A node that has recovered cannot store its new status. A member on the node that is not serving shows a problem
-    /// that does not depend on that status, so the usual advice applies.
+    /// A node that has recovered cannot store its new status. A member on the node that is not serving shows
+    /// a problem that does not depend on that status, so the usual advice applies.
     pub fn outdated_status_hint(&self, node: &NodeName) -> Option<String> {
         if !self.has_nospace() || self.member_on(node).is_some_and(|member| !member.is_serving()) {
             return None;
@@ -86,8 +87,8 @@ impl EtcdView {
 
     /// Returns the steps that replace `member` if it is down during a NOSPACE alarm.
     ///
-    /// `replace` needs an etcd that accepts writes, and `defrag` needs the size of every member. etcd still accepts a
-    /// change of membership, so removing the member first unblocks both.
+    /// `replace` needs an etcd that accepts writes, and `defrag` needs the size of every member. etcd still
+    /// accepts a change of membership, so removing the member first unblocks both.
     pub fn lost_member_hint(&self, member: &MemberRow) -> Option<String> {
         let node = member.node.as_ref().filter(|_| self.has_nospace())?;
         let removal = self.removal_command(member)?;

@@ -1,7 +1,8 @@
 //! Compares the membership in a member's backend database with the live member list.
 //!
-//! etcd up to 3.5 lists members from an older store, while 3.6 uses the database. If the two disagree, removed members
-//! reappear after the upgrade and can break quorum. See <https://etcd.io/blog/2025/zombie_members_upgrade/>.
+//! etcd up to 3.5 lists members from an older store, while 3.6 uses the database. If the two disagree,
+//! removed members reappear after the upgrade and can break quorum. See
+//! <https://etcd.io/blog/2025/zombie_members_upgrade/>.
 
 use super::MemberRow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,8 @@ pub struct StoredMembers {
 }
 
 impl StoredMembers {
-    /// Describes each way in which the stored membership, which 3.6 would use, contradicts the live member list.
+    /// Describes each way in which the stored membership, which 3.6 would use, contradicts the live member
+    /// list.
     pub fn differences(&self, listed: &[MemberRow]) -> Vec<String> {
         let is_listed = |id: &u64| listed.iter().any(|row| row.id == *id);
         let stale = self.members.iter().filter(|(id, _)| !is_listed(id) && !self.removed.contains(id));

@@ -23,6 +23,7 @@ fn member(id: u64, leader: u64, term: u64) -> MemberRow {
         errors: Vec::new(),
         downgrading: false,
     };
+
     MemberRow {
         id,
         name: format!("m{id}"),
@@ -103,8 +104,10 @@ fn reports_quorum_lost_only_if_a_member_responds() {
     let none_responding = view(vec![unreachable(1), unreachable(2), unreachable(3)]);
     assert_eq!(none_responding.describe_clusters().as_deref(), Some("etcd: no member responds"));
     assert!(!none_responding.quorum().unwrap().can_lose(&unreachable(1)), "unknown is not healthy");
+
     let one_responding = view(vec![unreachable(1), unreachable(2), member(3, 0, 4)]);
     assert_eq!(one_responding.describe_clusters().as_deref(), Some("etcd 1/3, QUORUM LOST"));
+
     let alarmed =
         |id| MemberRow { health: MemberHealth::Unhealthy(vec!["alarm".into()]), ..member(id, 1, 4) };
     let led = view(vec![member(1, 1, 4), alarmed(2), alarmed(3)]);

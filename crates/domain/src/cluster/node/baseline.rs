@@ -7,7 +7,8 @@ use crate::cluster::pod::PodRow;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The memory or storage that a new kernel may reserve for itself, limited to between 2% and 10% of the total.
+/// The memory or storage that a new kernel may reserve for itself, limited to between 2% and 10% of the
+/// total.
 const SIZE_TOLERANCE: u64 = 256 << 20;
 
 /// The state of a node before a run changed it.
@@ -42,15 +43,18 @@ impl NodeBaseline {
         }
     }
 
-    /// Describes each resource, condition and taint in which `node` is worse than it was. `peers` are the other nodes.
+    /// Describes each resource, condition and taint in which `node` is worse than it was. `peers` are the
+    /// other nodes.
     pub fn regressions(&self, node: &NodeRow, peers: &[&NodeRow]) -> Vec<String> {
         let current = allocatable(node);
         let resources = self.allocatable.iter().filter_map(|(name, before)| {
             let now = current.get(name).copied().unwrap_or(0);
-            let (shown, was) = (format_amount(name, now), format_amount(name, *before));
+            let shown = format_amount(name, now);
+            let was = format_amount(name, *before);
             (before.saturating_sub(now) > tolerance(name, *before))
                 .then(|| format!("has {shown} allocatable {name} (was {was})"))
         });
+
         // The `node` check covers NetworkUnavailable.
         let pressure =
             node.pressure.iter().filter(|kind| *kind != "Network" && !self.pressure.contains(kind));
@@ -60,6 +64,7 @@ impl NodeBaseline {
             let was = before.map_or("not reported", NodeCondition::status_text);
             is_worse(before, now, peers).then(|| format!("reports {now}, which was {was}"))
         });
+
         let dropped = self.conditions.iter().filter(|before| {
             let was_healthy = before.polarity() == Polarity::HealthyIfTrue && !before.is_problem();
             was_healthy && node.condition(&before.kind).is_none()
@@ -83,6 +88,7 @@ fn allocatable(node: &NodeRow) -> BTreeMap<String, u64> {
         );
         all.extend([("cpu".to_owned(), amounts.cpu_milli), ("memory".to_owned(), amounts.memory)]);
     }
+
     all.extend(node.pod_capacity.map(|pods| ("pods".to_owned(), u64::from(pods))));
     // Newer kubelets drop the limits of in-tree volume plugins, which CSINode objects have replaced.
     all.retain(|name, _| !name.starts_with("attachable-volumes-"));
@@ -108,7 +114,8 @@ fn format_amount(resource: &str, amount: u64) -> String {
 
 /// Returns whether a condition has changed for the worse.
 ///
-/// If its type does not reveal what is healthy, any change counts unless most peers that report it have the new status.
+/// If its type does not reveal what is healthy, any change counts unless most peers that report it have the
+/// new status.
 fn is_worse(before: Option<&NodeCondition>, now: &NodeCondition, peers: &[&NodeRow]) -> bool {
     let status_before = before.map_or(Some(false), |before| before.status);
     match now.polarity() {
@@ -184,7 +191,8 @@ mod tests {
 
     #[test]
     fn reports_only_conditions_that_became_worse() {
-        let (yes, no) = (Some(true), Some(false));
+        let yes = Some(true);
+        let no = Some(false);
         let table = [
             ("KernelDeadlock", no, yes, true),
             ("KernelDeadlock", no, None, true),
@@ -198,13 +206,16 @@ mod tests {
             ("NvmeWorn", no, yes, true),
             ("NvmeWorn", yes, yes, false),
         ];
+
         for (kind, before, after, is_reported) in table {
             let found = compare(&with_condition(kind, before), &with_condition(kind, after));
             assert_eq!(found.len(), usize::from(is_reported), "{kind}: {before:?} to {after:?}");
         }
         assert_eq!(compare(&sample(), &with_condition("KernelDeadlock", yes)).len(), 1);
         assert_eq!(compare(&with_condition("StorageReady", yes), &sample()).len(), 1);
-        let (odd, usual) = (with_condition("NvmeWorn", yes), with_condition("NvmeWorn", no));
+
+        let odd = with_condition("NvmeWorn", yes);
+        let usual = with_condition("NvmeWorn", no);
         assert!(NodeBaseline::record(&odd, std::iter::empty()).regressions(&usual, &[&usual]).is_empty());
     }
 
@@ -216,6 +227,7 @@ mod tests {
             "dedicated=b:NoSchedule readiness.k8s.io/gpu=pending:NoSchedule node.kubernetes.io/not-ready:NoExecute \
              node.kubernetes.io/unschedulable:NoSchedule pitstop.dev/scheduled:PreferNoSchedule",
         );
+
         after.pressure.push("Disk".into());
         assert_eq!(
             compare(&tainted("dedicated=a:NoSchedule"), &after),

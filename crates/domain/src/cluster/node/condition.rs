@@ -1,6 +1,7 @@
 //! Node conditions that components other than the kubelet report, and what their status means.
 //!
-//! The API does not define whether `True` is good or bad, so the meaning is inferred from the words of the type.
+//! The API does not define whether `True` is good or bad, so the meaning is inferred from the words of the
+//! type.
 
 use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -136,6 +137,7 @@ mod tests {
             ),
             (Polarity::Unrecognized, "NvmeWorn failure.example.com/Spot"),
         ];
+
         for (polarity, kinds) in table {
             for kind in kinds.split(' ') {
                 let with =

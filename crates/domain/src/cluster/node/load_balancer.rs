@@ -15,7 +15,8 @@ pub struct BalancedService {
     /// `namespace/name`.
     pub name: String,
     pub selector: crate::base::labels::Labels,
-    /// With `externalTrafficPolicy: Local`, the nodes that have a ready endpoint. Otherwise any node forwards traffic.
+    /// With `externalTrafficPolicy: Local`, the nodes that have a ready endpoint. Otherwise any node forwards
+    /// traffic.
     pub local_nodes: Option<Vec<NodeName>>,
 }
 
@@ -48,11 +49,13 @@ pub fn exclusion<'a>(
     if node.labels.contains_key(EXCLUDE_LABEL) {
         return Exclusion::AlreadyLabeled;
     }
+
     let is_backend = |row: &NodeRow, service: &BalancedService| {
         row.is_ready()
             && !row.labels.contains_key(EXCLUDE_LABEL)
             && service.local_nodes.as_ref().is_none_or(|local| local.contains(&row.name))
     };
+
     let others = || nodes.iter().filter(|row| row.name != node.name && !unavailable.contains(&row.name));
     let dependent = services
         .iter()
@@ -67,7 +70,8 @@ mod tests {
 
     #[test]
     fn last_node_of_a_load_balancer_is_not_excluded() {
-        let (node, other) = (sample(), NodeRow { name: "worker-2".into(), ..sample() });
+        let node = sample();
+        let other = NodeRow { name: "worker-2".into(), ..sample() };
         let labeled = NodeRow { labels: [(EXCLUDE_LABEL, "")].into(), ..other.clone() };
         let service = |local: Option<&[&str]>| {
             let local_nodes = local.map(|names| names.iter().map(|name| NodeName::from(*name)).collect());
@@ -77,7 +81,9 @@ mod tests {
                 local_nodes,
             }]
         };
-        let (none, last) = (BTreeSet::new(), Exclusion::LastNodeOf("edge/gateway"));
+
+        let none = BTreeSet::new();
+        let last = Exclusion::LastNodeOf("edge/gateway");
         assert_eq!(exclusion(&node, &service(None), &[&node, &other], &none), Exclusion::Needed);
         assert_eq!(exclusion(&node, &service(None), &[&node, &labeled], &none), last);
         assert_eq!(exclusion(&node, &service(None), &[&node, &other], &[other.name.clone()].into()), last);

@@ -32,10 +32,11 @@ pub mod annotation {
     pub const OF_CORDON: [&str; 5] = [RUN, HOLDER, SINCE, REASON, PRIOR];
     /// The reasons for a reboot that remained after the node rebooted, as JSON.
     pub const REBOOT_INEFFECTIVE: &str = "pitstop.dev/reboot-ineffective";
-    /// The boot ID that the node had when its reboot was requested. The node counts as down while it still has that ID.
+    /// The boot ID that the node had when its reboot was requested. The node counts as down while it still
+    /// has that ID.
     pub const REBOOT_REQUESTED: &str = "pitstop.dev/reboot-requested";
-    /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before it
-    /// returns.
+    /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before
+    /// it returns.
     pub const AUTOSCALER_GUARDS: [&str; 2] =
         ["cluster-autoscaler.kubernetes.io/scale-down-disabled", "karpenter.sh/do-not-disrupt"];
     /// The comma-separated keys of the autoscaler annotations that pitstop added to the node.
@@ -89,7 +90,8 @@ pub struct NodeRow {
     pub name: NodeName,
     /// `metadata.uid`, which distinguishes nodes that reuse a name.
     pub uid: String,
-    /// The sorted roles from `node-role.kubernetes.io/*` labels, such as `control-plane`, `etcd` and `worker`.
+    /// The sorted roles from `node-role.kubernetes.io/*` labels, such as `control-plane`, `etcd` and
+    /// `worker`.
     pub roles: Vec<String>,
     pub readiness: Readiness,
     pub ready_since: Option<Stamp>,
@@ -112,7 +114,8 @@ pub struct NodeRow {
     pub os_image: String,
     /// `status.nodeInfo.bootID`. Empty if the kubelet has not reported it.
     pub boot_id: String,
-    /// Whether pitstop has requested a reboot in this boot. The node may be Ready until the moment it goes down.
+    /// Whether pitstop has requested a reboot in this boot. The node may be Ready until the moment it goes
+    /// down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_reboot_pending: bool,
     /// Whether an annotation excludes the node from rolls.
@@ -136,13 +139,16 @@ pub struct NodeRow {
     pub taints: Vec<String>,
     /// The labels, used for zones and the selectors of pending pods.
     pub labels: Labels,
-    /// Marks from other maintenance tools, such as kured, kops, KubeOne, the machine-config operator and autoscalers.
+    /// Marks from other maintenance tools, such as kured, kops, KubeOne, the machine-config operator and
+    /// autoscalers.
     #[serde(default)]
     pub foreign_locks: Vec<NodeMark>,
-    /// Whether the node is schedulable, but still has a label, annotation or condition that came with pitstop's cordon.
+    /// Whether the node is schedulable, but still has a label, annotation or condition that came with
+    /// pitstop's cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stale_marks: bool,
-    /// Whether another user's cordon has replaced pitstop's, and the annotations that came with pitstop's remain.
+    /// Whether another user's cordon has replaced pitstop's, and the annotations that came with pitstop's
+    /// remain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stale_annotations: bool,
 }
@@ -172,7 +178,8 @@ impl NodeRow {
         self.roles.iter().any(|role| matches!(role.as_str(), "control-plane" | "master" | "controlplane"))
     }
 
-    /// Returns `true` if the node has the etcd role, from its label or the `EtcdIsVoter` condition of k3s and RKE2.
+    /// Returns `true` if the node has the etcd role, from its label or the `EtcdIsVoter` condition of k3s and
+    /// RKE2.
     ///
     /// A control-plane node may host etcd without this role.
     pub fn has_etcd_role(&self) -> bool {
@@ -184,7 +191,8 @@ impl NodeRow {
         self.is_control_plane() || self.has_etcd_role()
     }
 
-    /// Returns `true` if `host` is the node's name or one of its addresses. IPv6 addresses may be in brackets.
+    /// Returns `true` if `host` is the node's name or one of its addresses. IPv6 addresses may be in
+    /// brackets.
     pub fn matches_host(&self, host: &str) -> bool {
         let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
         let candidate = self.addresses.iter().chain(&self.address).map(String::as_str);
@@ -275,6 +283,7 @@ mod tests {
             "schedulable",
             "as it should be"
         );
+
         for taint in ["ToBeDeletedByClusterAutoscaler=1765:NoSchedule", "dedicated=gpu:NoExecute"] {
             assert_eq!(describe(&[taint]), format!("uncordoned, but taint {taint} still blocks scheduling"));
         }

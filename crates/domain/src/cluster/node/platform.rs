@@ -1,4 +1,5 @@
-//! Recognizes nodes whose hosts pitstop cannot run commands on, and providers that repair nodes automatically.
+//! Recognizes nodes whose hosts pitstop cannot run commands on, and providers that repair nodes
+//! automatically.
 
 use super::NodeRow;
 use std::time::Duration;
@@ -93,7 +94,8 @@ pub struct AutoRepair {
     pub description: &'static str,
 }
 
-/// The label, its required value if any, the minutes until the repair and its description. The first match applies.
+/// The label, its required value if any, the minutes until the repair and its description. The first match
+/// applies.
 const AUTO_REPAIRS: [(&str, Option<&str>, u64, &str); 5] = [
     (GKE_POOL, None, 10, "GKE auto-repair (on by default) recreates a node that is NotReady for about 10m"),
     (
@@ -122,7 +124,8 @@ impl NodeRow {
     pub fn platform(&self) -> Option<Platform> {
         let has = |key: &str, value: &str| self.labels.get(key) == Some(value);
         let is_gke = || self.labels.contains_key(GKE_POOL) || self.version.contains("-gke.");
-        // Providers come first, because EKS Auto Mode runs Bottlerocket and a virtual node may claim any system.
+        // Providers come first, because EKS Auto Mode runs Bottlerocket and a virtual node may claim any
+        // system.
         Some(if has(EKS_COMPUTE_TYPE, "fargate") {
             Platform::Fargate
         } else if has("type", "virtual-kubelet")
@@ -148,7 +151,8 @@ impl NodeRow {
         self.platform().is_none_or(Platform::has_machine)
     }
 
-    /// Returns the repair that the node's provider may have enabled. Its settings are not visible in the cluster.
+    /// Returns the repair that the node's provider may have enabled. Its settings are not visible in the
+    /// cluster.
     pub fn auto_repair(&self) -> Option<AutoRepair> {
         let (.., minutes, description) = AUTO_REPAIRS.into_iter().find(|(key, wanted, ..)| {
             self.labels.get(key).is_some_and(|value| wanted.is_none_or(|wanted| wanted == value))
@@ -185,6 +189,7 @@ mod tests {
             (named("gk3-rack-1", sample()), None),
             (running("Container-Optimized OS from Google", sample()), None),
         ];
+
         for (row, platform) in cases {
             assert_eq!(row.platform(), platform, "{row:?}");
         }

@@ -13,6 +13,7 @@ pub fn unknown_node(input: &NodeName, nodes: &Table<NodeRow>) -> Failure {
         return Failure::new(FailureKind::NotFound, "node name is empty")
             .with_hint("check for an unset shell variable");
     }
+
     let failure = Failure::new(FailureKind::NotFound, format!("node {name} not found"));
     let hint = if name.contains([',', ' ']) {
         let names: Vec<&str> = name.split([',', ' ']).filter(|name| !name.is_empty()).collect();

@@ -1,4 +1,5 @@
-//! Operators that manage PDBs: when each allows an eviction, its own commands, and what bypassing its PDB would risk.
+//! Operators that manage PDBs: when each allows an eviction, its own commands, and what bypassing its PDB
+//! would risk.
 //!
 //! Known operators are listed in the `table` module. Others are inferred from the owners of their pods.
 
@@ -23,7 +24,8 @@ pub enum Release {
     OnRequestTo(&'static str),
     /// The PDB allows the next eviction once the previous pod is Ready again.
     OneByOne,
-    /// The eviction is accepted immediately, but the pod stops only when the operator allows it, which can take hours.
+    /// The eviction is accepted immediately, but the pod stops only when the operator allows it, which can
+    /// take hours.
     WhileStopping,
     /// The eviction requires a manual step.
     Manual,
@@ -55,7 +57,8 @@ pub struct Operator {
     pub loss: &'static str,
     /// Whether its pods can run again only on the same node, or only once that node is schedulable.
     pub is_node_bound: bool,
-    /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}`, `{cluster}` and `{standby}`.
+    /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}`, `{cluster}` and
+    /// `{standby}`.
     commands: &'static [&'static str],
 }
 
@@ -87,6 +90,7 @@ impl Operator {
             ("{cluster}", pod.labels.get(self.cluster_label)),
             ("{standby}", standby.map(|standby| standby.key.name.as_str())),
         ];
+
         let fill = |template: &&str| {
             let value_at = |at: usize| values.iter().find(|(name, _)| template[at..].starts_with(name));
             let used = template.match_indices('{').filter_map(|(at, _)| value_at(at));
@@ -99,7 +103,8 @@ impl Operator {
         templates.iter().filter_map(fill).collect()
     }
 
-    /// Returns `true` if the operator decides on evictions in addition to PDBs, based on state that is not observed.
+    /// Returns `true` if the operator decides on evictions in addition to PDBs, based on state that is not
+    /// observed.
     pub fn intercepts_evictions<'a>(&self, mut pods: impl Iterator<Item = &'a PodRow>) -> bool {
         match self.release {
             Release::OnRequest => true,
@@ -110,8 +115,8 @@ impl Operator {
         }
     }
 
-    /// Returns `true` if the operator may allow the node's remaining evictions after the first, even though the PDB
-    /// status does not show it.
+    /// Returns `true` if the operator may allow the node's remaining evictions after the first, even though
+    /// the PDB status does not show it.
     pub fn may_release_whole_node(&self) -> bool {
         self.is_node_bound && self.release == Release::WhenDataIsSafe
     }
@@ -185,6 +190,7 @@ pub fn find_budget_manager<'a>(
             release if release.is_automatic() => AllowsEviction::Conditionally,
             _ => AllowsEviction::PerBudget,
         };
+
         let description = match allows {
             AllowsEviction::Never => {
                 let command = operator.downtime_commands(pod).into_iter().next().unwrap_or_default();
@@ -194,6 +200,7 @@ pub fn find_budget_manager<'a>(
         };
         return Some(BudgetManager { description, allows, is_known: true });
     }
+
     let description = awaited_condition(pod)?;
     Some(BudgetManager { description, allows: AllowsEviction::Conditionally, is_known: false })
 }
@@ -232,6 +239,7 @@ mod tests {
             pod.node = None;
             assert!(operator.commands(&pod, None).iter().all(|command| !command.contains("{cluster}")));
         }
+
         let pod = labelled(&[("cnpg.io/cluster", "orders")]);
         let commands = Operator::from_labels(&pod.labels)
             .map(|operator| operator.commands(&pod, None))
@@ -246,6 +254,7 @@ mod tests {
     fn infers_unknown_operator_from_pod_owner() {
         let mut pod = sample("data", "db-0");
         assert_eq!(find_budget_manager(&pod, []), None, "a ReplicaSet does not manage a PDB");
+
         let owner = Owner {
             api_version: "example.net/v1".into(),
             kind: "Broker".into(),
@@ -253,6 +262,7 @@ mod tests {
             uid: "u".into(),
         };
         pod.owner = Some(owner.into());
+
         let manager = find_budget_manager(&pod, []).expect("a PDB manager");
         assert!(
             manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
@@ -266,7 +276,8 @@ mod tests {
             let neighbors = others.iter().map(|(cluster, ready)| {
                 let mut other = labelled(labels);
                 other.key.name = format!("{cluster}-{ready}").into();
-                (other.ready, other.node) = (*ready, Some("another".into()));
+                other.ready = *ready;
+                other.node = Some("another".into());
                 let cluster_label = other.labels.keys().last().expect("its cluster").to_owned();
                 other.labels.insert(cluster_label, (*cluster).to_owned());
                 other
@@ -274,6 +285,7 @@ mod tests {
             let neighbors: Vec<PodRow> = neighbors.collect();
             find_budget_manager(&labelled(labels), &neighbors).map(|manager| manager.allows)
         };
+
         let cnpg = [("cnpg.io/cluster", "orders")];
         assert_eq!(allows_for(&cnpg, &[("orders", true)]), Some(AllowsEviction::Automatically));
         assert_eq!(allows_for(&cnpg, &[("orders", false)]), Some(AllowsEviction::Conditionally));

@@ -1,7 +1,8 @@
 //! The in-memory model of a cluster: indexed tables of compact rows, updated incrementally.
 //!
-//! The console, the engine, forecasts, rolling updates and PDB remedies all read this model, so each rule about a
-//! cluster is implemented once. Clones are cheap and unaffected by later updates, so long computations work on a clone.
+//! The console, the engine, forecasts, rolling updates and PDB remedies all read this model, so each rule
+//! about a cluster is implemented once. Clones are cheap and unaffected by later updates, so long
+//! computations work on a clone.
 
 mod order;
 mod pods;
@@ -44,7 +45,8 @@ pub struct ClusterState {
     pub etcd_hosts: BTreeSet<NodeName>,
     /// The API server addresses behind the `kubernetes` Service.
     api_servers: Vec<String>,
-    /// The addresses or the name of kubeadm's `controlPlaneEndpoint`. Empty if there is none, or it is unknown.
+    /// The addresses or the name of kubeadm's `controlPlaneEndpoint`. Empty if there is none, or it is
+    /// unknown.
     pub control_plane_endpoint: Vec<String>,
     pub lock: Option<LeaseRow>,
     pub actors: Vec<Actor>,
@@ -85,7 +87,8 @@ impl ClusterState {
 
     /// Replaces the pods and PDBs with those of `other`, without copying their rows or indexes.
     pub fn share_pods_and_budgets(&mut self, other: &Self) {
-        (self.pods, self.budgets) = (other.pods.clone(), other.budgets.clone());
+        self.pods = other.pods.clone();
+        self.budgets = other.budgets.clone();
         self.infer_control_plane_roles();
         self.mark_listed(TableKind::Pods);
         self.mark_listed(TableKind::Budgets);
@@ -173,7 +176,8 @@ impl ClusterState {
         true
     }
 
-    /// Returns `true` if `observation` is a node's periodic status report, which changes nothing but its heartbeat.
+    /// Returns `true` if `observation` is a node's periodic status report, which changes nothing but its
+    /// heartbeat.
     pub fn is_heartbeat(&self, observation: &Observation) -> bool {
         let Observation::Nodes(Delta::Upsert(new)) = observation else { return false };
         let is_same = |old: &NodeRow| NodeRow { heartbeat: new.heartbeat, ..old.clone() } == *new;

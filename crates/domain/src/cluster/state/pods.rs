@@ -127,8 +127,8 @@ impl Pods {
         }
     }
 
-    /// Buffers one page of a new list. Existing rows stay visible until the list is complete, and unchanged rows are
-    /// shared.
+    /// Buffers one page of a new list. Existing rows stay visible until the list is complete, and unchanged
+    /// rows are shared.
     pub(super) fn add_list_page(&mut self, rows: Vec<IndexedPod>, budgets: &Table<BudgetRow>) {
         let mut partial = self.partial_list.take().unwrap_or_default();
         for row in rows {
@@ -148,6 +148,7 @@ impl Pods {
                 remove_from_index(&mut self.by_node, &old.node, row.key());
             }
         }
+
         // Store each node's name once.
         if Shared::is_unique(&row)
             && let Some(group) = self.by_node.get(&row.node)
@@ -156,6 +157,7 @@ impl Pods {
         }
         add_to_index(&mut self.by_node, &row.node, &row);
         self.update_derived(old.as_deref(), Some(&row));
+
         let is_relabelled = old.is_some_and(|old| old.labels != row.labels);
         for budget in budgets_in(budgets, &row.key.namespace) {
             if budget.covers(&row) {
@@ -174,6 +176,7 @@ impl Pods {
         {
             entry.load.subtract(old);
         }
+
         if let Some((new, node)) = new.and_then(|new| Some((new, new.node.as_ref()?))) {
             if let Some(entry) = self.loads.get_mut(node) {
                 entry.load.add(new);
@@ -183,6 +186,7 @@ impl Pods {
                 self.loads.insert(NodeLoad { node: node.clone(), load });
             }
         }
+
         let unready = new.filter(|pod| !pod.ready && pod.is_active());
         let repelling = new.filter(|pod| has_cross_namespace_anti_affinity(pod));
         for (table, member) in
@@ -219,6 +223,7 @@ impl Pods {
                 pods.push(pod.clone());
             }
         }
+
         self.by_budget.insert(PodGroup { key: budget.key.clone(), pods });
         if let Some(partial) = &mut self.partial_list {
             partial.index_budget(budget);

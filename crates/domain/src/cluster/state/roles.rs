@@ -13,7 +13,8 @@ const CONTROL_PLANE_PODS: [&str; 4] =
 
 const ROLE: &str = "control-plane";
 
-/// Adds the control-plane role to nodes in an unlabeled list that serve the API or run control-plane static pods.
+/// Adds the control-plane role to nodes in an unlabeled list that serve the API or run control-plane static
+/// pods.
 ///
 /// Static pods also identify a node that is down.
 pub fn infer_control_plane_roles<'p>(
@@ -33,8 +34,8 @@ fn serves_api(row: &NodeRow, addresses: &[String]) -> bool {
 }
 
 impl ClusterState {
-    /// Returns whether a node runs a control-plane component, based on its labels, its static pods and the API server
-    /// addresses.
+    /// Returns whether a node runs a control-plane component, based on its labels, its static pods and the
+    /// API server addresses.
     ///
     /// Returns `None` if that cannot be determined.
     pub fn runs_control_plane(&self, node: &NodeName) -> Option<bool> {
@@ -42,7 +43,8 @@ impl ClusterState {
         if row.is_control_plane() || self.has_control_plane_evidence(row) {
             return Some(true);
         }
-        // A negative result is reliable only if pods, API server addresses or the labels of other nodes are known.
+        // A negative result is reliable only if pods, API server addresses or the labels of other nodes are
+        // known.
         let has_evidence = self.was_listed(TableKind::Pods)
             || !self.api_servers.is_empty()
             || self.nodes.values().any(NodeRow::is_control_plane);
@@ -54,8 +56,8 @@ impl ClusterState {
             || self.pods.on_node(&row.name).iter().any(|pod| is_control_plane_pod(pod))
     }
 
-    /// Inserts or updates a node. An unlabeled node that runs a control-plane component is given the role, so that its
-    /// row alone identifies it.
+    /// Inserts or updates a node. An unlabeled node that runs a control-plane component is given the role, so
+    /// that its row alone identifies it.
     pub fn upsert_node(&mut self, mut row: NodeRow) {
         if !row.is_control_plane() && self.has_control_plane_evidence(&row) {
             row.roles.push(ROLE.to_owned());
@@ -87,7 +89,8 @@ impl ClusterState {
             || self.nodes.get(node).is_some_and(NodeRow::has_etcd_role)
     }
 
-    /// Returns `true` if the node runs a control-plane component or hosts etcd, or if that cannot be ruled out.
+    /// Returns `true` if the node runs a control-plane component or hosts etcd, or if that cannot be ruled
+    /// out.
     pub fn hosts_control_plane_or_etcd(&self, node: &NodeName) -> bool {
         self.hosts_etcd(node) || self.runs_control_plane(node) != Some(false)
     }
@@ -97,13 +100,14 @@ impl ClusterState {
         self.nodes.values().filter(|row| self.runs_control_plane(&row.name) == Some(true))
     }
 
-    /// Returns a control-plane node other than `except` that is not Ready. While one exists, no other may be taken
-    /// down.
+    /// Returns a control-plane node other than `except` that is not Ready. While one exists, no other may be
+    /// taken down.
     pub fn unready_control_plane(&self, except: &NodeName) -> Option<&NodeRow> {
         self.control_planes().find(|row| row.name != *except && !row.is_ready())
     }
 
-    /// Returns a control-plane or etcd node other than `except` that is still Ready, but has accepted a reboot.
+    /// Returns a control-plane or etcd node other than `except` that is still Ready, but has accepted a
+    /// reboot.
     pub fn rebooting_control_plane(&self, except: &NodeName) -> Option<&NodeName> {
         let pending = self.nodes.values().filter(|row| row.is_reboot_pending && row.is_ready());
         pending.map(|row| &row.name).find(|node| *node != except && self.hosts_control_plane_or_etcd(node))
@@ -121,7 +125,8 @@ fn host_of(address: &str) -> &str {
 }
 
 impl ClusterState {
-    /// Returns the only node that this host name can mean. Either name may have a domain that the other lacks.
+    /// Returns the only node that this host name can mean. Either name may have a domain that the other
+    /// lacks.
     pub fn node_of_host(&self, host: &str) -> Option<&NodeRow> {
         if let Some(row) = self.nodes.get(&host.into()) {
             return Some(row);

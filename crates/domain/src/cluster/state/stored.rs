@@ -67,6 +67,7 @@ impl From<StoredState> for ClusterState {
         let mut state = Self { nodes: stored.nodes, etcd: stored.etcd, lock: stored.lock, ..Self::default() };
         state.apply_budget_delta(Delta::Reset(stored.budgets.values().cloned().collect()));
         state.apply_pod_deltas(vec![Delta::Reset(stored.pods.shared_values().cloned().collect())]);
+
         let listed = [
             (TableKind::Nodes, stored.has_nodes),
             (TableKind::Pods, stored.has_pods),
@@ -75,6 +76,7 @@ impl From<StoredState> for ClusterState {
             (TableKind::Slots, stored.slots.is_some()),
             (TableKind::Jobs, stored.jobs.is_some()),
         ];
+
         state.listed =
             listed.into_iter().filter_map(|(table, is_listed)| is_listed.then_some(table)).collect();
         state.volumes = stored.volumes.unwrap_or_default();

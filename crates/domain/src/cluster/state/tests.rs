@@ -115,6 +115,7 @@ fn incomplete_list_leaves_pods_unchanged() {
 fn detects_control_planes_regardless_of_labels() {
     let runs_control_plane = |state: &ClusterState, name: &str| state.runs_control_plane(&name.into());
     let plain = [node_with_roles("m", &[]), node_with_roles("worker", &[])];
+
     // By any spelling of the role label.
     for role in ["control-plane", "master", "controlplane"] {
         let state = ClusterState::from_nodes([node_with_roles("m", &[role]), node_with_roles("worker", &[])]);
@@ -124,10 +125,12 @@ fn detects_control_planes_regardless_of_labels() {
             "{role}"
         );
     }
+
     // Without evidence, the result is unknown.
     let mut state = ClusterState::from_nodes(plain.clone());
     assert_eq!((runs_control_plane(&state, "m"), runs_control_plane(&state, "gone")), (None, None));
     assert!(state.hosts_control_plane_or_etcd(&"m".into()), "what is unknown counts as one");
+
     // By API server address, as when the control plane is one process with no pod or role label.
     state.set_api_servers(vec!["127.0.0.1:16443".into()]);
     assert_eq!(
@@ -135,9 +138,11 @@ fn detects_control_planes_regardless_of_labels() {
         (Some(true), Some(false))
     );
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane(), "the row alone is sufficient");
+
     // The inferred role survives a node update.
     state.observe(Observation::Nodes(Delta::Upsert(node_with_roles("m", &[]))));
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane());
+
     // By static pods.
     let server = PodRow { mirror: true, node: Some("m".into()), ..pod("kube-system", "kube-apiserver-m") };
     let proxy =

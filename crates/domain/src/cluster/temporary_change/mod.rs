@@ -1,9 +1,9 @@
-//! Temporary changes that a run must revert, such as a relaxed PDB, a scaled-up workload or a raised autoscaler
-//! minimum.
+//! Temporary changes that a run must revert, such as a relaxed PDB, a scaled-up workload or a raised
+//! autoscaler minimum.
 //!
-//! A change is journaled before it is sent and removed once its revert is confirmed. A process that is killed in
-//! between leaves a list of changes to revert, each with the original value and the value that was set. Only the value
-//! that was set is ever reverted.
+//! A change is journaled before it is sent and removed once its revert is confirmed. A process that is killed
+//! in between leaves a list of changes to revert, each with the original value and the value that was set.
+//! Only the value that was set is ever reverted.
 
 use super::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::base::ids::{BudgetKey, NodeName};
@@ -84,6 +84,7 @@ impl BudgetSpec {
                 fields.insert("maxUnavailable".to_owned(), max);
             }
         }
+
         if self.unhealthy != other.unhealthy {
             let policy = self.unhealthy.map_or(Value::Null, |policy| json!(policy));
             fields.insert("unhealthyPodEvictionPolicy".to_owned(), policy);

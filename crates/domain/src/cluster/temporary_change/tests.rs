@@ -34,6 +34,7 @@ fn revert_command_restores_original_value() {
         "PDB shop/web has minAvailable 2 instead of minAvailable 3: kubectl -n shop patch pdb web --type merge -p \
          '{\"spec\":{\"minAvailable\":3}}'"
     );
+
     let all_available = spec(BudgetConstraint::MinAvailable(Amount::Percent(100)), None);
     let one_unavailable = spec(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), None);
     assert!(
@@ -43,6 +44,7 @@ fn revert_command_restores_original_value() {
         "{}",
         relaxed(all_available, one_unavailable).revert_command()
     );
+
     let always_allow = spec(all_available.demand, Some(UnhealthyPolicy::AlwaysAllow));
     assert!(
         relaxed(all_available, always_allow)
@@ -51,12 +53,14 @@ fn revert_command_restores_original_value() {
         "{}",
         relaxed(all_available, always_allow).revert_command()
     );
+
     let scaled = TemporaryChange::OwnerScaled { owner: owner("Deployment", "apps/v1"), before: 1, ours: 2 };
     assert_eq!(
         scaled.describe_with_command(),
         "Deployment shop/web is scaled to 2 instead of 1: kubectl -n shop scale deployment/web \
          --current-replicas=2 --replicas=1"
     );
+
     let autoscaler = owner("HorizontalPodAutoscaler", "autoscaling/v2");
     let raised = TemporaryChange::HpaRaised { autoscaler, before: None, ours: 3 };
     assert!(
@@ -78,6 +82,7 @@ fn temporary_changes_round_trip_through_json() {
             ours: 3,
         },
     ];
+
     for (index, change) in changes.iter().enumerate() {
         let text = serde_json::to_string(change).unwrap();
         assert_eq!(&serde_json::from_str::<TemporaryChange>(&text).unwrap(), change, "{text}");

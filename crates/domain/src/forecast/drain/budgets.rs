@@ -1,5 +1,5 @@
-//! Models PDBs during a simulated drain: how the API server responds to evictions, and how allowed disruptions are used
-//! and regained.
+//! Models PDBs during a simulated drain: how the API server responds to evictions, and how allowed
+//! disruptions are used and regained.
 
 use super::simulation::Assumption;
 use crate::base::ids::BudgetKey;
@@ -102,6 +102,7 @@ impl<'a> BudgetModel<'a> {
         if !is_subject_to_budgets(pod) && !has_started {
             return Ok(());
         }
+
         let all = self.cluster.pods().rows().values();
         if let Some(operator) =
             Operator::from_labels(&pod.labels).filter(|operator| operator.intercepts_evictions(all))
@@ -111,6 +112,7 @@ impl<'a> BudgetModel<'a> {
             let blocked = BlockReason::Operator(budget, operator.describe());
             return if self.assumptions.recovers { Ok(()) } else { Err(blocked) };
         }
+
         let assumptions = self.assumptions;
         let mut covering: Vec<&mut BudgetState<'_>> = self.covering(pod).collect();
         let (result, is_uncertain) = match covering.as_mut_slice() {
@@ -160,11 +162,13 @@ impl<'a> BudgetModel<'a> {
 impl BudgetState<'_> {
     /// Simulates an eviction against this PDB. Also returns whether its status was stale.
     fn try_evict(&mut self, is_ready: bool, assumptions: Assumption) -> (Result<(), BlockReason>, bool) {
-        let (row, counts) = (self.row, self.counts);
+        let row = self.row;
+        let counts = self.counts;
         let needs_disruption = is_ready || !eviction::allows_unready_eviction(row, counts.healthy);
         if let Some(reason) = row.permanent_block_reason().filter(|_| needs_disruption) {
             return (Err(BlockReason::Never(row.key.clone(), reason)), false);
         }
+
         let result = eviction::check_budget(row, counts, is_ready);
         let is_stale = result == Err(Refusal::Stale);
         // Assume that the controller catches up and confirms the counts.

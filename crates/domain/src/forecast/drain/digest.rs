@@ -1,4 +1,5 @@
-//! Condenses a forecast into a few rows: what blocks, what goes down and what is lost, with counts for the rest.
+//! Condenses a forecast into a few rows: what blocks, what goes down and what is lost, with counts for the
+//! rest.
 
 use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, WarningKind};
 use crate::base::text::{abbreviate, pluralize};
@@ -33,6 +34,7 @@ pub fn digest(
     let mut add =
         |label: &'static str, texts: Vec<String>| rows.extend(texts.into_iter().map(|text| (label, text)));
     let verdict = DrainVerdict::combine(nodes.iter().map(|node| &node.verdict));
+
     match &verdict {
         DrainVerdict::Blocked { by } => {
             let blocks: Vec<DrainBlock> = by.iter().filter(|block| !block.refused).cloned().collect();
@@ -51,6 +53,7 @@ pub fn digest(
         DrainVerdict::Unclear { why } => add("Unknown", shorten(why.clone(), MAX_DESCRIBED)),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
     }
+
     let victims: BTreeSet<_> =
         pods.iter().flat_map(|pod| &pod.preempts).map(|victim| (victim.violates.is_none(), victim)).collect();
     if !victims.is_empty() {
@@ -59,10 +62,12 @@ pub fn digest(
             vec![format!("possibly {}", abbreviate(victims.iter().map(|(_, victim)| victim), MAX_DESCRIBED))],
         );
     }
+
     add("Downtime", downtime(&pods, cluster, balanced));
     let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
     let degraded = pods.iter().filter(|pod| !is_down(pod) && stays_down(pod));
     add("Degraded", first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()));
+
     for (kind, label, text) in COUNTED {
         let affected: Vec<_> =
             pods.iter().filter(|pod| pod.warning(kind).is_some()).map(|pod| &pod.pod).collect();
@@ -72,9 +77,11 @@ pub fn digest(
             _ => add(label, vec![format!("{text} {}", pluralize(affected.len(), "pod"))]),
         }
     }
+
     if let DrainVerdict::Waits { on } = &verdict {
         add("Waits for", vec![format!("PDB {}", abbreviate(on, 2))]);
     }
+
     let mut minor = Vec::new();
     for kind in MINOR {
         let others = pods.iter().filter(|pod| kind != WarningKind::Replacement || !stays_down(pod));
@@ -117,6 +124,7 @@ fn downtime(pods: &[&Forecast], cluster: &ClusterState, balanced: &[BalancedServ
             role.is_none(),
             row.claims.is_empty(),
         );
+
         let is_notable = role.is_some() || stays_down(pod);
         outages.push((
             rank,
@@ -124,9 +132,11 @@ fn downtime(pods: &[&Forecast], cluster: &ClusterState, balanced: &[BalancedServ
             format!("{name}{}{}", crate::base::text::prefixed(", ", role), duration(pod)),
         ));
     }
+
     outages.sort();
     let notable = outages.iter().take(MAX_DESCRIBED).take_while(|(_, is_notable, _)| *is_notable).count();
     let rest = outages.split_off(notable);
+
     let mut lines: Vec<String> = outages.into_iter().map(|(.., text)| text).collect();
     let is_brief = rest.iter().all(|(_, is_notable, _)| !is_notable);
     if is_brief && (1..=2).contains(&rest.len()) {

@@ -18,8 +18,8 @@ pub fn needs_inspection(pod: &PodRow, class: &PodClass) -> bool {
     matches!(class, PodClass::Evict | PodClass::Refuse(_)) && pod.is_active() && !pod.is_daemon()
 }
 
-/// Returns whether anything is lost if the pod's replacement does not start. Nothing is if the pod is broken already
-/// or is never replaced.
+/// Returns whether anything is lost if the pod's replacement does not start. Nothing is if the pod is broken
+/// already or is never replaced.
 pub fn needs_replacement(pod: &PodRow, now: Stamp) -> bool {
     pod.owner.is_some()
         && !pod.runs_once()

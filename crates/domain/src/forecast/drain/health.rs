@@ -33,6 +33,7 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
     if let Some(node) = node.filter(|node| !node.is_ready()) {
         return Health::Stuck(format!("not Ready (node {} is not Ready)", node.name));
     }
+
     if let Some(reason) = &pod.waiting {
         let code = reason.split([':', ' ']).next().unwrap_or(reason);
         if code == "Unschedulable" {
@@ -42,9 +43,11 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
             return Health::Stuck(format!("not Ready ({code})"));
         }
     }
+
     if pod.restarts >= STUCK_RESTARTS {
         return Health::Stuck(format!("not Ready after {} restarts", pod.restarts));
     }
+
     let age = pod.starting_since().map_or(Duration::ZERO, |start| now.since(start));
     match (pod.restarts, age > STARTUP_LIMIT) {
         (0, false) => Health::Ready,
@@ -82,12 +85,14 @@ mod tests {
         let predict = |pod: &PodRow| predict_health(pod, None, Stamp(3_600_000));
         assert_eq!(predict(&sample("shop", "a")), Health::Ready);
         assert_eq!(predict(&unready), Health::Ready);
+
         let waiting = |reason: &str| PodRow { waiting: Some(reason.into()), ..unready.clone() };
         assert_eq!(predict(&waiting("ContainerCreating")), Health::Ready);
         assert!(
             matches!(predict(&waiting("CrashLoopBackOff")), Health::Stuck(message) if message.contains("CrashLoop"))
         );
         assert!(matches!(predict(&waiting("Unschedulable: 0/3 nodes")), Health::Stuck(_)));
+
         let restarted = |restarts| PodRow { restarts, ..unready.clone() };
         assert!(matches!(predict(&restarted(17)), Health::Stuck(_)));
         assert!(matches!(predict(&restarted(1)), Health::Uncertain(_)));

@@ -1,8 +1,9 @@
-//! Predicts the outcome of a drain: which pods are evicted, delayed or blocked, and what happens to their replacements.
+//! Predicts the outcome of a drain: which pods are evicted, delayed or blocked, and what happens to their
+//! replacements.
 //!
-//! The whole drain is simulated. An eviction uses one of a PDB's allowed disruptions, and a replacement that is
-//! scheduled and becomes Ready restores it. Unknowns, such as where the scheduler places a pod or whether a pod
-//! recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
+//! The whole drain is simulated. An eviction uses one of a PDB's allowed disruptions, and a replacement that
+//! is scheduled and becomes Ready restores it. Unknowns, such as where the scheduler places a pod or whether
+//! a pod recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
 
 mod budgets;
 mod digest;
@@ -231,8 +232,8 @@ pub fn forecast(input: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOp
 
 /// Predicts the result of draining nodes in waves.
 ///
-/// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting pod
-/// placement and PDB status.
+/// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting
+/// pod placement and PDB status.
 pub fn forecast_in_waves(
     input: &ForecastInput<'_>,
     waves: &[Vec<NodeName>],
@@ -242,8 +243,9 @@ pub fn forecast_in_waves(
     let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
     let space = input.scheduling_model(leaving_pods(input.cluster, waves));
     let preferences = if nodes.len() > MAX_THOROUGH_NODES { &PREFERENCES[..2] } else { &PREFERENCES };
-    // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
-    // uncertain.
+
+    // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if
+    // something was uncertain.
     for &preference in preferences {
         let run =
             |recovers| simulate(input, space.clone(), waves, options, Assumption { recovers, preference });
@@ -251,6 +253,7 @@ pub fn forecast_in_waves(
         simulations.push(drains);
         simulations.extend(is_uncertain.then(|| run(true).0));
     }
+
     let siblings = warnings::count_pods_by_owner(input.cluster, &nodes);
     let final_replacements = verdict::stranded_replacements(&simulations);
     let to_forecast = |merged: verdict::MergedPod<'_>| Forecast {
@@ -261,6 +264,7 @@ pub fn forecast_in_waves(
         replacement: merged.replacement,
         preempts: merged.victims,
     };
+
     let forecast_node = |(index, node): (usize, &NodeName)| {
         let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
         let merged = verdict::merge(input, options, &scenarios, &final_replacements);
@@ -268,12 +272,14 @@ pub fn forecast_in_waves(
         let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
         NodeForecast { node: node.clone(), verdict, pods }
     };
+
     let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
     replicas::warn_about_last_replicas(input.cluster, waves, options, &mut forecasts);
     forecasts
 }
 
-/// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also checks.
+/// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also
+/// checks.
 pub(super) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
     let key = pod.owner.as_ref().map(|owner| (String::from(&pod.key.namespace), String::from(&owner.name)));
     !pod.is_daemon() || key.is_none_or(|key| !input.missing_daemonsets.contains(&key))

@@ -22,7 +22,8 @@ pub enum RemedyStep<'a> {
     Remove(Vec<&'a PodRow>),
     /// Waits until the PDB has this many more Ready pods than at the start.
     AwaitReady(i32),
-    /// Replaces all pods of the pod's owner. Each leaves once a new one is Ready, with at most `surge` extra pods.
+    /// Replaces all pods of the pod's owner. Each leaves once a new one is Ready, with at most `surge` extra
+    /// pods.
     Roll { pod: &'a PodRow, surge: usize },
 }
 
@@ -44,7 +45,9 @@ pub struct RemedyForecast {
 
 /// Predicts the result of `steps` for the pods of `budget`.
 pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'_>]) -> RemedyForecast {
-    let (mut pods, mut restarted, mut orders) = (Vec::new(), None, 1);
+    let mut pods = Vec::new();
+    let mut restarted = None;
+    let mut orders = 1;
     for step in steps {
         match step {
             RemedyStep::AddBeside(pod) => pods.push(*pod),
@@ -57,7 +60,9 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
             }
         }
     }
-    let (space, options) = (input.scheduling_model(pods.iter().copied()), DrainOptions::default());
+
+    let space = input.scheduling_model(pods.iter().copied());
+    let options = DrainOptions::default();
     let before =
         count(input.cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()));
     let mut worst = RemedyForecast {
@@ -69,6 +74,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
         stall: None,
         doubt: None,
     };
+
     let mut replacements = Vec::new();
     let assumptions =
         PREFERENCES.map(|preference| [false, true].map(|recovers| Assumption { recovers, preference }));
@@ -77,6 +83,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
             let mut simulation =
                 DrainSimulation::new(input, space.clone(), pods.iter().copied(), &options, assumption);
             pods.iter().filter_map(|pod| pod.node.as_ref()).for_each(|node| simulation.cordon(node));
+
             let mut play = Play {
                 simulation,
                 budget,
@@ -86,6 +93,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
                 lowest: before,
                 created: Vec::new(),
             };
+
             if let Err(why) = steps.iter().try_for_each(|step| play.apply(step)) {
                 let slot = if assumption.recovers { &mut worst.stall } else { &mut worst.doubt };
                 slot.get_or_insert(why);
@@ -96,6 +104,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
             worst.preempts.extend(play.simulation.victims.into_values().flatten());
         }
     }
+
     RemedyForecast {
         replacement: verdict::common_replacement(&replacements.iter().collect::<Vec<_>>()),
         ..worst
@@ -179,10 +188,12 @@ impl<'a> Play<'a> {
         else {
             return;
         };
+
         let is_ready = simulation.is_ready(id);
         if is_ready {
             simulation.budgets.record_lost(row);
         }
+
         // A pod that is not Ready has nothing to lose, unless it cannot simply be started again.
         if self.budget.covers(row) && (is_ready || row.owner.is_none() || row.runs_to_completion()) {
             self.created.push((id, row));
@@ -198,6 +209,7 @@ impl<'a> Play<'a> {
         // Starting with the cordoned node is the worst order for capacity, because it frees none.
         old.make_contiguous().sort_by_key(|(_, other)| other.row.node != pod.node);
         old.rotate_left(self.order.min(old.len()));
+
         let replicas = old.len();
         (0..surge.min(replicas)).for_each(|_| self.add(new));
         for (id, placed) in old {
@@ -228,6 +240,7 @@ fn count<T>(items: impl Iterator<Item = T>) -> i32 {
 /// Returns the pod of a new ReplicaSet. Rules with `matchLabelKeys` then no longer select the old pods.
 fn with_new_hash(pod: &PodRow) -> PodRow {
     const HASH: &str = "restarted";
+
     let replace = |labels: &mut Labels| {
         for key in TEMPLATE_HASH_LABELS {
             if labels.contains_key(key) {
@@ -235,6 +248,7 @@ fn with_new_hash(pod: &PodRow) -> PodRow {
             }
         }
     };
+
     let mut new = pod.clone();
     replace(&mut new.labels);
     if let Some(rules) = new.rules.as_deref_mut() {

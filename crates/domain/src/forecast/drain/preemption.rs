@@ -1,5 +1,5 @@
-//! Predicts which pods the scheduler removes to make room for one of higher priority. It avoids violating a PDB if it can,
-//! but does not have to.
+//! Predicts which pods the scheduler removes to make room for one of higher priority. It avoids violating a
+//! PDB if it can, but does not have to.
 
 use super::simulation::DrainSimulation;
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
@@ -44,7 +44,8 @@ struct Resident<'a> {
 pub(super) struct Candidate<'a> {
     node_index: usize,
     victims: Vec<Resident<'a>>,
-    /// The victims, and the pods that could be chosen instead because the scheduler breaks ties by start time.
+    /// The victims, and the pods that could be chosen instead because the scheduler breaks ties by start
+    /// time.
     possible: Vec<Resident<'a>>,
 }
 
@@ -64,7 +65,8 @@ impl Candidate<'_> {
 }
 
 impl<'a> DrainSimulation<'a> {
-    /// Removes the pods that `pod` would preempt, and returns their node. `cause` is the ID of the evicted pod to blame.
+    /// Removes the pods that `pod` would preempt, and returns their node. `cause` is the ID of the evicted
+    /// pod to blame.
     pub(super) fn preempt(&mut self, pod: &PodRow, cause: usize) -> Option<usize> {
         let best = self.record_possible_victims(pod, cause)?;
         for Resident { id, placed, .. } in best.victims {
@@ -110,7 +112,9 @@ impl<'a> DrainSimulation<'a> {
         if pod.never_preempts || pod.priority <= *lowest {
             return Vec::new();
         }
-        let (mut candidates, mut examined) = (Vec::new(), 0);
+
+        let mut candidates = Vec::new();
+        let mut examined = 0;
         for node_index in self.space.crowded_nodes(pod) {
             let residents = self.residents_below(pod.priority, node_index);
             if residents.is_empty() {
@@ -131,10 +135,12 @@ impl<'a> DrainSimulation<'a> {
         let Some(node) = self.space.node(node_index).filter(|_| !self.targets.contains(&node_index)) else {
             return Vec::new();
         };
+
         for row in cluster.pods().on_node(&node.name).iter().filter(|row| row.priority < priority) {
             self.space.track_namespace(cluster, &row.key.namespace);
             self.budgets.include(row);
         }
+
         let mut allowed: BTreeMap<&BudgetKey, i32> = BTreeMap::new();
         let mut residents = Vec::new();
         for (id, placed) in self.space.pods_on(node_index) {
@@ -178,10 +184,12 @@ impl<'a> DrainSimulation<'a> {
     ) -> Option<Vec<Resident<'a>>> {
         residents
             .sort_by_key(|resident| (resident.violates.is_none(), Reverse(resident.placed.row.priority)));
+
         let node = BTreeSet::from([node_index]);
         for resident in &*residents {
             self.space.lift(resident.id);
         }
+
         let can_fit = self.space.fits_any(pod, &node);
         let mut victims = Vec::new();
         for resident in &*residents {
@@ -191,6 +199,7 @@ impl<'a> DrainSimulation<'a> {
                 victims.push(*resident);
             }
         }
+
         for victim in &victims {
             self.space.put_back(victim.id, victim.placed);
         }

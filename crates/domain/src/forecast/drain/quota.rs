@@ -19,11 +19,13 @@ impl Usage<'_> {
         if quota.namespace != pod.key.namespace {
             return false;
         }
+
         let class = if pod.requests.cpu_milli == 0 && pod.requests.memory == 0 {
             "BestEffort"
         } else {
             "NotBestEffort"
         };
+
         // The pods of Deployments and StatefulSets cannot have a deadline.
         let mut scopes = Labels::from([(class, ""), ("NotTerminating", "")]);
         if !pod.priority_class.is_empty() {

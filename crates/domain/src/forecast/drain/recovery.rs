@@ -1,4 +1,5 @@
-//! Simulates what happens without any eviction: pods start, missing ones are created, and PDBs are recomputed.
+//! Simulates what happens without any eviction: pods start, missing ones are created, and PDBs are
+//! recomputed.
 
 use super::budgets::BudgetModel;
 use super::health::{Health, predict_health};
@@ -10,14 +11,17 @@ use crate::cluster::state::ClusterState;
 use std::collections::BTreeMap;
 
 impl DrainSimulation<'_> {
-    /// Lets starting pods become Ready and recreates terminating StatefulSet pods. Returns whether anything changed.
+    /// Lets starting pods become Ready and recreates terminating StatefulSet pods. Returns whether anything
+    /// changed.
     pub(super) fn recover(&mut self) -> bool {
         let mut has_changed = self.create_missing_pods();
         has_changed |= self.budgets.refresh();
+
         let is_unsettled = |id: usize, row: &PodRow| row.deleting.is_some() || !self.is_ready(id);
         let unsettled: Vec<_> = self.space.pods().filter(|(id, pod)| is_unsettled(*id, pod.row)).collect();
         for (id, resident) in unsettled {
-            let (row, node) = (resident.row, self.space.node(resident.node_index));
+            let row = resident.row;
+            let node = self.space.node(resident.node_index);
             let is_gone_soon = row.deleting.is_some() && !self.targets.contains(&resident.node_index);
             if is_gone_soon && node.is_some_and(|node| node.is_ready()) {
                 if row.owner_kind() == "StatefulSet" && row.finalizers.is_empty() {
@@ -28,6 +32,7 @@ impl DrainSimulation<'_> {
                 has_changed |= self.apply_health(id, row, predict_health(row, node, self.input.now));
             }
         }
+
         let cluster = self.input.cluster;
         // Pods whose eviction was accepted but that are not deleted yet will soon be gone or counted again.
         for budget in self.budgets.rows().filter(|budget| !budget.disrupted.is_empty()).collect::<Vec<_>>() {
@@ -40,6 +45,7 @@ impl DrainSimulation<'_> {
                 has_changed = true;
             }
         }
+
         for row in cluster.pods().unbound().iter().filter(|pod| pod.deleting.is_none()) {
             if self.budgets.covers(row) && predict_health(row, None, self.input.now) == Health::Ready {
                 self.budgets.record_ready(row);
@@ -64,8 +70,8 @@ impl DrainSimulation<'_> {
 
 /// Counts how many more pods each PDB expects than exist.
 ///
-/// An integer `minAvailable` expects the existing pods, regardless of phase. Any other constraint expects the replica
-/// count of their owners.
+/// An integer `minAvailable` expects the existing pods, regardless of phase. Any other constraint expects the
+/// replica count of their owners.
 pub(super) fn count_missing_pods<'a>(
     cluster: &'a ClusterState,
     budgets: &BudgetModel<'a>,

@@ -38,6 +38,7 @@ pub(super) fn warn_about_last_replicas(
             evicted.insert(&pod.pod, (wave, can_move));
         }
     }
+
     let namespaces: BTreeSet<&Text> = evicted.keys().map(|key| &key.namespace).collect();
     let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
     let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
@@ -45,7 +46,9 @@ pub(super) fn warn_about_last_replicas(
         let fates: Option<Vec<(usize, bool)>> =
             pods.ready.iter().map(|pod| evicted.get(&pod.key).copied()).collect();
         let (Some(fates), Some(first)) = (fates, pods.ready.first()) else { continue };
-        let (ready, total) = (pods.ready.len(), pods.ready.len() + pods.unready.len());
+
+        let ready = pods.ready.len();
+        let total = pods.ready.len() + pods.unready.len();
         if total == 1
             || fates.iter().any(|(wave, _)| *wave != fates[0].0)
             || replicated_app(first).is_none()
@@ -53,6 +56,7 @@ pub(super) fn warn_about_last_replicas(
         {
             continue;
         }
+
         let app = format!("{} {}", app.kind, app.name);
         let nodes: BTreeSet<&NodeName> = pods.ready.iter().filter_map(|pod| pod.node.as_ref()).collect();
         let all = format!("all {ready} Ready replicas of {app} are on {}", abbreviate(nodes, 3));
@@ -66,6 +70,7 @@ pub(super) fn warn_about_last_replicas(
         };
         warnings.insert(first.key.clone(), warning);
     }
+
     for pod in forecasts.iter_mut().flat_map(|node| &mut node.pods) {
         pod.warnings.extend(warnings.remove(&pod.pod));
     }

@@ -46,7 +46,8 @@ pub(super) enum Unscheduled {
 /// Replacements that need not be retried in the current state.
 #[derive(Default)]
 pub(super) struct ParkedPods<'a> {
-    /// Each pod and its missing information, by the ID of the pod it replaces. `None` means that no node fits.
+    /// Each pod and its missing information, by the ID of the pod it replaces. `None` means that no node
+    /// fits.
     pods: HashMap<usize, (&'a PodRow, Option<&'static str>)>,
     by_namespace: HashMap<&'a Text, Vec<usize>>,
     awaiting_capacity: Vec<PendingPod<'a>>,
@@ -119,18 +120,21 @@ impl<'a> DrainSimulation<'a> {
         {
             return Err(Unscheduled::NoCapacity);
         }
+
         if let Some(missing) = self.input.missing_information(row, self.space.has_limited_volumes(row)) {
             self.is_uncertain = true;
             if !self.assumptions.recovers {
                 return Err(Unscheduled::Unknown(missing));
             }
         }
+
         let is_ordered = owner.is_none_or(|owner| !self.input.inspection.parallel_sets.contains(owner));
         if is_ordered && let Some(why) = self.stuck_predecessor(row) {
             self.lost.push(row);
             self.replacement_outcomes.insert(pending.origin, Replacement::Behind { why });
             return Ok(());
         }
+
         if is_ordered && self.has_unready_predecessor(row) {
             // The policy of a StatefulSet that was not read is unknown.
             self.is_uncertain = true;
@@ -155,10 +159,12 @@ impl<'a> DrainSimulation<'a> {
             }
             return Ok(());
         }
+
         if self.input.inspection.new_pods.get(&row.key).is_some_and(|new| new.names_node) {
             self.return_to_node(pending, "its template sets nodeName, which a cordon does not affect");
             return Ok(());
         }
+
         let returns = row.tolerates_cordon && self.space.fits_any(row, &self.targets);
         let target = self.space.select_node(row, self.assumptions.preference, &self.targets);
         self.is_uncertain |= returns && target.is_some();
@@ -166,6 +172,7 @@ impl<'a> DrainSimulation<'a> {
             self.return_to_node(pending, "it tolerates the cordon and may be rescheduled to this node");
             return Ok(());
         }
+
         let Some(target) = target.or_else(|| self.preempt(row, pending.cause)) else {
             let Some(owner) = plain_owner(row) else { return Err(Unscheduled::Retry(None)) };
             self.unschedulable.full_at.insert(owner, self.space.capacity_generation());
@@ -182,8 +189,8 @@ impl<'a> DrainSimulation<'a> {
         }
     }
 
-    /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order and would
-    /// wait for it.
+    /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order
+    /// and would wait for it.
     fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
         let is_earlier = predecessor_test(row)?;
         let mut unbound = self.input.cluster.pods().unbound().iter();
@@ -191,6 +198,7 @@ impl<'a> DrainSimulation<'a> {
         {
             return Some(format!("earlier pod {} is unschedulable", other.key.name));
         }
+
         let mut residents = self.space.pods_in(&row.key.namespace);
         residents.find_map(|(id, other)| {
             if !is_earlier(other.row) || self.is_ready(id) || self.replacements.contains_key(&id) {
@@ -203,8 +211,8 @@ impl<'a> DrainSimulation<'a> {
         })
     }
 
-    /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays ordered
-    /// creation.
+    /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays
+    /// ordered creation.
     fn has_unready_predecessor(&self, row: &PodRow) -> bool {
         let Some(is_lower) = predecessor_test(row) else { return false };
         let mut residents = self.space.pods_in(&row.key.namespace);
@@ -224,10 +232,12 @@ impl<'a> DrainSimulation<'a> {
                 None => return String::new(),
             },
         };
+
         let owner = row.owner.as_ref().map(|owner| owner.uid.as_str()).filter(|_| row.rules.is_none());
         if let Some(cached) = owner.and_then(|owner| self.unschedulable.reasons.get(owner)) {
             return cached.clone();
         }
+
         let reason = describe_obstacles(&self.space.feasible_nodes(row).1);
         if let Some(owner) = owner {
             self.unschedulable.reasons.insert(owner, reason.clone());
@@ -236,7 +246,8 @@ impl<'a> DrainSimulation<'a> {
     }
 }
 
-/// Returns the owner's UID if all of its pods fit or fail alike. A pod with inter-pod rules may fit once others have moved.
+/// Returns the owner's UID if all of its pods fit or fail alike. A pod with inter-pod rules may fit once
+/// others have moved.
 fn plain_owner(row: &PodRow) -> Option<&str> {
     let is_plain = row.rules.is_none() && row.claims.is_empty() && !row.tolerates_cordon;
     row.owner.as_ref().filter(|_| is_plain).map(|owner| owner.uid.as_str())

@@ -92,8 +92,9 @@ pub(super) struct DrainSimulation<'a> {
 
 /// Simulates draining nodes wave by wave.
 ///
-/// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave, which starts
-/// from the resulting placement. Also returns whether the result depended on the recovery assumption.
+/// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave,
+/// which starts from the resulting placement. Also returns whether the result depended on the recovery
+/// assumption.
 pub(super) fn simulate<'a>(
     input: &'a ForecastInput<'a>,
     space: SchedulingModel<'a>,
@@ -113,6 +114,7 @@ pub(super) fn simulate<'a>(
         }
         drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
     }
+
     let is_uncertain = simulation.is_uncertain || simulation.budgets.is_uncertain;
     (drains, is_uncertain)
 }
@@ -199,6 +201,7 @@ impl<'a> DrainSimulation<'a> {
                     Err(block) => target.blocked_by = Some(block),
                 }
             }
+
             if !self.settle() && !has_moved {
                 break;
             }
@@ -250,6 +253,7 @@ impl<'a> DrainSimulation<'a> {
     pub(super) fn remove_pod(&mut self, id: usize, row: &'a PodRow) {
         let was_ready = self.is_ready(id);
         self.delete(id, row);
+
         let kind = row.owner.as_ref().map(|owner| owner.kind.as_str());
         let is_replaced = row.deleting.is_some() && kind != Some("StatefulSet");
         let replacement = match kind {
@@ -283,6 +287,7 @@ impl<'a> DrainSimulation<'a> {
                 failure
             }
         };
+
         if matches!(
             replacement,
             Replacement::Lost | Replacement::FailsJob { .. } | Replacement::CannotStart { .. }
@@ -314,12 +319,14 @@ impl<'a> DrainSimulation<'a> {
             self.has_settled = true;
             has_changed |= self.recover();
         }
+
         let mut queue = self.parked.release(self.space.capacity_generation());
         queue.append(&mut self.pending);
         // A StatefulSet waits until the old pod is gone, so other replacements get ahead of its pods.
         queue.sort_by_key(|pending| {
             (pending.row.owner_kind() == "StatefulSet", std::cmp::Reverse(pending.row.priority))
         });
+
         for mut pending in queue {
             match self.schedule(&mut pending) {
                 Ok(()) => has_changed = true,
@@ -370,11 +377,14 @@ impl<'a> DrainSimulation<'a> {
         if pending.is_none() && !self.parked.contains(id) {
             return self.replacement_outcomes.get(&id).cloned().unwrap_or(Replacement::None);
         }
+
         let is_denied = pending.is_some_and(|pending| !pending.is_admitted);
-        let (why, row) = (self.unschedulable_reason(id), self.input.inspection.successor(row));
+        let why = self.unschedulable_reason(id);
+        let row = self.input.inspection.successor(row);
         if is_denied {
             return Replacement::CannotStart { why };
         }
+
         Replacement::Nowhere {
             why,
             tied_to: self.space.pinned_node(row).cloned(),
@@ -398,11 +408,13 @@ impl<'a> DrainSimulation<'a> {
                 awaited.push(format!("{} ({why})", resident.row.key));
             }
         }
+
         for pod in self.input.cluster.pods_covered_by(budget).filter(|pod| pod.node.is_none()) {
             if let Health::Stuck(why) | Health::Uncertain(why) = predict_health(pod, None, self.input.now) {
                 awaited.push(format!("{} ({why})", pod.key));
             }
         }
+
         let pending = self.pending.iter().map(|pending| (pending.origin, pending.row));
         let unscheduled = pending.chain(self.parked.in_namespace(&key.namespace));
         let unscheduled =
@@ -410,6 +422,7 @@ impl<'a> DrainSimulation<'a> {
         for (origin, key) in unscheduled.collect::<Vec<_>>() {
             awaited.push(format!("the replacement of {key} ({})", self.unschedulable_reason(origin)));
         }
+
         if let Some(count) = self.missing.get(key) {
             awaited.push(format!("{count} of the desired replicas (not created)"));
         }

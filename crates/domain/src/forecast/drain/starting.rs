@@ -27,7 +27,8 @@ impl<'a> DrainSimulation<'a> {
         let revision = self.input.inspection.new_pods.get(&row.key).and_then(|new| new.revision.as_ref());
         if let Some(revision) = revision.filter(|revision| !revision.has_ready_pod) {
             let why = format!("it returns with revision {}, which no Ready pod runs", revision.name);
-            (health, outcome) = (Health::Uncertain(why.clone()), Replacement::Untested { why });
+            health = Health::Uncertain(why.clone());
+            outcome = Replacement::Untested { why };
         }
         self.start(StartingPod { id, origin, row, is_extra, health, outcome });
     }
@@ -63,17 +64,20 @@ impl<'a> DrainSimulation<'a> {
             if !known.unwrap_or(pod.is_extra) {
                 continue;
             }
+
             let claim = key.1.to_string();
             let users: Vec<_> = self
                 .space
                 .pods_in(&key.0)
                 .filter(|(id, other)| *id != pod.id && other.row.claims.contains(&claim))
                 .collect();
+
             // Some drivers do not enforce the access mode, which pods that run on several nodes prove.
             let mut serving = users.iter().filter(|(_, other)| other.row.ready);
             if serving.any(|(_, other)| other.row.node != pod.row.node) {
                 continue;
             }
+
             let holder = users.iter().find(|(id, other)| {
                 other.node_index != node_index && (self.is_ready(*id) || !self.replacements.contains_key(id))
             });
@@ -89,7 +93,8 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn expected_health(&self, pending: &PendingPod<'a>) -> Health {
-        let (row, kind) = (pending.row, pending.row.owner_kind());
+        let row = pending.row;
+        let kind = pending.row.owner_kind();
         let is_builtin = matches!(kind, "ReplicaSet" | "StatefulSet" | "ReplicationController" | "Job");
         match predict_health(row, None, self.input.now) {
             _ if pending.was_ready && !is_builtin => {
@@ -101,8 +106,8 @@ impl<'a> DrainSimulation<'a> {
         }
     }
 
-    /// Returns `true` if another pod of the same owner is Ready, which suggests that a replacement may not share this
-    /// pod's problem.
+    /// Returns `true` if another pod of the same owner is Ready, which suggests that a replacement may not
+    /// share this pod's problem.
     fn has_ready_sibling(&self, row: &PodRow) -> bool {
         let Some(owner) = &row.owner else { return false };
         let is_sibling = |other: &PodRow| {

@@ -48,7 +48,8 @@ impl DrainBlock {
     pub fn lines(blocks: &[Self]) -> Vec<String> {
         let mut groups: Vec<(String, Vec<String>)> = Vec::new();
         for block in blocks {
-            let (description, pod) = (block.describe(), block.pod.to_string());
+            let description = block.describe();
+            let pod = block.pod.to_string();
             match groups.iter_mut().find(|(existing, _)| *existing == description) {
                 Some((_, pods)) => pods.push(pod),
                 None => groups.push((description, vec![pod])),
@@ -88,9 +89,12 @@ impl DrainVerdict {
         matches!(self, Self::Blocked { .. })
     }
 
-    /// Combines the verdicts of several drains into the most severe one, merging the details of that severity.
+    /// Combines the verdicts of several drains into the most severe one, merging the details of that
+    /// severity.
     pub fn combine<'v>(verdicts: impl IntoIterator<Item = &'v DrainVerdict>) -> DrainVerdict {
-        let (mut on, mut by, mut why) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut on = BTreeSet::new();
+        let mut by = Vec::new();
+        let mut why = Vec::new();
         for verdict in verdicts {
             match verdict {
                 Self::Finishes => {}
@@ -142,8 +146,8 @@ pub(super) struct MergedPod<'a> {
     pub victims: BTreeSet<super::Victim>,
 }
 
-/// Finds replacements that landed on another drained node and were unschedulable after the second eviction, keyed by
-/// the original pod.
+/// Finds replacements that landed on another drained node and were unschedulable after the second eviction,
+/// keyed by the original pod.
 ///
 /// The result is unclear if this happens only in some scenarios.
 pub(super) fn stranded_replacements<'a>(
@@ -160,6 +164,7 @@ pub(super) fn stranded_replacements<'a>(
             }
         }
     }
+
     let to_replacement = |(occurrences, why): (usize, String)| {
         if occurrences == simulations.len() {
             Replacement::Nowhere { why, tied_to: None, returns: true }
@@ -183,10 +188,12 @@ pub(super) fn merge<'a>(
     };
     let others: Vec<_> = others.iter().map(index).collect();
     let originals = first.iter().filter(|pod| !pod.is_replacement);
+
     originals
         .map(|pod| {
             let mut all = vec![pod.clone()];
             all.extend(others.iter().filter_map(|scenario| scenario.get(&pod.row.key).cloned()));
+
             let merged = merge_replacements(&all);
             let stranded = stranded.get(&pod.row.key).filter(|_| merged == Replacement::Elsewhere);
             let replacement = stranded.cloned().unwrap_or(merged);
@@ -205,8 +212,9 @@ pub(super) fn merge<'a>(
         .collect()
 }
 
-/// Says what an exhausted PDB is waiting for if its status counts fewer healthy pods than there are. The controller updates
-/// the status only after a pod has become Ready, and the two are not read at the same instant.
+/// Says what an exhausted PDB is waiting for if its status counts fewer healthy pods than there are. The
+/// controller updates the status only after a pod has become Ready, and the two are not read at the same
+/// instant.
 fn describe_lag(input: &ForecastInput<'_>, block: &BlockReason) -> Option<String> {
     let BlockReason::Exhausted(key, ..) = block else { return None };
     let budget = input.cluster.budgets().get(key)?;
@@ -231,14 +239,17 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
             _ => None,
         })
         .collect();
+
     if let Some(unclear) = data_safety_expectation(scenarios, refusals.is_empty()) {
         return unclear;
     }
+
     if let Some((block, awaited)) = refusals.first() {
         let budget = block.budget().cloned();
         if let Some(expectation) = operator_expectation(input.cluster, scenarios[0].row, block) {
             return expectation;
         }
+
         let why = describe_block(block, awaited);
         return if refusals.len() == scenarios.len() {
             let condition = if awaited.len() == 1 { "it becomes Ready" } else { "they become Ready" };
@@ -251,6 +262,7 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
             Expectation::Unclear { budget, why }
         };
     }
+
     match scenarios.first().map(|scenario| (&scenario.outcome, &scenario.class)) {
         Some((PodOutcome::Stays, PodClass::Refuse(reasons))) => {
             Expectation::Blocked { budget: None, why: reasons.join("; "), helps: None }
@@ -271,8 +283,8 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
     }
 }
 
-/// Returns an unclear result if an operator adjusts the PDB according to data safety, because pod readiness then does
-/// not predict evictions.
+/// Returns an unclear result if an operator adjusts the PDB according to data safety, because pod readiness
+/// then does not predict evictions.
 fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> Option<Expectation> {
     let operator = Operator::from_labels(&scenarios.first()?.row.labels)?;
     let is_unpredictable =
@@ -286,8 +298,8 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
     Some(Expectation::Unclear { budget: Some(budget), why: operator.describe() })
 }
 
-/// Returns the PDB that blocks `pod` wherever any replacement is scheduled, and why. This needs no simulation, so it is
-/// cheap enough for every pod of a cluster.
+/// Returns the PDB that blocks `pod` wherever any replacement is scheduled, and why. This needs no
+/// simulation, so it is cheap enough for every pod of a cluster.
 pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKey, String)> {
     let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
     let block =
@@ -349,7 +361,8 @@ pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
     Replacement::Unclear { why: evicted.iter().find_map(|other| other.why()).unwrap_or_default().to_owned() }
 }
 
-/// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going away.
+/// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going
+/// away.
 fn termination_expectation(
     input: &ForecastInput<'_>,
     options: &DrainOptions,
@@ -359,10 +372,12 @@ fn termination_expectation(
     if matches!(class, PodClass::Skip(_) | PodClass::Refuse(_)) {
         return None;
     }
+
     let blocked = |why: String, helps: &str| {
         Some(Expectation::Blocked { budget: None, why, helps: Some(helps.to_owned()) })
     };
     let unclear = |why: String| Some(Expectation::Unclear { budget: None, why });
+
     let overdue = pod.deleting.map(|deadline| input.now.since(deadline)).filter(|delay| *delay > OVERDUE);
     let overdue = overdue.map(format_duration);
     let finalizers = pod.custom_finalizers();
@@ -376,9 +391,11 @@ fn termination_expectation(
             None => unclear(format!("not deleted until its controller removes finalizer {finalizers}")),
         };
     }
+
     if pod.is_finished() {
         return None;
     }
+
     let node = pod.node.as_ref().and_then(|node| input.cluster.nodes.get(node));
     match node.map(|node| node.readiness) {
         // The drain does not wait for the pod beyond that time.
@@ -409,7 +426,10 @@ pub(super) fn node_verdict(
     if !cluster.nodes.contains_key(node) {
         return DrainVerdict::Unclear { why: vec![format!("node {node} not found")] };
     }
-    let (mut on, mut by, mut uncertainties) = (BTreeSet::new(), Vec::new(), Vec::new());
+
+    let mut on = BTreeSet::new();
+    let mut by = Vec::new();
+    let mut uncertainties = Vec::new();
     for pod in pods {
         match &pod.expectation {
             Expectation::Moves | Expectation::Stays => {}
@@ -424,6 +444,7 @@ pub(super) fn node_verdict(
             Expectation::Unclear { why, .. } => uncertainties.push(format!("{}: {why}", pod.pod)),
         }
     }
+
     uncertainties.extend(blocked_replacements(scenarios));
     DrainVerdict::most_severe(on, by, uncertainties)
 }

@@ -72,7 +72,8 @@ pub(super) fn for_pod(
     pod: &MergedPod<'_>,
     siblings: &OwnerCounts<'_>,
 ) -> Vec<PodWarning> {
-    let (row, mut warnings) = (pod.row, Vec::new());
+    let row = pod.row;
+    let mut warnings = Vec::new();
     if let (PodClass::Terminating, Some(deadline)) = (&pod.class, row.deleting)
         && input.now > deadline
     {
@@ -80,6 +81,7 @@ pub(super) fn for_pod(
         warnings
             .push(WarningKind::Slow.with(format!("its grace period expired {delay} ago; it may be stuck")));
     }
+
     let finalizers = row.custom_finalizers();
     if matches!(pod.class, PodClass::Evict | PodClass::Terminating) && !finalizers.is_empty() {
         warnings.push(
@@ -87,6 +89,7 @@ pub(super) fn for_pod(
                 .with(format!("not deleted until its finalizers are removed: {}", finalizers.join(", "))),
         );
     }
+
     if matches!(pod.class, PodClass::Evict | PodClass::Refuse(_)) {
         warnings.extend(
             crate::forecast::pod_wait::warning(row, options).map(|text| WarningKind::Work.with(text)),
@@ -95,6 +98,7 @@ pub(super) fn for_pod(
     if pod.class != PodClass::Evict {
         return warnings;
     }
+
     warnings.extend(data_warnings(row));
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
     warnings.extend(owner_warning(input, row, siblings));
@@ -102,17 +106,20 @@ pub(super) fn for_pod(
     if let Some(Hazard::Inconclusive(why)) = input.inspection.hazards.get(&row.key) {
         warnings.push(WarningKind::Doubt.with(format!("its replacement may not start: {why}")));
     }
+
     let revision = input.inspection.new_pods.get(&row.key).and_then(|new| new.revision.as_ref());
     if let Some(revision) = revision.filter(|revision| revision.has_ready_pod) {
         warnings
             .push(WarningKind::Revision.with(format!("returns with another revision, {}", revision.name)));
     }
+
     if !pod.victims.is_empty() {
         warnings.push(WarningKind::Preemption.with(format!(
             "its replacement could preempt {}",
             crate::base::text::abbreviate(&pod.victims, 3)
         )));
     }
+
     if options.disable_eviction {
         let covering = input.cluster.budgets_covering(row);
         warnings.extend(covering.map(|budget| {
@@ -131,6 +138,7 @@ pub(crate) fn data_warnings(row: &PodRow) -> Vec<PodWarning> {
                 .with(format!("local data will be lost: emptyDir {}", row.empty_dirs.join(", "))),
         );
     }
+
     if let Some(rules) = row.rules.as_ref().filter(|rules| !rules.host_paths.is_empty()) {
         let paths = rules.host_paths.join(", ");
         warnings.push(
@@ -145,7 +153,8 @@ fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> 
     let grace = if options.grace_period < 0 { row.grace_secs } else { options.grace_period };
     let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
     (!options.timeout.is_zero() && grace > options.timeout).then(|| {
-        let (grace, timeout) = (format_duration(grace), format_duration(options.timeout));
+        let grace = format_duration(grace);
+        let timeout = format_duration(options.timeout);
         format!("may take up to {grace} to terminate, longer than --timeout ({timeout})")
     })
 }
@@ -157,6 +166,7 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts
     if !has_daemonset(input, row) {
         return Some(WarningKind::NotRecreated.with("will not be recreated; its DaemonSet no longer exists"));
     }
+
     let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
     let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
     (is_replicated && is_only).then(|| {

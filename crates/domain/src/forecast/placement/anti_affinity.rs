@@ -33,9 +33,11 @@ impl<'a> AntiAffinityIndex<'a> {
         if let Some(existing) = self.index.get(&key) {
             return Some(*existing);
         }
+
         let group_index = self.groups.len();
         self.groups.push(TermGroup { namespace: key.0, terms: &rules.apart, pods_by_node: BTreeMap::new() });
         self.index.insert(key, group_index);
+
         if rules.apart.iter().any(|term| term.everywhere) {
             self.cluster_wide.push(group_index);
         } else {
@@ -66,7 +68,8 @@ impl<'a> AntiAffinityIndex<'a> {
         }
     }
 
-    /// Returns the topology keys and values from which existing pods exclude `pod`. `label` looks up a label of a node.
+    /// Returns the topology keys and values from which existing pods exclude `pod`. `label` looks up a label
+    /// of a node.
     pub(super) fn excluded_domains(
         &self,
         pod: &PodRow,

@@ -85,8 +85,8 @@ impl<'a> NodeCapacity<'a> {
         !self.is_cordoned && self.row.is_ready()
     }
 
-    /// Returns the unrequested CPU in millicores. It is effectively unlimited if the kubelet has not reported its
-    /// capacity.
+    /// Returns the unrequested CPU in millicores. It is effectively unlimited if the kubelet has not reported
+    /// its capacity.
     pub(super) fn free_cpu(&self) -> u64 {
         let allocatable = self.row.allocatable.as_ref().map_or(u64::MAX, |allocatable| allocatable.cpu_milli);
         allocatable.saturating_sub(self.load.used.cpu_milli)
@@ -100,8 +100,8 @@ pub(super) struct FilterState<'a, 'p> {
     pub anti_affinity: Vec<(&'p str, BTreeSet<&'a str>)>,
     /// The topology domains excluded by the anti-affinity of other pods.
     pub repelled: BTreeSet<(&'a str, &'a str)>,
-    /// The topology key and allowed values for each affinity term. `None` means that no pod matches yet and this one
-    /// may be the first.
+    /// The topology key and allowed values for each affinity term. `None` means that no pod matches yet and
+    /// this one may be the first.
     pub affinity: Vec<(&'p str, Option<BTreeSet<&'a str>>)>,
     /// The number of matching pods per topology domain for each spread constraint.
     pub spread: Vec<(&'p Spread, BTreeMap<&'a str, usize>)>,
@@ -113,7 +113,8 @@ pub(super) struct FilterState<'a, 'p> {
 /// Returns `true` if two host ports conflict. A port without an address binds all addresses.
 fn ports_conflict(first: &str, second: &str) -> bool {
     let parts = |port| str::rsplit_once(port, ':').unwrap_or(("", port));
-    let ((address, port), (taken, taken_port)) = (parts(first), parts(second));
+    let (address, port) = parts(first);
+    let (taken, taken_port) = parts(second);
     port == taken_port && (address.is_empty() || taken.is_empty() || address == taken)
 }
 
@@ -129,7 +130,8 @@ pub(super) fn is_blocked_by_cordon(pod: &PodRow, capacity: &NodeCapacity<'_>) ->
     capacity.is_cordoned && !pod.tolerates_cordon
 }
 
-/// Returns the key of the first blocking taint that the pod does not tolerate. The cordon taint is handled separately.
+/// Returns the key of the first blocking taint that the pod does not tolerate. The cordon taint is handled
+/// separately.
 pub(super) fn untolerated_taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&'n str> {
     let is_blocking = |taint: &&String| {
         let effect = taint.rsplit_once(':').map_or("", |(_, effect)| effect);
@@ -157,6 +159,7 @@ pub(super) fn find_obstacle(
     if let Some(key) = untolerated_taint(pod, node) {
         return Some(Obstacle::Taint(key.to_owned()));
     }
+
     if !matches_node_affinity(pod, node) {
         return Some(Obstacle::Selector);
     }
@@ -171,8 +174,8 @@ pub(super) fn find_obstacle(
 
 fn exceeds_volume_limit(slots: &SlotRow, attached: &[&VolumeRow], requested: &[&VolumeRow]) -> bool {
     slots.most.iter().any(|(driver, max)| {
-        let (existing, requested) =
-            (volumes_of_driver(attached, driver), volumes_of_driver(requested, driver));
+        let existing = volumes_of_driver(attached, driver);
+        let requested = volumes_of_driver(requested, driver);
         let additional = requested.difference(&existing).count();
         additional > 0 && existing.len() + additional > *max
     })
@@ -191,6 +194,7 @@ pub(super) fn check_resources(pod: &PodRow, capacity: &NodeCapacity<'_>) -> Opti
     if node.pod_capacity.is_some_and(|max| capacity.load.pods >= usize::try_from(max).unwrap_or(usize::MAX)) {
         return Some(Obstacle::TooManyPods);
     }
+
     let allocatable = node.allocatable.as_ref()?;
     let requested = &pod.requests;
     let is_short = |requested: u64, used: u64, allocatable: u64| {
@@ -202,6 +206,7 @@ pub(super) fn check_resources(pod: &PodRow, capacity: &NodeCapacity<'_>) -> Opti
     if is_short(requested.memory, capacity.load.used.memory, allocatable.memory) {
         return Some(Obstacle::Memory);
     }
+
     let mut others = requested.others.iter().flat_map(|others| others.iter());
     let short = others
         .find(|(name, count)| is_short(**count, capacity.load.used.other(name), allocatable.other(name)));
@@ -216,6 +221,7 @@ fn check_topology(pod: &PodRow, node: &NodeRow, state: &FilterState<'_, '_>) -> 
     if is_excluded {
         return Some(Obstacle::PodAntiAffinity);
     }
+
     let has_affinity = |(key, found): &(&str, Option<BTreeSet<&str>>)| match (value(key), found) {
         (None, _) => false,
         (Some(_), None) => true,
@@ -224,6 +230,7 @@ fn check_topology(pod: &PodRow, node: &NodeRow, state: &FilterState<'_, '_>) -> 
     if !state.affinity.iter().all(has_affinity) {
         return Some(Obstacle::PodAffinity);
     }
+
     for (spread, counts) in &state.spread {
         let enough = counts.len() >= usize::try_from(spread.least_places).unwrap_or(usize::MAX);
         let min = if enough { counts.values().min().copied().unwrap_or(0) } else { 0 };

@@ -19,15 +19,16 @@ pub enum PodClass {
     Terminating,
     /// The pod has succeeded or failed, and is removed regardless of PDBs.
     Finished,
-    /// The pod runs to completion, and the run waits for that before it drains. Only forecasts use this class.
+    /// The pod runs to completion, and the run waits for that before it drains. Only forecasts use this
+    /// class.
     Awaited,
 }
 
 /// Classifies a pod as `kubectl drain` does (`kubectl/pkg/drain/filters.go`).
 ///
-/// The filters run in this order: selector, long-terminating, DaemonSet, mirror, local storage, no controller. The
-/// first filter that matches decides between skipping and refusing. Unlike in kubectl, the reasons of later filters
-/// that also refuse are kept.
+/// The filters run in this order: selector, long-terminating, DaemonSet, mirror, local storage, no
+/// controller. The first filter that matches decides between skipping and refusing. Unlike in kubectl, the
+/// reasons of later filters that also refuse are kept.
 ///
 /// `daemonset_exists` matters only for DaemonSet pods, and `now` only with `skip_wait_for_delete`.
 pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, now: Stamp) -> PodClass {
@@ -37,6 +38,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
     if pod.is_runner() {
         return PodClass::Skip(vec!["pitstop's runner".into()]);
     }
+
     match selector::parse(&options.pod_selector) {
         Err(error) => return PodClass::Refuse(vec![error]),
         Ok(selector) if !selector.matches(&pod.labels) => {
@@ -44,6 +46,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         }
         Ok(_) => {}
     }
+
     let mut skip_reasons = Vec::new();
     if let Some(deleting) = pod.deleting
         && !options.skip_wait_for_delete.is_zero()
@@ -52,6 +55,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         let age = format_duration(now.since(deleting));
         skip_reasons.push(format!("deleted {age} ago, not waiting (--skip-wait-for-delete-timeout)"));
     }
+
     let is_daemon = pod.is_daemon() && !pod.is_finished();
     if is_daemon && daemonset_exists {
         if !options.ignore_daemonsets && skip_reasons.is_empty() {
@@ -59,6 +63,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         }
         skip_reasons.push("managed by a DaemonSet".into());
     }
+
     if is_daemon && !daemonset_exists && !options.force && skip_reasons.is_empty() {
         let mut refused = vec!["its DaemonSet no longer exists (use --force to evict)".to_owned()];
         // A static pod would stay even with `--force`.
@@ -67,12 +72,14 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         }
         return PodClass::Refuse(refused);
     }
+
     if pod.mirror && (skip_reasons.is_empty() || !is_daemon) {
         skip_reasons.push("static (mirror) pod".into());
     }
     if !skip_reasons.is_empty() {
         return PodClass::Skip(skip_reasons);
     }
+
     match refusal_reasons(pod, options) {
         refused if !refused.is_empty() => PodClass::Refuse(refused),
         _ if pod.deleting.is_some() => PodClass::Terminating,

@@ -31,12 +31,14 @@ fn classifies_pods_like_kubectl() {
     let finished = |pod: &PodRow| PodRow { phase: PodPhase::Succeeded, ..pod.clone() };
     let terminating = |pod: &PodRow| PodRow { deleting: Some(Stamp(9_000_000)), ..pod.clone() };
     let mirror = PodRow { mirror: true, ..bare.clone() };
+
     let kruise = PodRow {
         owner: daemon().owner.map(|owner| {
             Owner { api_version: "apps.kruise.io/v1alpha1".into(), ..Owner::clone(&owner) }.into()
         }),
         ..daemon()
     };
+
     let evict = "evict";
     let cases: Vec<(&str, PodRow, &DrainOptions, bool, &str)> = vec![
         ("plain", sample("shop", "a"), &defaults, true, evict),
@@ -59,6 +61,7 @@ fn classifies_pods_like_kubectl() {
         ("terminating and bare", terminating(&bare), &defaults, true, "refuse"),
         ("daemon terminating", terminating(&daemon()), &defaults, true, "skip"),
     ];
+
     for (case, pod, options, exists, expected) in cases {
         assert_eq!(class_name(&classify(&pod, options, exists, NOW)), expected, "{case}");
     }

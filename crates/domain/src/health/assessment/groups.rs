@@ -143,9 +143,11 @@ fn merge_nodes(
             abbreviate(&budgets, MAX_NAMED)
         ));
     }
+
     if !others.is_empty() {
         consequences.push(abbreviate(&others, MAX_CONSEQUENCES));
     }
+
     let offender = describe_nodes(group[0].1, &names, cluster);
     Some(Finding {
         offender,
@@ -179,6 +181,7 @@ fn describe_nodes(first: &NodeRow, names: &BTreeSet<&NodeName>, cluster: &Cluste
             .as_ref()
             .map(|(is_partial, label)| format!("all {} {label}", if *is_partial { "in" } else { "of" })),
     );
+
     let (what, hint) = match (&first.ready_message, &shared) {
         (Some(message), _) => (
             format!("are NotReady{scope}: {message}"),
@@ -194,6 +197,7 @@ fn describe_nodes(first: &NodeRow, names: &BTreeSet<&NodeName>, cluster: &Cluste
                 .to_owned(),
         ),
     };
+
     Offender::new("Nodes", format!("{} of {total}{listed}", names.len()), what)
         .since(first.ready_since)
         .hint(hint)

@@ -28,6 +28,7 @@ pub(super) fn outage(seen: &Observations<'_>, node: &NodeName) -> Option<Problem
             }
             Presence::Up | Presence::Unobservable => continue,
         };
+
         return Some(Problem {
             next_steps: member.remedy().into_iter().collect(),
             sighting: Some(sighting),

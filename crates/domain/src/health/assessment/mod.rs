@@ -213,6 +213,7 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
     let grace = if finding.gates.contains(&GateId::Applications) { APPLICATION_GRACE } else { POD_GRACE };
     let is_new = offender.since.is_some_and(|since| seen.now.since(since) < grace);
     let is_endpoint = offender.kind == OffenderKind::ApiEndpoint;
+
     // A virtual IP or a lease takes a moment to move away from a node that is being serviced.
     let is_of_control_plane =
         finding.gates.iter().any(|gate| matches!(gate, GateId::Api | GateId::ApiEndpoints | GateId::Leaders));
@@ -228,6 +229,7 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
     } else {
         Urgency::Warning
     };
+
     let is_on_host = is_static
         || matches!(offender.kind, OffenderKind::Node | OffenderKind::Lease | OffenderKind::ApiServer);
     Problem {
@@ -269,7 +271,8 @@ impl Observations<'_> {
         )
     }
 
-    /// Returns the work that explains an outage of `node`, unless it is overdue or a component is known to be broken.
+    /// Returns the work that explains an outage of `node`, unless it is overdue or a component is known to be
+    /// broken.
     pub fn expected_activity(&self, node: &NodeName) -> Option<&'static str> {
         let Service::OnTime(activity) = (self.service)(node)? else { return None };
         self.chains.get(node).is_none_or(|chain| chain.broken().is_none()).then_some(activity)
@@ -319,6 +322,7 @@ impl Observations<'_> {
             GateId::EtcdHealthy | GateId::EtcdQuorum => hosts_etcd,
             _ => false,
         };
+
         let blocks = |finding: &&Finding| {
             finding.offender.kind == OffenderKind::EtcdAlarm || finding.gates.iter().any(applies)
         };

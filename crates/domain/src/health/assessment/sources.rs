@@ -24,6 +24,7 @@ pub(super) fn problems(seen: &Observations<'_>) -> Vec<Problem> {
             problems.push(full);
         }
     }
+
     problems.extend(api_problem(seen).or_else(|| missing_table(seen)));
     problems.extend(missing_etcd(seen));
     problems.extend(missing_checks(seen));
@@ -64,8 +65,8 @@ pub fn quorum_loss(etcd: &EtcdView) -> Option<Problem> {
     Some(Problem { nodes, ..problem })
 }
 
-/// Returns whether no part of the cluster responds. A single etcd member proves nothing, because it goes down together with
-/// its API server.
+/// Returns whether no part of the cluster responds. A single etcd member proves nothing, because it goes down
+/// together with its API server.
 pub fn is_isolated(cluster: &ClusterState, sources: &BTreeMap<Source, Liveness>, now: Stamp) -> bool {
     let state = |source| SourceState::new(sources.get(&source), now);
     let is_silent =
@@ -100,6 +101,7 @@ fn api_problem(seen: &Observations<'_>) -> Option<Problem> {
         SourceState::Absent | SourceState::Connecting | SourceState::Live(_) => return None,
     };
     let span = prefixed(" for ", age.map(format_rounded));
+
     let failure = last_failure(seen, Source::Api);
     let is_local = |failure: &&Failure| {
         matches!(failure.kind, FailureKind::Unauthorized | FailureKind::Forbidden | FailureKind::Local)
@@ -111,6 +113,7 @@ fn api_problem(seen: &Observations<'_>) -> Option<Problem> {
             Some(failure),
         ));
     }
+
     let mut problem =
         Problem::new(ProblemKind::ApiUnavailable, Urgency::Critical, format!("API server unreachable{span}"));
     if is_isolated(seen.cluster, seen.sources, seen.now) {
@@ -122,6 +125,7 @@ fn api_problem(seen: &Observations<'_>) -> Option<Problem> {
     } else if !seen.cluster.nodes.is_empty() {
         problem.text += "; showing stale data";
     }
+
     // Without quorum, every API server fails for that reason alone.
     if !seen.current_etcd().is_some_and(EtcdView::has_lost_quorum) {
         problem.nodes = seen.cluster.control_planes().map(|row| row.name.clone()).collect();
@@ -139,6 +143,7 @@ fn missing_table(seen: &Observations<'_>) -> Option<Problem> {
             format!("the {name} are not loaded yet"),
         ));
     };
+
     // A watch breaks with its API server, and then moves to another.
     let is_moving = failure.kind.is_transient() && serviced_control_plane(seen).is_some();
     let urgency = if is_moving { Urgency::Pending } else { Urgency::Warning };
@@ -158,7 +163,8 @@ fn missing_etcd(seen: &Observations<'_>) -> Option<Problem> {
             return None;
         }
         SourceState::Connecting => Urgency::Pending,
-        // Without client certificates, as with host pods, the members report their health but not the membership.
+        // Without client certificates, as with host pods, the members report their health but not the
+        // membership.
         _ if seen
             .current_etcd()
             .is_some_and(|etcd| etcd.all_members().all(|member| member.health.is_healthy())) =>
@@ -170,6 +176,7 @@ fn missing_etcd(seen: &Observations<'_>) -> Option<Problem> {
         }
         SourceState::Live(_) | SourceState::Delayed(_) | SourceState::Lost(_) => Urgency::Warning,
     };
+
     let mut problem =
         Problem::new(ProblemKind::MissingData, urgency, "the health of etcd is unknown".to_owned());
     problem.details.extend(

@@ -18,6 +18,7 @@ fn cluster(down: &[u64]) -> ClusterState {
         readiness: Readiness::Ready,
         ..NodeRow::placeholder(format!("cp-{id}").as_str().into())
     };
+
     let status = MemberStatus {
         at: Stamp(0),
         latency: Duration::ZERO,
@@ -33,6 +34,7 @@ fn cluster(down: &[u64]) -> ClusterState {
         errors: Vec::new(),
         downgrading: false,
     };
+
     let member = |id| MemberRow {
         id,
         name: format!("cp-{id}"),
@@ -43,6 +45,7 @@ fn cluster(down: &[u64]) -> ClusterState {
         lag: None,
         peer_urls: Vec::new(),
     };
+
     let mut cluster = ClusterState::from_rows([1, 2, 3].map(node), Vec::<PodRow>::new(), []);
     cluster.etcd = Some(EtcdView { members: [1, 2, 3].map(member).into(), ..EtcdView::default() });
     cluster
@@ -62,6 +65,7 @@ fn ranks_causes_first_and_expects_only_the_serviced_node() {
         (vec![], vec![Source::Etcd], None, Some((MissingData, Warning))),
         (vec![], vec![Source::Api, Source::Etcd, Source::Ssh], None, Some((Isolated, Critical))),
     ];
+
     for (down, failing, service, expected) in cases {
         let liveness = |source| {
             if failing.contains(&source) {
@@ -70,6 +74,7 @@ fn ranks_causes_first_and_expects_only_the_serviced_node() {
                 Liveness::Live(Stamp(0))
             }
         };
+
         let problems = assess(&Observations {
             now: Stamp(0),
             cluster: &cluster(&down),

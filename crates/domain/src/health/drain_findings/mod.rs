@@ -49,15 +49,18 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.describe())),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
     }
+
     let unstartable: Vec<String> = pods()
         .filter_map(|pod| match &pod.replacement {
             CannotStart { why } => Some(format!("{} ({why})", pod.pod)),
             _ => None,
         })
         .collect();
+
     if !unstartable.is_empty() {
         found.push((GateId::CannotStart, describe_unstartable(&unstartable)));
     }
+
     let victims = pods().flat_map(|pod| &pod.preempts);
     let protected: std::collections::BTreeSet<_> =
         victims.filter(|victim| victim.violates.is_some()).collect();
@@ -67,6 +70,7 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
             format!("a replacement could preempt {}", abbreviate(protected, MAX_LISTED_PODS)),
         ));
     }
+
     for (id, problem, applies) in REPLACEMENT_FINDINGS {
         let affected: Vec<&PodKey> =
             pods().filter(|pod| applies(&pod.replacement)).map(|pod| &pod.pod).collect();

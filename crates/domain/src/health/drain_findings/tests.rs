@@ -18,6 +18,7 @@ fn stateful_set_pod_may_not_restart_behind_crashing_pod() {
         let owner = Owner { kind: "StatefulSet".into(), ..(**pod.owner.as_ref().unwrap()).clone() };
         PodRow { node: Some(node_name.into()), owner: Some(owner.into()), ..pod }
     };
+
     let nodes = [node("worker-1"), node("worker-2"), node("worker-3")];
     let predict = |first: PodRow| {
         let pods = [first, stateful_pod("pg-1", "worker-1"), stateful_pod("pg-2", "worker-3")];
@@ -28,9 +29,11 @@ fn stateful_set_pod_may_not_restart_behind_crashing_pod() {
         )
     };
     assert_eq!(findings(&predict(stateful_pod("pg-0", "worker-2"))), []);
+
     let waiting = Some("CrashLoopBackOff".into());
     let crashes = predict(PodRow { ready: false, waiting, ..stateful_pod("pg-0", "worker-2") });
     assert_eq!(findings(&crashes)[0].0, "behind-another");
+
     let expected = "may not restart: earlier pod pg-0 is not Ready (CrashLoopBackOff)";
     assert!(
         crashes[0].pods[0].warnings.iter().any(|warning| warning.text == expected),
@@ -57,6 +60,7 @@ fn eviction_fails_job_at_backoff_limit() {
             ..pod
         })
         .collect();
+
     let nodes = [node("worker-1"), node("worker-2")];
     let predict = |limit: Option<u32>, options: &DrainOptions| {
         let mut cluster = ClusterState::from_rows(nodes.to_vec(), pods.clone(), []);
@@ -66,17 +70,20 @@ fn eviction_fails_job_at_backoff_limit() {
         }
         single(forecast(&forecast_input(&cluster), &["worker-1".into()], options)).pods
     };
+
     let defaults = DrainOptions::default();
     let replacements =
         |limit| predict(limit, &defaults).into_iter().map(|pod| pod.replacement).collect::<Vec<_>>();
     assert_eq!(replacements(Some(2)), [Replacement::Elsewhere, Replacement::Elsewhere]);
     assert!(matches!(&replacements(Some(1))[..], [Replacement::Elsewhere, Replacement::FailsJob { .. }]));
+
     let one_too_many = NodeForecast {
         node: "worker-1".into(),
         verdict: DrainVerdict::Finishes,
         pods: predict(Some(0), &defaults),
     };
     assert!(blocking_findings(&[one_too_many]).next().is_some(), "--yes must not override this");
+
     let warnings = &predict(Some(0), &defaults)[0].warnings;
     assert!(
         warnings
@@ -91,11 +98,13 @@ fn eviction_fails_job_at_backoff_limit() {
 fn warns_about_lost_data_and_bare_pods() {
     let mut pinned = pod("a", "web").with_spec(|spec| spec.empty_dirs = vec!["cache".into()]);
     pinned.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
+
     let options = DrainOptions { delete_emptydir_data: true, force: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..pod("b", "web") };
     let result = forecast_for(&[pinned, bare], &[], &options);
     assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
     assert_eq!(result[1].warnings, [WarningKind::NotRecreated.with("will not be recreated")]);
+
     let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
     let warning =
         "all 2 Ready replicas of ReplicaSet web are on worker-1: evictions wait for Ready replacements";

@@ -200,8 +200,8 @@ impl GateId {
 
     /// Returns why a failure cannot be accepted, or `None` if it can.
     ///
-    /// Nothing that makes a reboot unsafe can be accepted before it. After it, checks of the other nodes can be accepted,
-    /// because making this node schedulable does not harm them.
+    /// Nothing that makes a reboot unsafe can be accepted before it. After it, checks of the other nodes can
+    /// be accepted, because making this node schedulable does not harm them.
     pub fn unacceptable(&self, is_after_reboot: bool) -> Option<Unacceptable> {
         match self.row().2 {
             Always => None,

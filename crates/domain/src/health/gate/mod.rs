@@ -62,7 +62,9 @@ impl Gate {
         evidence: impl Into<String>,
         at: Stamp,
     ) -> Self {
-        let (name, condition, evidence) = (name.into(), condition.to_owned(), evidence.into());
+        let name = name.into();
+        let condition = condition.to_owned();
+        let evidence = evidence.into();
         Self { name, condition, verdict, evidence, at, deadline: None, offenders: Vec::new() }
     }
 
@@ -72,14 +74,14 @@ impl Gate {
         Self { offenders, ..Self::new(name, condition, Verdict::Failed, problems.join("; "), at) }
     }
 
-    /// Returns `true` if waiting cannot change the failure, because etcd's databases were inspected and would break
-    /// quorum.
+    /// Returns `true` if waiting cannot change the failure, because etcd's databases were inspected and would
+    /// break quorum.
     pub fn is_final(&self) -> bool {
         self.name.persistence() == Persistence::Final && self.verdict == Verdict::Failed
     }
 
-    /// Returns `true` if the run is waiting for this check and all its problems are recent, as with the pods of a node
-    /// that has just returned.
+    /// Returns `true` if the run is waiting for this check and all its problems are recent, as with the pods
+    /// of a node that has just returned.
     pub fn may_be_starting(&self) -> bool {
         let is_new =
             |offender: &Offender| offender.since.is_some_and(|since| self.at.since(since) < STARTUP_GRACE);
@@ -93,7 +95,8 @@ impl Gate {
     }
 }
 
-/// Returns the sentence that points to the explanations of the checks that did not pass, or `None` if there are none.
+/// Returns the sentence that points to the explanations of the checks that did not pass, or `None` if there
+/// are none.
 pub fn explain_hint<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> Option<String> {
     let failed =
         gates.into_iter().filter(|gate| !gate.verdict.allows_progress()).map(|gate| gate.name.general());

@@ -45,8 +45,8 @@ impl Histogram {
         self.total += 1;
     }
 
-    /// Returns the upper bound in microseconds of the bucket that contains the percentile, or `None` if the histogram
-    /// is empty.
+    /// Returns the upper bound in microseconds of the bucket that contains the percentile, or `None` if the
+    /// histogram is empty.
     pub(super) fn percentile(&self, percent: u64) -> Option<u64> {
         let rank = (self.total * percent).div_ceil(100).max(1);
         let mut seen = 0;

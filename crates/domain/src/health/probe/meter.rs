@@ -1,4 +1,5 @@
-//! Aggregates the samples of one probe into a baseline, a sliding window and a fixed-size histogram of the whole run.
+//! Aggregates the samples of one probe into a baseline, a sliding window and a fixed-size histogram of the
+//! whole run.
 
 use super::compare::{self, ProbeVerdict};
 use super::histogram::{Histogram, micros};
@@ -39,6 +40,7 @@ impl Tally {
         self.total += 1;
         let (from, to) = self.span.unwrap_or((sample.at, sample.at));
         self.span = Some((from.min(sample.at), to.max(sample.at)));
+
         match &sample.failure {
             None => {
                 self.latencies.add(sample.took);
@@ -76,7 +78,8 @@ fn is_slow(sample: &Sample, limit: Option<u64>) -> bool {
 
 impl Meter {
     pub fn new(spec: ProbeSpec) -> Self {
-        let (baseline_tally, run_tally) = (Tally::default(), Tally::default());
+        let baseline_tally = Tally::default();
+        let run_tally = Tally::default();
         Self { spec, baseline: None, baseline_tally, run_tally, window: VecDeque::new(), bars: (None, None) }
     }
 
@@ -125,6 +128,7 @@ impl Meter {
                 Bar { at, ..Bar::default() }
             }
         };
+
         bar.total += 1;
         match sample.failure {
             Some(_) => bar.failed += 1,
@@ -194,7 +198,8 @@ mod tests {
     }
 
     fn sample(ms: i64, took_ms: u64, failure: Option<&str>) -> Sample {
-        let (at, took) = (Stamp(ms), Duration::from_millis(took_ms));
+        let at = Stamp(ms);
+        let took = Duration::from_millis(took_ms);
         Sample { at, took, failure: failure.map(str::to_owned), is_unknown: false }
     }
 
@@ -212,12 +217,15 @@ mod tests {
         assert_eq!(meter.reading(Stamp(0)).message, "baseline: 1 of 100 samples");
         let mut meter = meter_with_baseline();
         assert_eq!(meter.baseline().map(|baseline| (baseline.total, baseline.failed)), Some((100, 0)));
+
         for index in 0..20 {
             meter.add(sample(1_000 + index * 500, 21, (index >= 17).then_some("connection refused")));
         }
+
         let reading = meter.reading(Stamp(10_600));
         assert_eq!((reading.verdict, reading.target.as_str()), (ProbeVerdict::Spent, "http://web/x?…"));
         assert_eq!(reading.message, "3 of 20 failed in the last 10s: connection refused");
+
         // The failures have left the window.
         (0..20).for_each(|index| meter.add(sample(11_000 + index * 500, 21, None)));
         assert_eq!(meter.reading(Stamp(20_600)).verdict, ProbeVerdict::AsBaseline);

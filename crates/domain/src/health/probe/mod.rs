@@ -1,8 +1,8 @@
 //! Probes, which send requests to an application throughout a run to detect degradation.
 //!
-//! A baseline is measured before anything is changed. The probe then continues at a steady rate, recent results are
-//! compared with the baseline, and an error budget determines when the run must stop continuing automatically. The
-//! `meter` module aggregates samples and `compare` evaluates them. Neither performs I/O.
+//! A baseline is measured before anything is changed. The probe then continues at a steady rate, recent
+//! results are compared with the baseline, and an error budget determines when the run must stop continuing
+//! automatically. The `meter` module aggregates samples and `compare` evaluates them. Neither performs I/O.
 
 pub mod compare;
 mod histogram;
@@ -46,7 +46,8 @@ pub struct Budget {
     pub failed: u8,
     /// The percentage of requests that may fail or be slow.
     pub slow: u8,
-    /// The latency above which a response is slow. Defaults to three times the baseline's p95, and at least 500ms.
+    /// The latency above which a response is slow. Defaults to three times the baseline's p95, and at least
+    /// 500ms.
     pub slow_after: Option<Duration>,
     /// The length of the sliding window. It is extended to hold at least `MIN_WINDOW_REQUESTS` requests.
     pub window: Duration,
@@ -70,15 +71,17 @@ pub struct ProbeSpec {
     pub budget: Budget,
     /// A PEM file with the CAs to trust for `https://` instead of the system's.
     pub ca: Option<PathBuf>,
-    /// Whether the probe was given on the command line instead of in the configuration. The journal then stores its
-    /// address for resumed runs.
+    /// Whether the probe was given on the command line instead of in the configuration. The journal then
+    /// stores its address for resumed runs.
     pub is_ad_hoc: bool,
 }
 
 impl ProbeSpec {
     /// Creates an ad hoc probe with the default pace and budget, named after its target.
     pub fn new(target: ProbeTarget) -> Self {
-        let (name, pace, budget) = (target.host(), ProbePace::default(), Budget::default());
+        let name = target.host();
+        let pace = ProbePace::default();
+        let budget = Budget::default();
         Self { name, target, pace, budget, ca: None, is_ad_hoc: true }
     }
 
@@ -251,10 +254,12 @@ pub fn update_views(views: &mut Vec<ProbeView>, readings: &[ProbeReading]) {
         });
         let view = &mut views[index];
         view.reading.clone_from(reading);
+
         let Some(bar) = reading.bar else { continue };
         if view.bars.last().is_none_or(|last| last.at < bar.at) {
             view.bars.push(bar);
         }
+
         let excess = view.bars.len().saturating_sub(MAX_BARS);
         view.bars.drain(..excess);
     }

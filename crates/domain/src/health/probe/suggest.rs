@@ -36,7 +36,8 @@ impl Suggestion {
             1 => cost,
             count => format!("{cost} ({count} intervals left)"),
         };
-        let (from, to) = (format_duration(self.from), format_duration(self.to));
+        let from = format_duration(self.from);
+        let to = format_duration(self.to);
         format!("consider an interval of {to} instead of {from}; {cost}")
     }
 }

@@ -9,7 +9,8 @@ use std::fmt;
 /// An address may contain credentials, so use `redacted` for display, logs and journals.
 #[derive(Clone, PartialEq, Eq)]
 pub enum ProbeTarget {
-    /// An HTTP GET that succeeds with a status from 200 to 399, like a kubelet probe. Redirects are not followed.
+    /// An HTTP GET that succeeds with a status from 200 to 399, like a kubelet probe. Redirects are not
+    /// followed.
     Http { url: String },
     Tcp {
         /// The host and port, with an IPv6 address in brackets.
@@ -43,11 +44,13 @@ impl ProbeTarget {
     pub fn parse(text: &str) -> Result<Self, String> {
         const FORMS: &str = "a probe must be http://…, https://…, tcp://HOST:PORT, dns://NAME, dns://SERVER/NAME or \
              service://NAMESPACE/NAME:PORT/PATH";
+
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").ok_or(FORMS)?;
         if rest.is_empty() || rest.chars().any(|ch| ch.is_whitespace() || ch.is_control()) {
             return Err(FORMS.to_owned());
         }
+
         match scheme {
             "http" | "https" => {
                 let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -85,8 +88,8 @@ impl ProbeTarget {
         sanitize(text)
     }
 
-    /// Returns the full address if it is safe to store in a journal, or `None` if it has credentials, a query string or
-    /// anything that resembles a secret.
+    /// Returns the full address if it is safe to store in a journal, or `None` if it has credentials, a query
+    /// string or anything that resembles a secret.
     pub fn storable_address(&self) -> Option<String> {
         let redacted = self.redacted();
         let is_lossless = Self::parse(&redacted).is_ok_and(|parsed| parsed == *self);
@@ -159,6 +162,7 @@ fn parse_service(rest: &str) -> Result<ProbeTarget, String> {
     let (object, path) =
         rest.split_once('/').map_or((rest, "/".to_owned()), |(object, path)| (object, format!("/{path}")));
     let (name, port) = object.rsplit_once(':').ok_or_else(usage_error)?;
+
     let is_valid = |part: &str| {
         !part.is_empty() && part.chars().all(|ch| ch.is_ascii_alphanumeric() || "-.".contains(ch))
     };
@@ -166,6 +170,7 @@ fn parse_service(rest: &str) -> Result<ProbeTarget, String> {
     if !is_valid(namespace) || !is_valid(bare) || !is_valid(port) {
         return Err(usage_error());
     }
+
     let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
     Ok(ProbeTarget::Service { namespace, name, port, path })
 }

@@ -50,8 +50,8 @@ pub struct Peer {
     pub is_lost: bool,
 }
 
-/// Splits the voting members into those to restore and those that rejoin afterwards. If all members are lost, all
-/// are restored.
+/// Splits the voting members into those to restore and those that rejoin afterwards. If all members are lost,
+/// all are restored.
 fn partition_members(peers: &[Peer]) -> (Vec<&Peer>, Vec<&Peer>) {
     let usable = peers.iter().filter(|peer| !peer.learner && !peer.name.is_empty() && peer.url.is_some());
     let (lost, restored): (Vec<_>, Vec<_>) = usable.partition(|peer| peer.is_lost);
@@ -90,7 +90,8 @@ fn restore_step(title: &str, lines: impl IntoIterator<Item = String>) -> Restore
     RestoreStep { what: title.to_owned(), lines: lines.into_iter().map(one_line).collect() }
 }
 
-/// Builds the restore instructions. If `location` is `None`, assumes kubeadm's paths and adds a note about that.
+/// Builds the restore instructions. If `location` is `None`, assumes kubeadm's paths and adds a note about
+/// that.
 pub fn restore_guide(
     source: &RestoreSource,
     peers: &[Peer],
@@ -104,6 +105,7 @@ pub fn restore_guide(
             "could not detect how etcd was installed; verify that these kubeadm default paths match yours";
         notes.push(note.into());
     }
+
     let dir = &quote(location.map_or("/var/lib/etcd", |location| &location.data_dir));
     let restore = Restore { source, peers: &usable, location, distribution, dir };
     let mut steps = vec![prepare_step(source, &usable)];
@@ -118,14 +120,15 @@ pub fn restore_guide(
         }
     });
     steps.push(restart_clients_step(&usable, distribution));
+
     if let (Some(first), false) = (usable.first(), lost.is_empty()) {
         steps.push(rejoin_step(&restore, first, &lost));
     }
     RestoreGuide { notes, parts: steps }
 }
 
-/// Returns the commands that create a kubeadm join token on the host `from`, and a certificate key for a control-plane
-/// node.
+/// Returns the commands that create a kubeadm join token on the host `from`, and a certificate key for a
+/// control-plane node.
 pub fn join_credential_commands(from: &str, is_control_plane: bool) -> Vec<String> {
     let certificates = ssh_script(from, "sudo kubeadm init phase upload-certs --upload-certs");
     let token = ssh_script(from, "sudo kubeadm token create --print-join-command");
@@ -168,6 +171,7 @@ fn rejoin_step(restore: &Restore<'_>, first: &Peer, lost: &[&Peer]) -> RestoreSt
     if distribution == Distribution::Kubeadm {
         lines.extend(join_credential_commands(host(first), true));
     }
+
     for peer in lost {
         let name = host(peer);
         match distribution {
@@ -182,7 +186,8 @@ fn rejoin_step(restore: &Restore<'_>, first: &Peer, lost: &[&Peer]) -> RestoreSt
                 lines.push(cmd!("kubectl wait --for=condition=Ready node/{} --timeout=10m", name));
             }
             Distribution::External | Distribution::Service => {
-                let (member, url) = (quote(&peer.name), quote(peer.url.as_deref().unwrap_or_default()));
+                let member = quote(&peer.name);
+                let url = quote(peer.url.as_deref().unwrap_or_default());
                 let client = etcdctl_command(first, location, "");
                 lines.extend([
                     ssh_script(host(first), &format!("sudo {client} member add {member} --peer-urls={url}")),
@@ -199,8 +204,8 @@ fn rejoin_step(restore: &Restore<'_>, first: &Peer, lost: &[&Peer]) -> RestoreSt
     restore_step("rejoin the other members, one at a time", lines)
 }
 
-/// Returns the `etcdctl` invocation for a member's host, including endpoint and certificates. `bin_dir` is the
-/// directory of the binary.
+/// Returns the `etcdctl` invocation for a member's host, including endpoint and certificates. `bin_dir` is
+/// the directory of the binary.
 fn etcdctl_command(peer: &Peer, location: Option<&EtcdLocation>, bin_dir: &str) -> String {
     let default_command = || {
         let certs = ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"];
@@ -226,15 +231,18 @@ fn restore_notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost:
     if !source.has_quorum {
         notes.push("the snapshot was taken without quorum and may be missing the latest writes".into());
     }
+
     if !lost.is_empty() {
         let names = |peers: &[&Peer]| peers.iter().map(|peer| host(peer)).collect::<Vec<_>>().join(", ");
-        let (restored, lost) = (names(usable), names(lost));
+        let restored = names(usable);
+        let lost = names(lost);
         notes.push(format!(
             "restoring on {restored}; do not start {lost} with the old data, which belongs to a different cluster. \
              To select other members, run {}",
  cmd!("pitstop plan restore NODE...")
         ));
     }
+
     notes.push("alternatively, create a new cluster and redeploy the applications".into());
     if usable.is_empty() {
         notes.push("the snapshot has no member list; fill in the names and peer URLs manually".into());
@@ -257,6 +265,7 @@ fn prepare_step(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
             "# {member} has newer data than this snapshot; follow the procedure printed by the previous command"
         ));
     }
+
     let verify_command =
         |sha256: &str, file: &str| cmd!("echo {} | sha256sum -c", format!("{sha256}  {file}"));
     if let Some((encrypted, sha256)) = &source.encrypted {
@@ -264,6 +273,7 @@ fn prepare_step(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
         lines.push("# replace KEY with the private key file of one of the snapshot's recipients".to_owned());
         lines.push(format!("(umask 077; {})", cmd!("age --decrypt -i KEY -o {} {}", source.file, encrypted)));
     }
+
     lines.push(verify_command(&source.sha256, &source.file));
     lines.extend(peers.iter().map(|peer| cmd!("scp {} {}:/var/tmp/", source.file, host(peer))));
     restore_step("prepare before stopping anything", lines)
@@ -297,15 +307,18 @@ fn restore_commands(source: &RestoreSource, peers: &[&Peer], dir: &str, bin_dir:
     } else {
         quote(cluster.join(","))
     };
+
     let bump = if supports_bump_revision(&source.version) {
         " --bump-revision 1000000000 --mark-compacted"
     } else {
         ""
     };
-    let (tool, stamp) = (restore_tool(&source.version, bin_dir), &source.stamp);
+
+    let tool = restore_tool(&source.version, bin_dir);
+    let stamp = &source.stamp;
     let restore = |peer: &Peer| {
-        // Restore next to the old data and then move it into place, because the data directory may be a mount point.
-        // The restore runs as root, so copy the ownership from the old files.
+        // Restore next to the old data and then move it into place, because the data directory may be a mount
+        // point. The restore runs as root, so copy the ownership from the old files.
         format!(
             "sudo {tool} snapshot restore /var/tmp/{} --name {} --initial-cluster {cluster} --initial-cluster-token restored-{stamp} --initial-advertise-peer-urls {} --data-dir {dir}/new-{stamp}{bump} && sudo chown -R --reference={dir}/before-{stamp}/member {dir}/new-{stamp} && sudo mv {dir}/new-{stamp}/member {dir}/ && sudo rmdir {dir}/new-{stamp}",
             quote(&source.name),
@@ -313,6 +326,7 @@ fn restore_commands(source: &RestoreSource, peers: &[&Peer], dir: &str, bin_dir:
             quote(peer.url.as_deref().unwrap_or_default()),
         )
     };
+
     let mut commands: Vec<String> = peers.iter().map(|peer| ssh_script(host(peer), &restore(peer))).collect();
     if bump.is_empty() {
         let note = "# with etcdutl 3.5.10 or later, add --bump-revision 1000000000 --mark-compacted";
@@ -326,6 +340,7 @@ fn member_steps(restore: &Restore<'_>, service: &EtcdService) -> Vec<RestoreStep
     let on_each_host = |command: &dyn Fn(&Peer) -> String| -> Vec<String> {
         peers.iter().map(|peer| ssh_script(host(peer), &command(peer))).collect()
     };
+
     let bin_dir = service.bin_dir;
     let tool_checks = on_each_host(&|_| match restore_tool(&source.version, bin_dir) {
         tool if bin_dir.is_empty() => format!("{tool} version && etcdctl version"),
@@ -334,6 +349,7 @@ fn member_steps(restore: &Restore<'_>, service: &EtcdService) -> Vec<RestoreStep
             source.version.replace(|ch: char| !ch.is_ascii_alphanumeric() && !".-".contains(ch), "")
         ),
     });
+
     let (title, fallback) = if bin_dir.is_empty() {
         let archive =
             format!("# if it is missing, install it from the etcd {} release archive", source.version);
@@ -343,6 +359,7 @@ fn member_steps(restore: &Restore<'_>, service: &EtcdService) -> Vec<RestoreStep
             "# without containerd, use your container runtime to mount or unpack the image at /run/etcd";
         ("extract the etcd binaries from the image on every member host", other.to_owned())
     };
+
     let backup_command =
         format!("sudo mkdir -m 700 {dir}/before-{0} && sudo mv {dir}/member {dir}/before-{0}/", source.stamp);
     let start = on_each_host(&|_| service.start.to_owned());
@@ -353,6 +370,7 @@ fn member_steps(restore: &Restore<'_>, service: &EtcdService) -> Vec<RestoreStep
             ssh_script(host(peer), &format!("sudo {client} endpoint health"))
         )
     });
+
     vec![
         restore_step(title, tool_checks.into_iter().chain([fallback])),
         restore_step("stop the API servers and all members", on_each_host(&|_| service.stop.to_owned())),
@@ -388,6 +406,7 @@ fn rancher_steps(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str)
     let old = format!("{dir}/before-{}", source.stamp);
     let reset =
         cmd!("sudo {} server --cluster-reset --cluster-reset-restore-path=/var/tmp/{}", name, source.name);
+
     let set_aside = format!("sudo mkdir -m 700 {old} && sudo mv {dir}/member {dir}/name {old}/");
     let others = hosts.iter().skip(1).flat_map(|host| [ssh_script(host, &set_aside), start(host)]);
     let restore =
@@ -406,6 +425,7 @@ fn openshift_steps(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> 
         source.name,
         source.stamp
     );
+
     vec![restore_step(
         "run the OpenShift restore script, which requires a backup from cluster-backup.sh (snapshot and static pods)",
         [

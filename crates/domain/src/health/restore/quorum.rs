@@ -5,8 +5,8 @@ use crate::cmd;
 
 /// Ends the shell that is running the recipe.
 ///
-/// An interactive shell is replaced instead. That keeps the error on the screen, and discards pasted lines that a parent
-/// shell would otherwise read.
+/// An interactive shell is replaced instead. That keeps the error on the screen, and discards pasted lines
+/// that a parent shell would otherwise read.
 const STOP: &str = "{ case $- in *i*) exec sh -c 'echo Recipe stopped. Ctrl-C closes this shell.; cat >/dev/null; exit 1';; esac; exit 1; }";
 
 /// Returns the first line of a recipe. When it is run, it stops the recipe unless etcd has lost quorum.
@@ -22,7 +22,8 @@ pub fn quorum_guard(config: Option<&str>) -> String {
     format!("{check} || {STOP}")
 }
 
-/// Returns the warning for a recipe that is printed while etcd has quorum. `unreachable` is the node of a member that is down.
+/// Returns the warning for a recipe that is printed while etcd has quorum. `unreachable` is the node of a
+/// member that is down.
 pub fn quorum_warning(unreachable: Option<&str>, is_guarded: bool) -> String {
     if !is_guarded {
         return "warning: etcd has quorum, and --despite-quorum removed the check that stops this procedure"

@@ -59,6 +59,7 @@ fn restores_each_member_with_own_name_and_shared_cluster() {
         "ssh cp-2 'sudo /run/etcd/usr/local/bin/etcdutl snapshot restore /var/tmp/etcd-ab-1.db --name cp-2 {cluster} --initial-cluster-token restored-{stamp} --initial-advertise-peer-urls https://10.0.0.2:2380 --data-dir {dir} --bump-revision 1000000000 --mark-compacted && "
     );
     assert!(text.contains(&restore), "{text}");
+
     // A mount point cannot be moved, but its contents can.
     assert!(
         !text.contains("mv /var/lib/etcd ") && text.contains(&format!("mv {dir}/member /var/lib/etcd/")),
@@ -109,6 +110,7 @@ fn generates_commands_per_distribution() {
         };
         render(&restore_guide(&source(), &peers(), Some(&location)))
     };
+
     let rke2 = render_for(Distribution::Rke2);
     assert!(
         rke2.contains("sudo rke2 server --cluster-reset --cluster-reset-restore-path=/var/tmp/etcd-ab-1.db"),
@@ -127,13 +129,16 @@ fn generates_commands_per_distribution() {
 fn lost_members_rejoin_after_restore() {
     let mut peers = peers();
     peers[1].is_lost = true;
+
     let guide = restore_guide(&source(), &peers, None);
     let text = render(&guide);
     assert!(text.contains("--initial-cluster cp-1=https://10.0.0.1:2380 --initial-cluster-token"), "{text}");
     assert!(text.contains("do not start cp-2 with the old data"), "{text}");
+
     let (last, before) = guide.parts.split_last().expect("parts");
     let touched = before.iter().flat_map(|part| &part.lines).filter(|line| line.contains("cp-2"));
     assert_eq!(touched.count(), 0, "{text}");
+
     let position = |line: &str| last.lines.iter().position(|text| text.contains(line));
     let positions = [
         "one machine at a time",
@@ -143,6 +148,7 @@ fn lost_members_rejoin_after_restore() {
         "ssh-keygen -R cp-2",
     ];
     assert!(positions.map(position).is_sorted() && position(positions[0]).is_some(), "{last:?}");
+
     let health =
         "--cacert=/etc/kubernetes/pki/etcd/ca.crt --cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt";
     assert!(text.contains(health), "{text}");

@@ -30,6 +30,7 @@ impl StartupReading {
             }
             links.push(link);
         }
+
         if let Some(server) = &self.api_server {
             // A running API server cannot serve without its local member.
             let lacks_etcd = self.etcd.is_some() && reports.is_member_healthy == Some(false);
@@ -38,6 +39,7 @@ impl StartupReading {
             } else {
                 reports.is_api_server_ready
             });
+
             let link = self.server_link("API server", server, is_ready);
             let is_consequence = !reports.has_quorum && link.state == LinkState::Broken;
             links.push(if is_consequence {

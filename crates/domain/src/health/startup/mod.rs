@@ -75,7 +75,8 @@ pub enum ServerReading {
         log: HostLog,
         /// `None` if the processes cannot be listed.
         is_running: Option<bool>,
-        /// The number of its containers that have written a log in this boot, or `None` if the logs cannot be listed.
+        /// The number of its containers that have written a log in this boot, or `None` if the logs cannot be
+        /// listed.
         attempts: Option<usize>,
     },
 }

@@ -60,6 +60,7 @@ fn blames_the_first_broken_link_and_no_link_that_is_starting() {
         ),
         (StartupReading { etcd: None, api_server: None, ..booted(100) }, Some(("Ready", "kubelet"))),
     ];
+
     let reports = NodeReports::of_row(&NodeRow::placeholder("cp-1".into()));
     for (reading, expected) in cases {
         let chain = StartupChain::new(&reading, &reports, Stamp(0));
@@ -105,6 +106,7 @@ fn finds_the_cause_among_other_lines() {
             "containerd: failed to load TOML",
         ),
     ];
+
     for (log, cause) in cases {
         assert_eq!(
             HostLogLines::reveal(&TimedLog::from_journal("unit", log, Stamp(0)).exit_errors()),

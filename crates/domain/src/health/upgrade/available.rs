@@ -1,5 +1,5 @@
-//! Finds the available upgrade targets in the package repositories of the cluster's hosts, along with the images that
-//! kubeadm bundles.
+//! Finds the available upgrade targets in the package repositories of the cluster's hosts, along with the
+//! images that kubeadm bundles.
 
 use super::host::{HostSoftware, PackageManager, Task};
 use crate::base::ids::NodeName;
@@ -70,6 +70,7 @@ impl AvailableUpgrades {
         let line = |to: Version, label: &str| {
             format!("  {:<10} {label:<32} {}", to.to_string(), crate::cmd!("pitstop upgrade --to {}", to))
         };
+
         let mut lines = vec![format!("current cluster version: {}", self.now)];
         if !self.behind.is_empty() {
             let behind = pluralize(self.behind.len(), "node");
@@ -80,11 +81,13 @@ impl AvailableUpgrades {
             None => lines
                 .push(format!("  {:<10} is the latest patch of this minor version", self.now.to_string())),
         }
+
         let includes = |version: Option<Version>, images: &[Image]| {
             let version = version.filter(|_| !images.is_empty())?;
             Some(format!("  {:<10} {version} includes {}", "", Image::describe_all(images)))
         };
         lines.extend(includes(self.patch, &self.bundled_images));
+
         match self.next {
             Some(next) => lines.push(line(next, "next minor version")),
             None => lines.push("  no newer minor version in the package repositories".to_owned()),
@@ -103,8 +106,8 @@ const FIND_RPM_URL: &str =
 /// Sets `$@` to the options that confine apt to `$d/$m`. The host's update hooks would write elsewhere.
 const CONFINE_APT: &str = r#"printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success Post-Invoke-Stats >"$d/apt.conf"
 set -- -c "$d/apt.conf" -o Dir::Etc::sourcelist="$d/$m/${f##*/}" -o Dir::Etc::sourceparts=- -o Dir::State::Lists="$d/$m/lists" -o Dir::Cache="$d/$m""#;
-/// Unpacks the RPM of kubeadm `$v` from the repository `$u` if the host trusts its signature. dnf and zypper cannot
-/// download a package without writing to their own directories.
+/// Unpacks the RPM of kubeadm `$v` from the repository `$u` if the host trusts its signature. dnf and zypper
+/// cannot download a package without writing to their own directories.
 const UNPACK_RPM: &str = r#"curl -fsSL -o repomd.xml "${u%/}/repodata/repomd.xml"
 curl -fsSL -o primary.gz "${u%/}/$(grep -o 'repodata/[^"]*primary\.xml\.gz' repomd.xml | head -n 1)"
 p=$(gzip -dc primary.gz | grep -o "[^\"]*kubeadm-$v-[^\"]*\.$(uname -m)\.rpm" | tail -n 1)
@@ -114,8 +117,8 @@ rpm -K kubeadm.rpm | grep -Eq '(signatures|pgp.*) OK$' || { echo "the package ha
 if command -v cpio >/dev/null; then rpm2cpio kubeadm.rpm | cpio -id --quiet; else rpm2archive - <kubeadm.rpm | tar -xzf -; fi"#;
 
 impl HostSoftware {
-    /// Returns the task that lists the images of kubeadm `version` without installing it. The package is unpacked in a
-    /// temporary directory, which is removed even if the connection is lost.
+    /// Returns the task that lists the images of kubeadm `version` without installing it. The package is
+    /// unpacked in a temporary directory, which is removed even if the connection is lost.
     pub fn preview_images_task(&self, version: Version) -> Task {
         let file = self.sources.first().map_or("", |source| source.file.as_str());
         let unpack = match self.manager {
@@ -128,6 +131,7 @@ dpkg-deb -x kubeadm_*.deb ."#
             ),
             _ => format!("{FIND_RPM_URL}\n{UNPACK_RPM}"),
         };
+
         let script = format!(
             r#"f=$1 m=$2 v=$3
 [ -n "$f" ] || {{ echo "no Kubernetes package repository is configured" >&2; exit 1; }}
@@ -135,12 +139,14 @@ d=$(mktemp -d); trap 'rm -rf "$d"' EXIT; trap 'exit 1' HUP INT PIPE TERM; cd "$d
 {unpack}
 ./usr/bin/kubeadm config images list --kubernetes-version "v$v""#
         );
-        let (minor, number) = (version.minor.to_string(), version.without_prefix());
+
+        let minor = version.minor.to_string();
+        let number = version.without_prefix();
         Task::new("preview", ["sh", "-ec", &script, "pitstop-preview", file, &minor, &number])
     }
 
-    /// Returns the task that lists the kubeadm versions in the repositories of `minors`. It downloads to a temporary
-    /// directory and leaves the host unchanged.
+    /// Returns the task that lists the kubeadm versions in the repositories of `minors`. It downloads to a
+    /// temporary directory and leaves the host unchanged.
     pub fn list_versions_task(&self, minors: [u32; 2]) -> Task {
         let file = self.sources.first().map_or("", |source| source.file.as_str());
         let [now, next] = minors;
@@ -165,6 +171,7 @@ yum -q --disablerepo='*' --enablerepo="$i" --disableexcludes=all --setopt="$i.ba
 zypper -q --non-interactive --no-gpg-checks --reposd-dir "$d/$m" --cache-dir "$d/$m/lists" search --details --match-exact kubeadm"#
             ),
         };
+
         let line = format!(
             r#"f=$1; d=$(mktemp -d) && trap 'rm -rf "$d"' EXIT && for m in {now} {next}; do {per_minor}; done; true"#
         );
@@ -197,6 +204,7 @@ mod tests {
                       --+---------+---------+--------------------+--------+-----------\n  \
                         | kubeadm | package | 1.34.10-150500.1.1 | x86_64 | Kubernetes\n  \
                         | kubeadm | package | 1.35.2-150500.1.1  | x86_64 | Kubernetes\n";
+
         for text in [apt, dnf, zypper] {
             let offers =
                 AvailableUpgrades::new(now, &HostSoftware::parse_versions(text), Image::parse_list(images));
@@ -205,9 +213,11 @@ mod tests {
             assert!(output.contains("pitstop upgrade --to v1.35.2"), "{output}");
             assert!(output.contains("v1.34.10 includes coredns v1.12.1, etcd 3.6.5-0"), "{output}");
         }
+
         let behind =
             AvailableUpgrades { behind: vec!["cp-3".into()], ..AvailableUpgrades::new(now, &[], Vec::new()) };
         assert!(behind.lines()[1].contains("1 node behind; finish upgrade"), "{:?}", behind.lines());
+
         let last = AvailableUpgrades::new(
             "v1.35.2".parse().expect("a version"),
             &HostSoftware::parse_versions(apt),

@@ -1,7 +1,7 @@
 //! Maps kubeadm and package manager errors to their cause, the resulting node state and a safe next step.
 //!
-//! Repeating `kubeadm upgrade` is safe at any point because it skips components that are already upgraded. Nothing is
-//! ever downgraded.
+//! Repeating `kubeadm upgrade` is safe at any point because it skips components that are already upgraded.
+//! Nothing is ever downgraded.
 
 /// An error pattern (`+` means and, `|` means or), the cause, the resulting node state and the next step.
 type KnownFailure = (&'static str, &'static str, &'static str, &'static str);
@@ -156,6 +156,7 @@ pub fn error_lines(lines: &[String]) -> Vec<&str> {
         "matches only",
         "filtered out",
     ];
+
     let is_error = |line: &&str| {
         keywords.iter().any(|keyword| line.contains(keyword) || line.contains(&keyword.to_uppercase()))
             && !IGNORED_PATTERNS.iter().any(|noise| line.contains(noise))
@@ -163,8 +164,8 @@ pub fn error_lines(lines: &[String]) -> Vec<&str> {
     lines.iter().map(String::as_str).filter(is_error).collect()
 }
 
-/// Returns the cause, the resulting node state and the next step for a failed command's output, or `None` if no known
-/// error matches.
+/// Returns the cause, the resulting node state and the next step for a failed command's output, or `None` if
+/// no known error matches.
 pub fn diagnose_failure(lines: &[String]) -> Option<(&'static str, &'static str, &'static str)> {
     let errors = error_lines(lines);
     let matches_pattern = |line: &str, pattern: &str| {
@@ -186,6 +187,7 @@ mod tests {
         let hash = "couldn't upgrade control plane. kubeadm has tried to recover everything into the earlier state. Errors faced: \
                     static Pod hash for component kube-apiserver on Node cp-1 did not change after 5m0s: context deadline exceeded";
         assert_eq!(state(hash), Some(ROLLED_BACK));
+
         for line in [
             "\t[ERROR ImagePull]: failed to pull image registry.k8s.io/kube-apiserver:v1.36.2: not found",
             "error: error execution phase preflight: preflight checks failed",
@@ -196,6 +198,7 @@ mod tests {
         ] {
             assert_eq!(state(line), Some(UNTOUCHED), "{line}");
         }
+
         let down = "fatal error rolling back local etcd cluster: x, the backup of etcd database is stored here:(/etc/kubernetes/tmp/x)";
         assert!(state(down).unwrap().contains("no running etcd member"));
         assert!(
@@ -218,20 +221,24 @@ mod tests {
             diagnose_failure(&lines).map(|(_, state, next)| format!("{state}: {next}"))
         };
         assert_eq!(diagnose(&["Killed"]), None, "the API server may be a minor newer");
+
         let renewal = "error execution phase control-plane: failed to renew the certificate apiserver";
         assert_eq!(
             diagnose(&[renewal, "To see the stack trace of this error execute with --v=5 or higher"]),
             None
         );
+
         let addon = diagnose(&["error: error execution phase addon/coredns: unable to patch"]).unwrap();
         assert!(addon.contains("an addon is still at the old version"), "{addon}");
         let disk_full = "dpkg: error processing archive kubelet.deb (--unpack): failed to write (No space left on device)";
         assert!(!diagnose(&[disk_full]).unwrap().contains("kubeadm-backup"), "kubeadm did not even run");
+
         let locked = [
             "Argument 'kubeadm-1.34.3' matches only packages excluded by versionlock.",
             "No match for argument: x",
         ];
         assert!(diagnose(&locked).unwrap().contains("dnf versionlock"));
+
         let expired = "W: GPG error: https://pkgs.k8s.io Release: The following signatures were invalid: EXPKEYSIG 234654DA9A296436";
         assert!(
             diagnose(&[expired, "E: Version '1.34.3-*' for 'kubeadm' was not found"])

@@ -13,8 +13,8 @@ pub struct PastUpgrade {
     pub ended: Stamp,
 }
 
-/// Describes the most relevant earlier upgrade to `to`. Successful upgrades are preferred, then those of other
-/// clusters. `history` must be sorted newest first.
+/// Describes the most relevant earlier upgrade to `to`. Successful upgrades are preferred, then those of
+/// other clusters. `history` must be sorted newest first.
 pub fn describe_previous_upgrade(history: &[PastUpgrade], context: &str, to: Version, now: Stamp) -> String {
     let matching = history.iter().filter(|past| past.to == to);
     let Some(past) = matching.min_by_key(|past| (!past.is_done, past.context == context)) else {

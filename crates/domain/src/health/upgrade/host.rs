@@ -33,7 +33,8 @@ const PACKAGES: [&str; 3] = ["kubeadm", "kubelet", "kubectl"];
 const RELATED_PACKAGES: [&str; 2] = ["kubernetes-cni", "cri-tools"];
 /// The first minor version whose kubelet does not start on a cgroup v1 host.
 const CGROUP_V2_MIN_MINOR: u32 = 35;
-/// The free space in KiB needed for packages and manifests. kubeadm also copies etcd's data there on every run.
+/// The free space in KiB needed for packages and manifests. kubeadm also copies etcd's data there on every
+/// run.
 const MIN_FREE_KIB: u64 = 1 << 20;
 const SKIP_UNAVAILABLE_REPOS: &str = "--setopt=*.skip_if_unavailable=1";
 
@@ -95,8 +96,8 @@ pub struct HostSoftware {
 }
 
 impl PackageManager {
-    /// Picks the host's native package manager from the `found` executables. There can be several; for example,
-    /// `zypper-aptitude` installs an `apt-get`.
+    /// Picks the host's native package manager from the `found` executables. There can be several; for
+    /// example, `zypper-aptitude` installs an `apt-get`.
     pub fn detect(found: &str, os_release: &str) -> Option<Self> {
         let is_installed = |(path, _): &&(&str, Self)| found.lines().any(|line| line.trim() == *path);
         let all: Vec<Self> =
@@ -129,8 +130,8 @@ impl PackageManager {
         (lines.filter_map(package).collect(), held.map(|(name, ..)| name.to_owned()).collect())
     }
 
-    /// Returns the task that refreshes the package index. With apt, only the Kubernetes repository is refreshed if it
-    /// is defined in a single file.
+    /// Returns the task that refreshes the package index. With apt, only the Kubernetes repository is
+    /// refreshed if it is defined in a single file.
     fn refresh_task(self, sources: &[RepositoryFile]) -> Option<Task> {
         match self {
             Self::Apt => {
@@ -168,6 +169,7 @@ impl PackageManager {
             Self::Yum => format!("yum -y {SKIP_UNAVAILABLE_REPOS} --disableexcludes=all"),
             Self::Zypper => "zypper --non-interactive".to_owned(),
         };
+
         let version = to.without_prefix();
         let packages = packages.iter().map(|package| match self {
             Self::Apt => format!("{package}={version}-*"),
@@ -175,8 +177,8 @@ impl PackageManager {
             Self::Zypper => format!("{package}={version}"),
         });
         let argv = command.split(' ').chain(["install"]).map(str::to_owned).chain(packages);
-        // These zypper codes mean installed, but: a reboot is needed, zypper was updated, a repository was skipped, or
-        // a package script failed.
+        // These zypper codes mean installed, but: a reboot is needed, zypper was updated, a repository was
+        // skipped, or a package script failed.
         let extra_success_codes: &[i32] = if self == Self::Zypper { &[102, 103, 106, 107] } else { &[] };
         Task { extra_success_codes, ..Task::new(name, argv) }
     }
@@ -188,21 +190,25 @@ impl HostSoftware {
         self.packages.iter().find(|package| package.name == name).map(|package| package.version)
     }
 
-    /// Returns the tasks that switch to the target's repository and install kubeadm. There are none if the same or a
-    /// newer patch is installed.
+    /// Returns the tasks that switch to the target's repository and install kubeadm. There are none if the
+    /// same or a newer patch is installed.
     pub fn kubeadm_tasks(&self, to: Version) -> Vec<Task> {
         if self.version("kubeadm").is_some_and(|installed| installed.minor == to.minor && installed >= to) {
             return Vec::new();
         }
+
         let others = self.sources.iter().filter(|source| source.minor != to.minor);
         let mut files: Vec<&str> = others.map(|source| source.file.as_str()).collect();
         files.dedup();
+
         let mut tasks = Vec::new();
         if !files.is_empty() {
-            // The URL may point to a mirror, so change only the minor version. Leave CRI-O repositories alone.
+            // The URL may point to a mirror, so change only the minor version. Leave CRI-O repositories
+            // alone.
             let script = format!(r"/cri-o/! s#/v1\.[0-9]+/(deb|rpm)#/v1.{}/\1#g", to.minor);
             tasks.push(Task::new("repository", [&["sed", "-E", "-i", &script], &files[..]].concat()));
         }
+
         tasks.extend(self.manager.refresh_task(&self.sources));
         tasks.push(self.install_task("kubeadm-package", &["kubeadm"], to));
         tasks
@@ -237,6 +243,7 @@ impl HostSoftware {
                 blockers.push(format!("{name} was not installed from a package; upgrade this host manually"));
             }
         }
+
         // Packages are never downgraded, but a newer kubeadm patch works just as well.
         let is_newer = |package: &&Package| {
             package.version > to && !(package.name == "kubeadm" && package.version.minor == to.minor)
@@ -246,6 +253,7 @@ impl HostSoftware {
                 "package {name} {version} is newer than {to}; upgrade to that version instead"
             ));
         }
+
         let uses_cgroup_v1 = !self.cgroup.is_empty() && self.cgroup != "cgroup2fs";
         if to.minor >= CGROUP_V2_MIN_MINOR && uses_cgroup_v1 && !allows_cgroup_v1 {
             blockers.push(format!(
@@ -254,6 +262,7 @@ impl HostSoftware {
                  kube-system/kubelet-config)"
             ));
         }
+
         // The backups of earlier runs are not deleted.
         let needed = MIN_FREE_KIB.max(2 * self.etcd.unwrap_or_default());
         if let Some(free) = self.free.filter(|free| *free < needed) {
@@ -264,6 +273,7 @@ impl HostSoftware {
                 format_bytes(needed * 1024)
             ));
         }
+
         blockers
             .extend(self.kubelet_flags.iter().filter_map(|flag| flag.obstacle(self.version("kubelet"), to)));
         blockers
@@ -311,14 +321,17 @@ mod tests {
         let [repository, refresh, install] = &software(PackageManager::Apt).kubeadm_tasks(to)[..] else {
             panic!("three")
         };
+
         let script =
             r"sed -E -i /cri-o/! s#/v1\.[0-9]+/(deb|rpm)#/v1.36/\1#g /etc/apt/sources.list.d/kubernetes.list";
         assert_eq!(repository.argv.join(" "), script);
         let only = "Dir::Etc::sourcelist=/etc/apt/sources.list.d/kubernetes.list".to_owned();
         assert!(refresh.argv.contains(&only), "an unrelated broken repository must not matter: {refresh:?}");
+
         let hold = "&& apt-mark hold kubeadm kubelet kubernetes-cni";
         let install = install.argv.join(" ");
         assert!(install.contains("install 'kubeadm=1.36.3-*' &&") && install.ends_with(hold), "{install}");
+
         let kubelet = lines(&software(PackageManager::Apt).kubelet_tasks(to));
         assert!(
             kubelet[0].ends_with(&format!("'kubelet=1.36.3-*' 'kubectl=1.36.3-*' {hold}")),
@@ -344,6 +357,7 @@ mod tests {
             let line = install(manager);
             assert!(line.starts_with(begin) && line.ends_with(end), "{line}");
         }
+
         let both = "/usr/bin/apt-get\n/usr/bin/zypper\n";
         assert_eq!(
             PackageManager::detect(both, "ID=\"opensuse-leap\"\nID_LIKE=\"suse opensuse\"\n"),
@@ -371,6 +385,7 @@ mod tests {
         assert_eq!(software(PackageManager::Apt).upgrade_blockers(to, false), Vec::<String>::new());
         let ahead = software(PackageManager::Apt).upgrade_blockers("v1.34.9".parse().unwrap(), false);
         assert_eq!(ahead.len(), 3, "nothing is downgraded: {ahead:?}");
+
         let broken = HostSoftware {
             packages: Vec::new(),
             free: Some(2048),
@@ -380,6 +395,7 @@ mod tests {
         };
         assert_eq!(broken.upgrade_blockers(to, false).len(), 5, "{:?}", broken.upgrade_blockers(to, false));
         assert_eq!(broken.upgrade_blockers(to, true).len(), 4);
+
         let large = HostSoftware { etcd: Some(5 << 20), ..software(PackageManager::Apt) };
         assert!(
             large.upgrade_blockers(to, false)[0].contains("10.0 GiB required"),

@@ -56,8 +56,8 @@ impl Component {
 pub struct EtcdMember {
     pub name: String,
     pub version: String,
-    /// The differences between the member list in its database and the actual members, or the reason why the database
-    /// was not read.
+    /// The differences between the member list in its database and the actual members, or the reason why the
+    /// database was not read.
     pub member_mismatches: Result<Vec<String>, String>,
 }
 
@@ -70,8 +70,8 @@ pub struct Versions {
     pub etcd: Vec<EtcdMember>,
     /// The webhooks that use `matchPolicy: Exact`.
     pub exact_webhooks: Vec<String>,
-    /// The deprecated API versions that clients requested, and the number of API servers that could not be queried.
-    /// `None` if no server could be queried.
+    /// The deprecated API versions that clients requested, and the number of API servers that could not be
+    /// queried. `None` if no server could be queried.
     pub deprecated: Option<(Vec<DeprecatedApi>, usize)>,
     /// Whether `deprecated` is unknown because the user may not get `/metrics`.
     pub are_metrics_forbidden: bool,
@@ -85,8 +85,8 @@ pub struct KubeadmConfig {
     pub version: String,
     /// The image registry, or `None` for the default.
     pub registry: Option<String>,
-    /// Whether individual images override the registry or tag, so that only kubeadm can resolve them from the full
-    /// configuration.
+    /// Whether individual images override the registry or tag, so that only kubeadm can resolve them from the
+    /// full configuration.
     pub has_image_overrides: bool,
     /// The host of `controlPlaneEndpoint`, without its port.
     pub endpoint: Option<String>,
@@ -108,10 +108,12 @@ impl KubeadmConfig {
             let found = text.lines().find_map(|line| line.strip_prefix(key))?;
             Some(found.trim().trim_matches(['"', '\'']).to_owned())
         };
+
         let is_override = |line: &str| {
             line.starts_with([' ', '\t'])
                 && ["imageRepository:", "imageTag:"].iter().any(|key| line.trim_start().starts_with(key))
         };
+
         Some(Self {
             version: value("kubernetesVersion:")?,
             registry: value("imageRepository:")
@@ -123,8 +125,8 @@ impl KubeadmConfig {
         })
     }
 
-    /// Returns the task that pre-pulls the images of version `to`, or `None` if there are overrides, in which case
-    /// kubeadm pulls them during the node's upgrade.
+    /// Returns the task that pre-pulls the images of version `to`, or `None` if there are overrides, in which
+    /// case kubeadm pulls them during the node's upgrade.
     ///
     /// The CRI socket is passed because kubeadm cannot choose between several runtimes.
     pub fn pull_images_task(&self, to: Version, software: &HostSoftware) -> Option<Task> {
@@ -135,8 +137,8 @@ impl KubeadmConfig {
         (!self.has_image_overrides).then(|| Task::new("images", argv))
     }
 
-    /// Returns the task that pre-pulls kube-proxy on a worker. It falls back to `ctr` because hosts installed with 1.32
-    /// or later have no crictl.
+    /// Returns the task that pre-pulls kube-proxy on a worker. It falls back to `ctr` because hosts installed
+    /// with 1.32 or later have no crictl.
     pub fn pull_proxy_task(&self, to: Version) -> Option<Task> {
         let registry = self.registry.as_deref().unwrap_or("registry.k8s.io");
         let image = shell::join([format!("{registry}/kube-proxy:{to}")]);
@@ -195,7 +197,8 @@ pub struct VersionChange {
 pub const KUBERNETES_COMPONENTS: [&str; 5] =
     ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet"];
 
-/// Returns the planned change for each component. `bundled` lists the etcd and CoreDNS images of the target kubeadm.
+/// Returns the planned change for each component. `bundled` lists the etcd and CoreDNS images of the target
+/// kubeadm.
 pub fn version_changes(versions: &Versions, to: Version, bundled: &[Image]) -> Vec<VersionChange> {
     let to_change = |component: &Component| {
         let named = bundled.iter().find(|image| image.name == component.name);
@@ -211,6 +214,7 @@ pub fn version_changes(versions: &Versions, to: Version, bundled: &[Image]) -> V
             (_, Some(now)) if now >= to => format!("{now} (skipped, up to date)"),
             _ => to.to_string(),
         };
+
         VersionChange {
             component: component.name.clone(),
             node: component.node.clone(),
@@ -233,6 +237,7 @@ pub fn summarize_changes(changes: &[VersionChange]) -> Vec<String> {
             None => groups.push((change, 1)),
         }
     }
+
     let describe = |(change, nodes): &(&VersionChange, usize)| {
         let suffix = match (&change.node, nodes) {
             (None, _) => String::new(),
@@ -244,7 +249,8 @@ pub fn summarize_changes(changes: &[VersionChange]) -> Vec<String> {
     groups.iter().map(describe).collect()
 }
 
-/// Returns the minor versions to pass through, each in a separate run. From 1.34 to 1.36, these are 35 and 36.
+/// Returns the minor versions to pass through, each in a separate run. From 1.34 to 1.36, these are 35
+/// and 36.
 pub fn upgrade_path(from: Version, to: Version) -> Vec<u32> {
     (from.minor + 1..=to.minor).collect()
 }

@@ -1,6 +1,7 @@
 //! The flags with which a newer kubelet or etcd refuses to start.
 //!
-//! Sources: the Kubernetes changelogs for 1.24 to 1.37, and etcd's changelogs and upgrade guides for 3.6 and 3.7.
+//! Sources: the Kubernetes changelogs for 1.24 to 1.37, and etcd's changelogs and upgrade guides for 3.6 and
+//! 3.7.
 
 use crate::base::text::matches_glob;
 use crate::base::version::Version;

@@ -1,7 +1,7 @@
 //! Pre-upgrade checks for the version skew policy and the requirements of kubeadm and etcd.
 //!
-//! The letters in the check IDs refer to these sources: <https://kubernetes.io/releases/version-skew-policy/> (V),
-//! `cmd/kubeadm/app/phases/upgrade/policy.go` (U), and <https://etcd.io/docs/v3.6/upgrades/> with
+//! The letters in the check IDs refer to these sources: <https://kubernetes.io/releases/version-skew-policy/>
+//! (V), `cmd/kubeadm/app/phases/upgrade/policy.go` (U), and <https://etcd.io/docs/v3.6/upgrades/> with
 //! <https://etcd.io/blog/2025/zombie_members_upgrade/> (E).
 
 use super::{Component, DeprecatedApi, Versions, etcd_downgrade, upgrade_path};
@@ -55,6 +55,7 @@ pub fn evaluate_rules(versions: &Versions, nodes: &[NodeName], to: Version, at: 
 /// Checks that the current component versions comply with the version skew policy.
 pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     const NAME: GateId = GateId::VersionSkew;
+
     // An image that is pinned by its digest alone has no version to compare.
     let (untagged, components): (Vec<Component>, _) =
         components.iter().cloned().partition(|it| it.version.is_empty() && it.name == "kube-proxy");
@@ -63,6 +64,7 @@ pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     let Some((oldest, newest)) = servers else {
         return NAME.gate(Verdict::Unknown, "API server version is unknown", at);
     };
+
     let checker = UpgradeChecker { versions, servers, to: newest, at };
     let gates = [
         checker.check_api_server_skew(),
@@ -71,6 +73,7 @@ pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
         checker.check_proxy_kubelet_skew(),
         checker.check_controller_skew(),
     ];
+
     let offenders: Vec<Offender> = gates.into_iter().flat_map(|gate| gate.offenders).collect();
     let range = if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") };
     let note =
@@ -84,8 +87,8 @@ impl UpgradeChecker<'_> {
         name.gate(Verdict::Unknown, "could not read the API server versions from their pods", self.at)
     }
 
-    /// Checks that the kubeadm ConfigMap, which `kubeadm upgrade` requires, exists and that the kubelets are upstream
-    /// builds.
+    /// Checks that the kubeadm ConfigMap, which `kubeadm upgrade` requires, exists and that the kubelets are
+    /// upstream builds.
     fn check_managed_by_kubeadm(&self) -> Gate {
         const HINT: crate::base::command::LazyText = crate::base::command::LazyText(|| {
             let roll = crate::cmd!("pitstop roll --all --action command:NAME");
@@ -94,12 +97,14 @@ impl UpgradeChecker<'_> {
                  and run {roll}"
             )
         });
+
         // Other distributions add build metadata, as in `v1.34.2+k3s1` or `v1.34.2+rke2r1`.
         let others = self.versions.named("kubelet").filter(|kubelet| kubelet.version.contains('+'));
         let others = others.filter_map(|kubelet| {
             let message = format!("runs kubelet {} from another distribution", kubelet.version);
             Some(Offender::new(OffenderKind::Node, kubelet.node.as_ref()?.as_str(), message).hint(HINT))
         });
+
         let others: Vec<Offender> = others.collect();
         if !others.is_empty() {
             return GateId::Kubeadm.failed(others, self.at);
@@ -108,6 +113,7 @@ impl UpgradeChecker<'_> {
             let message = format!("ConfigMap kube-system/kubeadm-config specifies {version}");
             return GateId::Kubeadm.gate(Verdict::Passed, message, self.at);
         }
+
         let offender =
             Offender::new("ConfigMap", "kubeadm-config", "does not exist").in_namespace("kube-system");
         GateId::Kubeadm.failed(vec![offender.hint(HINT)], self.at)
@@ -169,8 +175,8 @@ impl UpgradeChecker<'_> {
         GateId::ApiServers.result(offenders, range, self.at)
     }
 
-    /// V2, V3: Checks that no kubelet or kube-proxy has a newer minor version than both the target and the API servers,
-    /// or is too far behind the newest API server.
+    /// V2, V3: Checks that no kubelet or kube-proxy has a newer minor version than both the target and the
+    /// API servers, or is too far behind the newest API server.
     fn check_component_skew(&self, gate: &GateId, name: &str) -> Gate {
         let Some((_, newest)) = self.servers else { return self.unknown_servers(gate) };
         let to_offender = |component: &Component| {
@@ -178,42 +184,51 @@ impl UpgradeChecker<'_> {
                 let message = format!("has an unrecognized version: {}", component.version);
                 return Some(component_offender(component, message));
             };
-            // This upgrade fixes a component that is ahead of the API servers, unless it is also ahead of the target.
+
+            // This upgrade fixes a component that is ahead of the API servers, unless it is also ahead of the
+            // target.
             if version.minor > self.to.minor.max(newest.minor) {
                 let message = format!("runs {version}, newer than API server {newest}");
                 let hint = "upgrade the control plane to that minor version";
                 return Some(component_offender(component, message).hint(hint));
             }
+
             let skew = max_skew(version);
             let message = format!("runs {version}, more than {skew} minor versions behind {newest}");
             (version.minor + skew < newest.minor).then(|| component_offender(component, message))
         };
+
         let mut all = self.versions.named(name).peekable();
         if all.peek().is_none() {
             return gate.gate(Verdict::NotApplicable, format!("no {name} found"), self.at);
         }
+
         let evidence =
             format!("none is newer than {} or more than {MAX_SKEW} minor versions behind {newest}", self.to);
         gate.result(all.filter_map(to_offender).collect(), evidence, self.at)
     }
 
-    /// V2: Checks that all API servers are upgraded before any worker, whose kubelet would otherwise be newer than one
-    /// of them.
+    /// V2: Checks that all API servers are upgraded before any worker, whose kubelet would otherwise be newer
+    /// than one of them.
     fn check_control_plane_first(&self, nodes: &[NodeName]) -> Gate {
         const NAME: GateId = GateId::ControlPlaneFirst;
+
         if self.servers.is_none() {
             return self.unknown_servers(&NAME);
         }
+
         let has_server = |node: &NodeName| {
             self.versions.named("kube-apiserver").any(|component| component.node.as_ref() == Some(node))
         };
         if nodes.iter().all(has_server) {
             return NAME.gate(Verdict::NotApplicable, "no workers are being upgraded", self.at);
         }
+
         let is_selected =
             |component: &&Component| component.node.as_ref().is_some_and(|node| nodes.contains(node));
         let outdated =
             self.versions.servers_before(self.to.minor).filter(|component| !is_selected(component));
+
         let hint = |component: &Component| match component.node {
             Some(_) => "include its node, or omit the node names to upgrade all nodes",
             None => "kubeadm upgrades only static pods; upgrade this API server separately first",
@@ -240,7 +255,8 @@ impl UpgradeChecker<'_> {
         NAME.result(apart.map(to_offender).collect(), format!("kube-proxy {proxy}"), self.at)
     }
 
-    /// V5: Checks that controller managers and schedulers match the API servers' minor version or are one behind.
+    /// V5: Checks that controller managers and schedulers match the API servers' minor version or are one
+    /// behind.
     fn check_controller_skew(&self) -> Gate {
         let Some((oldest, newest)) = self.servers else { return self.unknown_servers(&GateId::Controllers) };
         let parts = ["kube-controller-manager", "kube-scheduler"];
@@ -255,8 +271,8 @@ impl UpgradeChecker<'_> {
         )
     }
 
-    /// V9, U7: Checks that no kubelet is too old for the target. Such kubelets must be upgraded before the control
-    /// plane.
+    /// V9, U7: Checks that no kubelet is too old for the target. Such kubelets must be upgraded before the
+    /// control plane.
     fn check_old_kubelets(&self) -> Gate {
         let is_old = |version: Version| version.minor + max_skew(version) < self.to.minor;
         let old = self.versions.named("kubelet").filter(|one| one.kubernetes_version().is_none_or(is_old));
@@ -267,8 +283,8 @@ impl UpgradeChecker<'_> {
         GateId::OldKubelets.result(offenders, format!("all are {required}"), self.at)
     }
 
-    /// Checks that all control-plane pods are running. kubeadm waits for a component's pods on all nodes and rolls back
-    /// if one is not running.
+    /// Checks that all control-plane pods are running. kubeadm waits for a component's pods on all nodes and
+    /// rolls back if one is not running.
     fn check_control_plane_running(&self) -> Gate {
         let offending = self.versions.components.iter().filter(|component| !component.is_running);
         let hint = "kubeadm waits for this component on every node and rolls back if it does not start";
@@ -294,6 +310,7 @@ impl UpgradeChecker<'_> {
                  current rbac.yaml";
             return GateId::RemovedApis.gate(Verdict::NotApplicable, reason, self.at);
         }
+
         let Some((requested, unreachable_servers)) = &self.versions.deprecated else {
             return GateId::RemovedApis.gate(
                 Verdict::Unknown,
@@ -301,6 +318,7 @@ impl UpgradeChecker<'_> {
                 self.at,
             );
         };
+
         let removed =
             requested.iter().filter(|api| api.removed_in.is_some_and(|minor| minor <= self.to.minor));
         let hint = "find the client in the audit log (k8s.io/removed-release); restarting the API server resets this metric";
@@ -317,15 +335,17 @@ impl UpgradeChecker<'_> {
         GateId::RemovedApis.result(offenders, "none requested on any API server since it started", self.at)
     }
 
-    /// E2: Checks that etcd is ready for the version that kubeadm installs: 3.6 from Kubernetes 1.34, and 3.7 from
-    /// 1.37.
+    /// E2: Checks that etcd is ready for the version that kubeadm installs: 3.6 from Kubernetes 1.34, and 3.7
+    /// from 1.37.
     fn check_etcd(&self) -> Gate {
         const NAME: GateId = GateId::EtcdUpgrade;
+
         let (next, minimum) = match self.to.minor {
             34..=36 => ("3.6", MEMBERSHIP_FIX_VERSION),
             37.. => ("3.7", (3, 6, 11)),
             _ => return NAME.gate(Verdict::NotApplicable, "etcd minor version is unchanged", self.at),
         };
+
         if self.versions.named("etcd").next().is_none() {
             let reason = "kubeadm does not upgrade this etcd: see its documentation";
             return NAME.gate(Verdict::NotApplicable, reason, self.at);
@@ -333,8 +353,10 @@ impl UpgradeChecker<'_> {
         if self.versions.etcd.is_empty() {
             return NAME.gate(Verdict::Unknown, "no member reported its version", self.at);
         }
+
         let required = format!("{}.{}.{}", minimum.0, minimum.1, minimum.2);
-        let (mut inconsistent, mut unverified) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
+        let mut inconsistent = BTreeMap::<String, Vec<&str>>::new();
+        let mut unverified = Vec::new();
         for member in &self.versions.etcd {
             match &member.member_mismatches {
                 Ok(mismatches) if mismatches.is_empty() => {}
@@ -343,6 +365,7 @@ impl UpgradeChecker<'_> {
                 Err(reason) => unverified.push(format!("{} runs {}{reason}", member.name, member.version)),
             }
         }
+
         if !inconsistent.is_empty() {
             let offender = |(mismatches, names): (String, Vec<&str>)| {
                 let message = format!(
@@ -353,10 +376,12 @@ impl UpgradeChecker<'_> {
             };
             return NAME.failed(inconsistent.into_iter().map(offender).collect(), self.at);
         }
+
         if !unverified.is_empty() {
             let reason = format!("{required} or later is safe; {}", unverified.join("; "));
             return NAME.gate(Verdict::Unknown, reason, self.at);
         }
+
         let is_read = self.versions.etcd.iter().all(|member| member.member_mismatches.is_ok());
         let read = "every member's database matches the current member list";
         let evidence = if is_read { read.to_owned() } else { format!("{required} or later") };

@@ -16,6 +16,7 @@ fn versions(all: &str) -> Versions {
         }
         components.push(component("etcd", Some(node), "3.6.6-0"));
     }
+
     components.push(component("kubelet", Some("worker-1"), all));
     components.push(component("kube-proxy", None, all));
     Versions {
@@ -82,6 +83,7 @@ fn workers_require_upgraded_api_servers() {
         let expected = if should_fail { vec!["V2-control-plane-first"] } else { Vec::new() };
         assert_eq!(failed_checks_for(&old, nodes, target), expected, "{nodes:?} to {target}");
     }
+
     // API servers that are already upgraded need not be selected.
     let mut partial = versions("v1.35.2");
     for component in partial
@@ -112,6 +114,7 @@ fn each_violation_fails_its_check() {
             }
         })
     };
+
     let cases: [(Versions, &str, &[&str]); 20] = [
         (versions("v1.35.2"), "v1.37.1", &["V7-one-minor", "E2-etcd"]),
         (with(&|all| all.etcd = etcd("3.7.0")), "v1.35.9", &[]),
@@ -142,9 +145,11 @@ fn each_violation_fails_its_check() {
         (with(&|all| all.components[1].is_running = false), "v1.36.0", &["control-plane-pods"]),
         (with(&|all| all.etcd[2].version = "3.5.25".into()), "v1.36.0", &["E2-etcd"]),
     ];
+
     for (versions, target, expected) in cases {
         assert_eq!(failed_checks(&versions, target), expected, "{target}");
     }
+
     // Before 1.25, a kubelet could be only two minor versions behind.
     let old = |kubelet: &str| {
         let mut all = versions("v1.27.3");
@@ -154,6 +159,7 @@ fn each_violation_fails_its_check() {
             .for_each(|component| component.version = kubelet.into());
         failed_checks(&all, "v1.27.9")
     };
+
     assert_eq!(old("v1.25.1"), Vec::<String>::new());
     assert!(old("v1.24.1").contains(&"V2-kubelets".to_owned()));
     let apart = set("kube-apiserver", Some("cp-1"), "v1.33.1");
@@ -174,16 +180,19 @@ fn etcd_check_compares_member_lists() {
         }
         evaluate_rules(&all, &[], parse_target("v1.34.3"), Stamp(0)).pop().unwrap()
     };
+
     assert_eq!(gate("3.5.21", Ok("")).verdict, Verdict::Passed);
     assert_eq!(gate("3.5.26", Err("")).verdict, Verdict::Passed);
     let unread = gate("3.5.21", Err(", and its database could not be read: no certificate"));
     assert_eq!((&unread.verdict, unread.is_final()), (&Verdict::Unknown, false));
     assert!(unread.evidence.contains("cp-1 runs 3.5.21, and its database could not be read"), "{unread:?}");
+
     let inconsistent = gate("3.5.21", Ok("old-cp (77ed), which is no longer a member"));
     assert_eq!(
         (&inconsistent.verdict, inconsistent.is_final(), inconsistent.offenders.len()),
         (&Verdict::Failed, true, 1)
     );
+
     let hint = inconsistent.offenders[0].hint.as_deref().unwrap();
     assert!(hint.contains("3.5.26-0") && hint.contains("--to v1.33.4 cp-1 cp-2 cp-3"), "{hint}");
 }
@@ -210,6 +219,7 @@ fn detects_skew_without_upgrade() {
         evaluate_version_skew(&all.components, Stamp(0))
     };
     assert_eq!(found("v1.33.9").verdict, Verdict::Passed);
+
     for kubelet in ["v1.36.0", "v1.29.4"] {
         let gate = found(kubelet);
         assert_eq!(gate.verdict, Verdict::Failed, "{kubelet}");
@@ -247,10 +257,12 @@ fn pulls_images_from_configured_registry() {
     };
     let plain = "kind: ClusterConfiguration\nkubernetesVersion: v1.35.2\nimageRepository: registry.k8s.io\n";
     assert_eq!(pull(plain).as_deref(), Some("v1.36.1 --cri-socket unix:///run/x.sock"));
+
     let proxy = KubeadmConfig::parse(plain).unwrap().pull_proxy_task(parse_target("v1.36.1")).unwrap();
     for expected in ["exec crictl pull registry", "pull --hosts-dir /etc/containerd/certs.d registry"] {
         assert!(proxy.argv[2].contains(expected), "{proxy:?}");
     }
+
     let mirrored = plain.replace("registry.k8s.io", "mirror.lab:5000/k8s");
     assert_eq!(
         pull(&mirrored).as_deref(),

@@ -39,7 +39,8 @@ impl Maintenance for RunWork {
 pub struct RunImpactTracker {
     work: RunWork,
     pods: Table<PodRow>,
-    /// The pods that went down with their node. The API server reports them as Ready until the kubelet is back.
+    /// The pods that went down with their node. The API server reports them as Ready until the kubelet is
+    /// back.
     stopped: BTreeSet<PodKey>,
     tracker: ImpactTracker,
 }

@@ -9,7 +9,8 @@ use crate::cluster::apps::{AppPods, Application, required_ready};
 use crate::cluster::pod::{PodPhase, PodRow, TEMPLATE_HASH_LABELS};
 use std::time::Duration;
 
-/// A successor that fails again this soon has not recovered. Without a probe, a crashing pod is briefly Ready.
+/// A successor that fails again this soon has not recovered. Without a probe, a crashing pod is briefly
+/// Ready.
 pub(super) const PROBATION: Duration = Duration::from_secs(45);
 pub(super) const UNSTABLE_RELAPSES: u32 = 2;
 /// How long a loss waits for the desired size, which may show that it was a scale-down.
@@ -250,6 +251,7 @@ impl Shortfall {
             if replica.pod.is_some() {
                 continue;
             }
+
             let is_successor = |pod: &&&PodRow| match &replica.original {
                 None => !pod.ready,
                 Some(original) if original.is_daemon() => pod.node == original.node,
@@ -259,6 +261,7 @@ impl Shortfall {
                     !pod.ready && pod.created.is_some_and(|at| replica.since.since(at) <= SUCCESSOR_LEAD)
                 }
             };
+
             let free = pods.iter().filter(|pod| pod.is_active() && self.replica_of(&pod.key).is_none());
             if let Some(pod) = free.filter(is_successor).max_by_key(|pod| pod.created) {
                 self.lost[index].succeed_with(pod, sample);
@@ -321,7 +324,8 @@ impl Shortfall {
         }
     }
 
-    /// Decides which losses count. A deleted pod alone proves nothing, because scaling and rollouts delete pods.
+    /// Decides which losses count. A deleted pod alone proves nothing, because scaling and rollouts delete
+    /// pods.
     fn confirm(&mut self, ready: usize, now: Stamp) {
         let is_size_known = self.desired().is_some();
         let is_size_unavailable =
@@ -425,6 +429,7 @@ impl Shortfall {
             why: Some(why),
             pod: pod.as_ref().or(terminating).cloned(),
         };
+
         self.prospect = prospect;
         self.suspect =
             outage.pod.clone().filter(|key| sample.pods.get(key).is_some_and(|pod| pod.node.is_some()));
@@ -437,6 +442,7 @@ impl Shortfall {
             if let Some(failure) = reading.and_then(|reading| reading.failure.clone()) {
                 return (Prospect::Failing, failure);
             }
+
             let original = replica.original.as_ref().and_then(|pod| sample.pods.get(&pod.key));
             let unready = pods.iter().find(|pod| !pod.ready && self.app.kind == "StatefulSet");
             let text = match (original, unready) {

@@ -202,6 +202,7 @@ impl ImpactTracker {
             .cluster()
             .zip(old.node.as_ref())
             .map(|(cluster, node)| cluster.nodes.get(node));
+
         let is_node_up = node.is_none_or(|row| row.is_some_and(|row| row.is_ready()));
         let is_flapping =
             old.restarts > 2 && old.ready_changed.is_some_and(|at| sample.now.since(at) < PROBATION);
@@ -284,6 +285,7 @@ impl ImpactTracker {
                 replica.node().is_some()
                     && now.since(ended) < if replica.is_wanted { timeout } else { PROBATION }
             });
+
             let is_unproven = shortfall.recoveries.iter().any(|recovery| {
                 let is_recent = recovery.has_restarted || now.since(recovery.at) < SETTLING_TIME;
                 let is_hopeless = recovery.relapses > UNSTABLE_RELAPSES
@@ -330,6 +332,7 @@ fn resume(outage: &AppOutage, sample: &Sample<'_>) -> Shortfall {
     };
     // The count comes from a file, so it is bounded.
     let count = count.clamp(1, MAX_UNRELATED);
+
     let replica = LostReplica {
         original: None,
         loss: Loss::Removed,

@@ -17,7 +17,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval for a large cluster, in which a forecast reads many pods.
 const BATCHED_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a new block must last while a node is being updated. A PDB's counts are briefly off when a pod is recreated.
+/// How long a new block must last while a node is being updated. A PDB's counts are briefly off when a pod is
+/// recreated.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_INSPECTED_NODES: usize = 8;
@@ -145,7 +146,8 @@ impl WatchedUpdate {
         self.expected_blocks().iter().find(|block| block.nodes.contains(node))
     }
 
-    /// Returns all nodes that the update has yet to finish if `budget` will block one of them, and none otherwise.
+    /// Returns all nodes that the update has yet to finish if `budget` will block one of them, and none
+    /// otherwise.
     pub fn nodes_ahead_of(&self, budget: &BudgetKey) -> PendingNodes {
         if !self.expected_blocks().iter().any(|block| block.budget == *budget) {
             return PendingNodes::default();
@@ -166,14 +168,17 @@ impl WatchedUpdate {
             self.outlook = Outlook::default();
             return;
         }
+
         let interval = if self.is_batched(cluster) { BATCHED_INTERVAL } else { INTERVAL };
         let is_due = self.outlook.computed.is_none_or(|at| now.since(at) >= interval);
         if !is_due || !cluster.has_pods_and_budgets() {
             return;
         }
+
         let before = std::mem::take(&mut self.outlook);
         let is_settled = before.computed.is_none() || self.active_nodes().is_empty();
         let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
+
         let mut outlook = Outlook {
             computed: Some(now),
             inspected: before.inspected,
@@ -183,6 +188,7 @@ impl WatchedUpdate {
             losses_since: before.losses_since,
             ..Outlook::default()
         };
+
         let (blocks, losses) = self.look_ahead(now, cluster, &mut outlook.forecasts);
         for loss in outlook.update_losses(losses, self.active_nodes().is_empty(), now) {
             let entry = TimelineEntry::new(now, TimelineEvent::WillStrand, loss.to_string());
@@ -202,6 +208,7 @@ impl WatchedUpdate {
                 outlook.suspects.push((block.budget, since));
             }
         }
+
         for gone in
             before.blocks.iter().filter(|old| outlook.blocks.iter().all(|new| new.budget != old.budget))
         {

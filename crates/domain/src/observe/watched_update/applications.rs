@@ -185,6 +185,7 @@ impl Applications {
             let Some(last) = periods.iter().filter(|it| it.is_over).max_by_key(|it| it.until) else {
                 continue;
             };
+
             let text = match periods.iter().find(|it| !it.is_over) {
                 Some(rest) => format!(
                     "{} has {}/{} Ready; none is missing because of the update",

@@ -1,6 +1,7 @@
 //! Decides which changes of a large cluster can wait for the next periodic observation.
 //!
-//! An observation visits every node. Batching keeps the cost of a single event independent of the cluster's size.
+//! An observation visits every node. Batching keeps the cost of a single event independent of the cluster's
+//! size.
 
 use super::{NodeIdentity, WatchedUpdate};
 use crate::cluster::feed::{Delta, Observation};
@@ -30,8 +31,8 @@ impl WatchedUpdate {
             )
     }
 
-    /// Returns whether applying `observation` to `cluster` would erase a deferred change, such as the cordon of a node
-    /// that is now deleted. The caller must then observe the cluster first.
+    /// Returns whether applying `observation` to `cluster` would erase a deferred change, such as the cordon
+    /// of a node that is now deleted. The caller must then observe the cluster first.
     pub fn would_miss_change(&self, cluster: &ClusterState, observation: &Observation) -> bool {
         let Observation::Nodes(delta @ (Delta::Upsert(new) | Delta::Remove(new))) = observation else {
             return false;

@@ -36,7 +36,8 @@ impl WatchedUpdate {
         })
     }
 
-    /// Formats a suffix such as `, ETA 14:32` or `, will block at worker-4`, or returns an empty string if neither is known.
+    /// Formats a suffix such as `, ETA 14:32` or `, will block at worker-4`, or returns an empty string if
+    /// neither is known.
     pub fn eta_suffix(&self, now: Stamp) -> String {
         if let Some(node) = self.expected_blocks().first().and_then(|block| block.nodes.first()) {
             return format!(", will block at {node}");
@@ -75,7 +76,8 @@ impl WatchedUpdate {
         join(self.counts().iter().map(describe), ", ")
     }
 
-    /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no estimate.
+    /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no
+    /// estimate.
     pub fn describe_eta(&self, now: Stamp) -> String {
         if let UpdateStage::Ended { at, .. } = self.stage {
             return format!("{}: {}", format_hour_minute(at), self.describe_outcome());
@@ -83,6 +85,7 @@ impl WatchedUpdate {
         if self.is_tentative() {
             return "unknown; no more pending nodes detected".to_owned();
         }
+
         let blocked = matches!(self.pace(now), UpdatePace::Stuck(_));
         match self.estimate(now) {
             Ok(estimate) => {
@@ -91,7 +94,8 @@ impl WatchedUpdate {
                 } else {
                     estimate.condition()
                 };
-                let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
+                let ends = format_hour_minute(estimate.ends);
+                let late = format_hour_minute(estimate.late);
                 let slow = if late == ends { String::new() } else { format!(", {late} if slow") };
                 format!("about {ends}{condition}{slow} ({})", estimate.basis)
             }
@@ -112,11 +116,13 @@ impl WatchedUpdate {
             0 => String::new(),
             number => format!("; {} failed: {}", pluralize(number, "node"), abbreviate(names, 3)),
         };
+
         let skipped = prefixed("; skipped ", self.describe_skipped());
         let harm = self.describe_harm().map(|harm| format!("{harm}; ")).unwrap_or_default();
         let unknown =
             if self.are_applications_unknown() { "; applications unknown: cannot read pods" } else { "" };
         let progress = format!("{harm}{done} of {} in {span}{skipped}{unknown}", pluralize(total, "node"));
+
         match how {
             UpdateEnd::Complete => format!("complete: {progress}"),
             UpdateEnd::Failed => format!("finished with failures: {progress}{failed}"),
@@ -133,6 +139,7 @@ impl WatchedUpdate {
         // Without an update, every node counts, whichever role rebooted first.
         let mut members: Vec<&NodeTracker> = self.tracks.values().filter(|track| !track.is_gone).collect();
         members.sort_by_key(|track| track.role);
+
         let nodes = pluralize(members.len(), "node");
         let mut versions: Vec<(&str, usize)> = Vec::new();
         for track in &members {
@@ -141,6 +148,7 @@ impl WatchedUpdate {
                 None => versions.push((&track.now.version, 1)),
             }
         }
+
         let activity = self.describe_individual_nodes();
         match versions.as_slice() {
             [] => "no nodes found yet".to_owned(),
@@ -226,6 +234,7 @@ impl WatchedUpdate {
         if let (NodePhase::Failed, Some(mark)) = (track.phase, &track.marks.failed) {
             return mark.clone();
         }
+
         let status = if track.is_gone {
             "removed".to_owned()
         } else if track.baseline.differs_from(&track.now) {
@@ -233,6 +242,7 @@ impl WatchedUpdate {
         } else {
             if track.readiness == Readiness::Unknown { "kubelet unreachable" } else { "NotReady" }.to_owned()
         };
+
         let prefix = match track.phase {
             NodePhase::Failed => {
                 let downtime = track.spent.get(&NodePhase::Down).copied().unwrap_or_default();
@@ -240,6 +250,7 @@ impl WatchedUpdate {
             }
             _ => String::new(),
         };
+
         let suffix = match self.phase_duration(NodePhase::Down) {
             Some((median, _)) if track.is_gone => {
                 format!("; replacement typically takes {}", format_duration(median))
@@ -273,6 +284,7 @@ fn describe_waiting(track: &NodeTracker) -> String {
     if track.was_cordoned {
         return "was cordoned before the roll".to_owned();
     }
+
     match (track.flaps, track.took) {
         (0, None) => String::new(),
         (0, Some(_)) => "came back unchanged".to_owned(),
@@ -285,6 +297,7 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
     if !load.is_known {
         return "pod status unknown".to_owned();
     }
+
     let pods = |number: u64| pluralize(usize::try_from(number).unwrap_or(usize::MAX), "pod");
     if let Some(block) = &load.block {
         let is_fully_blocked = load.free == 0 && load.leaving == 0;
@@ -301,6 +314,7 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
             (false, terminating) => format!("{text}{since}; {} terminating", pods(terminating)),
         };
     }
+
     if load.leaving > 0 {
         let grace = match load.grace_ends {
             Some(end) if end > now => format!(", grace period ends in {}", format_duration(end.since(now))),
@@ -308,6 +322,7 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
         };
         return format!("{} terminating{grace}", pods(load.leaving));
     }
+
     match (track.phase, load.left) {
         (NodePhase::Draining, 0) if track.is_disrupted || track.is_extra => {
             "drained, waiting for removal".to_owned()

@@ -1,7 +1,7 @@
 //! Tracks the pods that remain on a draining node and the PDBs that block them.
 //!
-//! Kubernetes does not record refused evictions, so a block is inferred: the pod must be evicted, is not terminating,
-//! and the API server would refuse its eviction.
+//! Kubernetes does not record refused evictions, so a block is inferred: the pod must be evicted, is not
+//! terminating, and the API server would refuse its eviction.
 
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::shared::Unstored;
@@ -96,12 +96,14 @@ impl DrainProgress {
         self.total.saturating_sub(self.left)
     }
 
-    /// Returns whether pods are leaving the node as they do in a drain, rather than in the rollout of one application.
+    /// Returns whether pods are leaving the node as they do in a drain, rather than in the rollout of one
+    /// application.
     pub(super) fn is_mostly_evicted(&self) -> bool {
         self.is_known && self.evicted() + self.leaving > 0 && self.free * 2 <= self.total
     }
 
-    /// Returns the blocking PDB if the counts are current, and no other pod can be evicted or the block is permanent.
+    /// Returns the blocking PDB if the counts are current, and no other pod can be evicted or the block is
+    /// permanent.
     pub fn blocking(&self) -> Option<&BlockingBudget> {
         self.block.as_ref().filter(|_| (self.free == 0 || self.is_held) && self.is_known)
     }
@@ -123,6 +125,7 @@ impl DrainProgress {
         // A drain waits until a pod is gone, even if it has stopped.
         let is_held =
             |pod: &PodRow| pod.deleting.is_some() && !pod.is_daemon() && !pod.custom_finalizers().is_empty();
+
         for pod in cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction() || is_held(pod)) {
             progress.left += 1;
             if let Some(deadline) = pod.deleting {
@@ -146,6 +149,7 @@ impl DrainProgress {
                     Some(Box::new(Holdout { pod: pod.key.clone(), marker: pod.do_not_disrupt }));
             }
         }
+
         progress.total = progress.total.max(progress.left);
         progress.block = main_block(&blocked, self.block.as_ref(), now, cluster);
         let blocks = self.blocking().zip(progress.block.as_ref());
@@ -171,6 +175,7 @@ fn main_block(
         let is_permanent = reason(budget).is_some();
         (is_permanent, blocked_count(&budget.key), std::cmp::Reverse(&budget.key))
     })?;
+
     let blocked_pods: Vec<&PodRow> =
         blocked.iter().filter(|(_, other, _)| other.key == budget.key).map(|(pod, ..)| *pod).collect();
     let since =

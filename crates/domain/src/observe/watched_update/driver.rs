@@ -14,13 +14,14 @@ pub(super) fn is_rolling_tool(actor: &Actor) -> bool {
 }
 
 impl WatchedUpdate {
-    /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools. Falls back
-    /// to whoever cordoned the nodes.
+    /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools.
+    /// Falls back to whoever cordoned the nodes.
     pub(super) fn update_driver(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let lease =
             cluster.lock.as_ref().filter(|lease| !lease.is_stale(now) && lease.failure_note.is_none());
         let is_roll_id = |run: &str| run.starts_with("roll-");
         let run = lease.and_then(|lease| lease.run.as_ref()).filter(|run| is_roll_id(run.as_str()));
+
         // With a selector, ignore the work on other nodes.
         let is_watched = |node: &NodeName| self.selector.is_none() || self.tracks.contains_key(node);
         let actors: Vec<&Actor> =
@@ -30,14 +31,17 @@ impl WatchedUpdate {
         // A lease that cannot be read may still be held.
         self.is_led = run.is_some() || (self.is_led && !self.is_live);
         self.has_actor = self.is_led || actors.iter().any(|actor| is_rolling_tool(actor));
+
         let mut names: BTreeSet<String> = BTreeSet::new();
         if let (Some(lease), Some(_)) = (lease, run) {
             names.insert(format!("pitstop ({})", lease.holder));
         }
         names.extend(actors.iter().map(|actor| actor.tool.clone()));
+
         let tracks = || self.tracks.values();
         let tools = tracks().filter_map(|track| track.marks.tool());
         names.extend(tools.filter(|tool| *tool != "pitstop" || run.is_none()).map(str::to_owned));
+
         if names.is_empty() {
             let updating = tracks().filter(|track| track.phase.is_unfinished());
             names.extend(updating.filter_map(|track| track.holder.clone()));
@@ -45,8 +49,10 @@ impl WatchedUpdate {
         if names.is_empty() {
             return;
         }
+
         let name = names.into_iter().collect::<Vec<_>>().join(", ");
-        // Keep a tool that is already identified, because a cordon may only show the name of its client library.
+        // Keep a tool that is already identified, because a cordon may only show the name of its client
+        // library.
         let should_replace =
             self.driver.as_ref().is_none_or(|current| *current != name) && !self.has_driver(&name);
         if should_replace {

@@ -1,9 +1,9 @@
 //! Estimates when a rolling update ends from the measured node updates and the intervals between them.
 //!
-//! For each role, the pending nodes are grouped into waves of the observed concurrency. Each wave takes the median
-//! update time plus the median interval; the pessimistic estimate uses the 90th percentiles. Time blocked by a PDB is
-//! excluded, and the estimate lists the PDBs that must be resolved for it to hold. A role without samples uses those of the
-//! other roles, and the estimate notes this.
+//! For each role, the pending nodes are grouped into waves of the observed concurrency. Each wave takes the
+//! median update time plus the median interval; the pessimistic estimate uses the 90th percentiles. Time
+//! blocked by a PDB is excluded, and the estimate lists the PDBs that must be resolved for it to hold. A role
+//! without samples uses those of the other roles, and the estimate notes this.
 
 use super::phase::{NodePhase, Role};
 use super::{NodeTracker, WatchedUpdate};
@@ -52,7 +52,8 @@ pub struct Estimate {
 }
 
 impl Estimate {
-    /// Formats a suffix such as ` if PDB shop/web is resolved first`, or returns an empty string if no block is expected.
+    /// Formats a suffix such as ` if PDB shop/web is resolved first`, or returns an empty string if no block
+    /// is expected.
     pub fn condition(&self) -> String {
         match self.unless_blocked_by.as_slice() {
             [] => String::new(),
@@ -72,8 +73,8 @@ fn median_and_p90(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
 }
 
 impl WatchedUpdate {
-    /// Returns the median and 90th percentile of the update time for `role`. If the role has no samples, uses all
-    /// samples and sets the flag.
+    /// Returns the median and 90th percentile of the update time for `role`. If the role has no samples, uses
+    /// all samples and sets the flag.
     pub(super) fn update_duration_for(&self, role: Role) -> Option<(Duration, Duration, bool)> {
         let stats = |filter: Option<Role>| {
             let samples = self.samples.iter().filter(|sample| filter.is_none_or(|role| sample.role == role));
@@ -89,8 +90,8 @@ impl WatchedUpdate {
         median_and_p90(self.samples.iter().map(UpdateSample::unblocked_duration).collect())
     }
 
-    /// Returns the median and 90th percentile of the interval after a node of `role`. Falls back to the intervals of
-    /// all roles.
+    /// Returns the median and 90th percentile of the interval after a node of `role`. Falls back to the
+    /// intervals of all roles.
     pub fn interval(&self, role: Option<Role>) -> Option<(Duration, Duration)> {
         let of = |filter: Option<Role>| {
             let matching = self.intervals.iter().filter(|(of, _)| filter.is_none_or(|role| *of == role));
@@ -99,7 +100,8 @@ impl WatchedUpdate {
         role.and_then(|role| of(Some(role))).or_else(|| of(None))
     }
 
-    /// Returns the median and 90th percentile of the time spent in `phase`, or `None` with fewer than two samples.
+    /// Returns the median and 90th percentile of the time spent in `phase`, or `None` with fewer than two
+    /// samples.
     pub fn phase_duration(&self, phase: NodePhase) -> Option<(Duration, Duration)> {
         let values: Vec<Duration> =
             self.samples.iter().filter_map(|sample| sample.spent.get(&phase).copied()).collect();
@@ -117,6 +119,7 @@ impl WatchedUpdate {
         if !self.is_rolling() {
             return Err("no rolling update in progress".to_owned());
         }
+
         let measured = self.samples.len();
         let busy: Vec<&NodeTracker> = self.active_nodes();
         if busy.is_empty()
@@ -128,6 +131,7 @@ impl WatchedUpdate {
         {
             return Err(reason);
         }
+
         // If all nodes were cordoned at once, the samples include the time spent waiting for earlier nodes.
         let earlier = self.samples.iter().rev().nth(1).map(|sample| sample.entered.plus(sample.took));
         let has_queue = busy.iter().any(|track| track.is_only_cordoned() && track.entered < earlier);
@@ -137,7 +141,9 @@ impl WatchedUpdate {
                 _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
             });
         }
-        let (mut likely, mut late) = (Duration::ZERO, Duration::ZERO);
+
+        let mut likely = Duration::ZERO;
+        let mut late = Duration::ZERO;
         let mut uses_fallback = false;
         let time_remaining = |track: &&NodeTracker, total: Duration| {
             let spent =
@@ -149,6 +155,7 @@ impl WatchedUpdate {
             likely = likely.max(time_remaining(track, median));
             late = late.max(time_remaining(track, p90));
         }
+
         let mut is_first = busy.is_empty();
         for role in Role::ALL {
             let pending = self.totals().pending_with(role);
@@ -157,10 +164,12 @@ impl WatchedUpdate {
             }
             let Some((median, p90, is_fallback)) = self.update_duration_for(role) else { continue };
             uses_fallback |= is_fallback;
+
             let (pause, pause_p90) = self.interval(Some(role)).unwrap_or_default();
             let waves = u32::try_from(pending.div_ceil(self.concurrency(role))).unwrap_or(u32::MAX);
             likely += (median + pause) * waves;
             late += (p90 + pause_p90) * waves;
+
             if std::mem::take(&mut is_first) {
                 // Part of the first interval has already elapsed.
                 let idle = self.last_completion().map_or(Duration::ZERO, |done| now.since(done));
@@ -168,6 +177,7 @@ impl WatchedUpdate {
                 late = late.saturating_sub(idle.min(pause_p90));
             }
         }
+
         let note = if uses_fallback { "; no data yet for one role" } else { "" };
         let basis = format!("based on {}{}{note}", pluralize(measured, "node"), self.describe_pace());
         Ok(self.qualify(now.plus(likely), now.plus(late), measured, basis))
@@ -197,20 +207,24 @@ impl WatchedUpdate {
     /// Estimates the end without samples, from the times at which the completed nodes became Ready.
     fn estimate_from_timestamps(&self, now: Stamp) -> Option<Estimate> {
         const RECENT: Duration = Duration::from_hours(24);
+
         if !self.aim.identifies_pending_nodes() && self.args.since.is_none() {
             return None;
         }
         if self.progress().0 <= MIN_SAMPLES {
             return None;
         }
+
         let done = self.counted_nodes().filter(|track| track.phase == NodePhase::Done);
         let mut stamps: Vec<Stamp> =
             done.filter_map(|track| track.done_at).filter(|at| now.since(*at) < RECENT).collect();
         stamps.sort();
+
         let gaps: Vec<Duration> = stamps.windows(2).map(|pair| pair[1].since(pair[0])).collect();
         let measured = stamps.len();
         let (median, p90) = median_and_p90(gaps).filter(|_| measured > MIN_SAMPLES)?;
         let last = stamps.last().copied()?;
+
         let pending =
             self.totals().pending() + self.unfinished_nodes().filter(|track| track.phase.is_active()).count();
         let pending = u32::try_from(pending).ok()?;

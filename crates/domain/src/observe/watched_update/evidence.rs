@@ -1,7 +1,7 @@
 //! Decides whether the observed activity is a rolling update.
 //!
-//! Cordons and scale-downs are routine, so they prove nothing. Evidence is a drain, a changed or deleted node, another
-//! tool's marker, or a surge node with another version.
+//! Cordons and scale-downs are routine, so they prove nothing. Evidence is a drain, a changed or deleted
+//! node, another tool's marker, or a surge node with another version.
 
 use super::{NodePhase, NodeTracker, TimelineEntry, TimelineEvent, UpdateStage, WatchedUpdate};
 
@@ -45,8 +45,8 @@ impl NodeTracker {
 }
 
 impl WatchedUpdate {
-    /// Returns whether the activity amounts to a rolling update rather than cordons, scaling or the maintenance of a
-    /// single node.
+    /// Returns whether the activity amounts to a rolling update rather than cordons, scaling or the
+    /// maintenance of a single node.
     pub fn is_recognized(&self) -> bool {
         if self.stage == UpdateStage::Idle {
             return false;
@@ -66,8 +66,8 @@ impl WatchedUpdate {
             && self.touched_nodes().all(|track| track.is_only_cordoned() && !track.shows_update())
     }
 
-    /// Returns the timeline's entries, oldest first. Those that describe a rolling update as a whole are omitted until
-    /// the activity is one.
+    /// Returns the timeline's entries, oldest first. Those that describe a rolling update as a whole are
+    /// omitted until the activity is one.
     pub fn visible_timeline(&self) -> impl DoubleEndedIterator<Item = &TimelineEntry> {
         use TimelineEvent as E;
         let is_roll = self.is_recognized();

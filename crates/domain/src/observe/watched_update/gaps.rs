@@ -18,8 +18,8 @@ pub(crate) struct ObservationGaps {
 }
 
 impl ObservationGaps {
-    /// Records whether the API server is reachable and returns whether the data can be trusted. After an outage, that
-    /// takes `RELIST_DELAY`.
+    /// Records whether the API server is reachable and returns whether the data can be trusted. After an
+    /// outage, that takes `RELIST_DELAY`.
     pub(super) fn update_liveness(&mut self, is_reachable: bool, was_live: bool, now: Stamp) -> bool {
         if !is_reachable || was_live {
             self.regained = None;

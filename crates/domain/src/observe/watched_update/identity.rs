@@ -56,7 +56,8 @@ impl NodeIdentity {
             && self.os_image == row.os_image
     }
 
-    /// Returns whether the kubelet version, the OS image and the kernel are the same, as far as they are known.
+    /// Returns whether the kubelet version, the OS image and the kernel are the same, as far as they are
+    /// known.
     pub(super) fn has_same_software(&self, other: &Self) -> bool {
         !self.changes(other).iter().any(|change| change.is_software())
     }
@@ -111,9 +112,11 @@ mod tests {
             version: "v1".into(),
             ..NodeIdentity::default()
         };
+
         let after = NodeIdentity { version: Text::new(), boot_id: "2".into(), ..before.clone() };
         assert_eq!(before.changes(&after), [IdentityChange::Boot]);
         assert_eq!(before.describe_changes(&after), "new boot ID");
+
         let replaced = NodeIdentity { uid: "b".into(), version: "v2".into(), ..after };
         assert_eq!(
             before.changes(&replaced),

@@ -38,10 +38,12 @@ impl UpdateMarkers {
         let is_listed = taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT));
         let own_mark = is_listed.then(NodeMark::scheduled_by_pitstop);
         let to_come = first(&[Meaning::ToCome, Meaning::Wanted]).or(own_mark.as_ref());
-        let (at_work, failed) = (first(&[Meaning::AtWork]), first(&[Meaning::Failed]));
+        let at_work = first(&[Meaning::AtWork]);
+        let failed = first(&[Meaning::Failed]);
         let tool = |mark: &NodeMark| if mark.tool.is_empty() { &mark.what } else { &mark.tool }.clone();
         let is_disrupted =
             marks.iter().any(|mark| mark.tool == "Karpenter" && mark.meaning == Meaning::AtWork);
+
         let is_outdated = taints.iter().any(|taint| taint.starts_with(EKS_OUTDATED_TAINT));
         let if_outdated = |text: &str| is_outdated.then(|| text.to_owned());
         Self {

@@ -1,16 +1,18 @@
 //! Infers the progress of a rolling update from the cluster's objects.
 //!
-//! This works for any driver: kops, cloud node groups, manual kubeadm upgrades, Cluster API, system-upgrade-controller,
-//! the machine-config operator, kured or pitstop. `WatchedUpdate::observe` compares each cluster state with the
-//! previous one. It performs no I/O and reads no clock, so a second console on the same cluster shows the same result.
+//! This works for any driver: kops, cloud node groups, manual kubeadm upgrades, Cluster API,
+//! system-upgrade-controller, the machine-config operator, kured or pitstop. `WatchedUpdate::observe`
+//! compares each cluster state with the previous one. It performs no I/O and reads no clock, so a second
+//! console on the same cluster shows the same result.
 //!
-//! Tracking starts when a node is cordoned or tainted for a drain, returns with a new boot ID, kubelet version, kernel,
-//! OS image or UID, or is marked for an update. The activity counts as a rolling update (`WatchedUpdate::is_recognized`) once
-//! one node was serviced and a second is involved or versions are mixed, an update tool's markers or objects are
-//! present, or the user specified a target. Nodes that were already cordoned or not Ready are handled separately.
+//! Tracking starts when a node is cordoned or tainted for a drain, returns with a new boot ID, kubelet
+//! version, kernel, OS image or UID, or is marked for an update. The activity counts as a rolling update
+//! (`WatchedUpdate::is_recognized`) once one node was serviced and a second is involved or versions are
+//! mixed, an update tool's markers or objects are present, or the user specified a target. Nodes that were
+//! already cordoned or not Ready are handled separately.
 //!
-//! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only some nodes
-//! are rebooted, it ends after a period of inactivity.
+//! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only
+//! some nodes are rebooted, it ends after a period of inactivity.
 
 mod ahead;
 mod applications;
@@ -176,8 +178,8 @@ impl WatchedUpdate {
         Self { args, ..Self::default() }
     }
 
-    /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes, skipped roles and
-    /// pools and, if the driver marked its nodes, all others.
+    /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes, skipped
+    /// roles and pools and, if the driver marked its nodes, all others.
     pub fn members(&self) -> Vec<&NodeTracker> {
         self.sorted_nodes().collect()
     }
@@ -227,8 +229,8 @@ impl WatchedUpdate {
         self.counted_nodes().filter(|track| track.is_touched())
     }
 
-    /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and nothing
-    /// indicates that more follow.
+    /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and
+    /// nothing indicates that more follow.
     pub fn is_tentative(&self) -> bool {
         let is_explicit = self.args.is_explicit() || self.has_actor || self.knows_pending_nodes();
         !is_explicit && self.active_nodes().is_empty() && self.totals().touched < 3
@@ -286,7 +288,8 @@ impl WatchedUpdate {
         self.timeline.next_index() != entries || is_old && self.worst_outage().is_some()
     }
 
-    /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object matches.
+    /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object
+    /// matches.
     pub fn is_same_cluster(&self, nodes: &Table<NodeRow>) -> bool {
         let mut known = nodes.values().filter_map(|row| Some((row, self.tracks.get(&row.name)?)));
         known.any(|(row, track)| track.now.uid == row.uid && track.created == row.created)

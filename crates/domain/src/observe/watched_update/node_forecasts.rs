@@ -37,7 +37,8 @@ impl NodeForecasts {
         self.0.get(node).map_or(&[], |outlook| &outlook.losses)
     }
 
-    /// Renews the oldest forecasts, and returns the blocks of the `pending` nodes once the `active` ones are back.
+    /// Renews the oldest forecasts, and returns the blocks of the `pending` nodes once the `active` ones are
+    /// back.
     pub(super) fn update(
         &mut self,
         cluster: &ClusterState,
@@ -152,14 +153,16 @@ fn with_nodes_back(cluster: &ClusterState, active: &[&NodeTracker]) -> ClusterSt
     // A tool that cordons all nodes at once replaces them, so they do not come back.
     for track in active.iter().filter(|track| !track.marks.blocks_scheduling) {
         if let Some(row) = later.nodes.get_mut(&track.name) {
-            (row.cordoned, row.readiness) = (false, Readiness::Ready);
+            row.cordoned = false;
+            row.readiness = Readiness::Ready;
             row.taints.retain(|taint| !taint.starts_with("node.kubernetes.io/"));
         }
     }
     later
 }
 
-/// Returns whether the PDB's counts are about to change: its status lags, or a pod is missing because of an active node.
+/// Returns whether the PDB's counts are about to change: its status lags, or a pod is missing because of an
+/// active node.
 fn is_unsettled(cluster: &ClusterState, budget: &BudgetRow, active: &[&NodeTracker]) -> bool {
     let is_displaced = |pod: &PodRow| {
         let is_affected =

@@ -14,8 +14,8 @@ use crate::cluster::state::ClusterState;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a node may be down before it counts as failed, if there are no samples. Matches the default validation
-/// timeout of kops.
+/// How long a node may be down before it counts as failed, if there are no samples. Matches the default
+/// validation timeout of kops.
 const DEFAULT_DOWN_TIMEOUT: Duration = Duration::from_mins(15);
 /// How long the first observation waits for the pod list, which is needed to follow a drain.
 const POD_LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,8 +39,8 @@ impl WatchedUpdate {
     /// Updates the state from the current cluster state. Call this only after the nodes have been listed.
     ///
     /// The update ends when no node is in progress or pending. With pending nodes, it ends after a period of
-    /// inactivity: six times the 90th percentile of the intervals, but at least 5 minutes. Without measured intervals
-    /// the period is 15 minutes, 90 minutes if kured is the driver, or 5 minutes after a failure.
+    /// inactivity: six times the 90th percentile of the intervals, but at least 5 minutes. Without measured
+    /// intervals the period is 15 minutes, 90 minutes if kured is the driver, or 5 minutes after a failure.
     pub fn observe(&mut self, now: Stamp, cluster: &ClusterState) {
         let is_first = self.seen.is_none();
         if is_first
@@ -49,6 +49,7 @@ impl WatchedUpdate {
         {
             return;
         }
+
         let last = self.seen.unwrap_or(Stamp(0));
         let now = now.max(last);
         let mut entries = Vec::new();
@@ -57,10 +58,14 @@ impl WatchedUpdate {
         if is_first {
             self.initialize(now, cluster);
         }
-        let (is_rolling, down_timeout) = (self.is_rolling(), self.down_timeout());
+
+        let is_rolling = self.is_rolling();
+        let down_timeout = self.down_timeout();
         let before: BTreeSet<NodeName> = self.updating_node_names();
         self.sync_nodes(now, cluster, &mut entries);
-        let (is_live, gaps) = (self.is_live, &self.sight);
+
+        let is_live = self.is_live;
+        let gaps = &self.sight;
         let ctx = ObserveContext { cluster, last, now, is_rolling, down_timeout, is_live, gaps };
         for track in self.tracks.values_mut() {
             track.observe(&ctx, &mut entries);
@@ -68,12 +73,14 @@ impl WatchedUpdate {
         self.promote_surge_nodes(now);
         self.update_driver(now, cluster, &mut entries);
         self.is_listed = self.tracks.values().any(|track| track.was_listed);
+
         let has_activity = self.has_update_activity(&before);
         let mut is_new_update = false;
         if !self.is_rolling() && has_activity {
             let began = entries.iter().map(|entry| entry.at).min().unwrap_or(now);
             is_new_update = self.begin(began.min(now), is_first, &before);
         }
+
         self.note_surge_evidence();
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
@@ -81,6 +88,7 @@ impl WatchedUpdate {
         if is_new_update {
             self.report_start(is_first, &entries);
         }
+
         if self.stage == UpdateStage::Idle {
             self.refresh_baseline();
             self.apps.reset();
@@ -91,13 +99,14 @@ impl WatchedUpdate {
             self.end_if_finished(now);
             self.forget_if_idle(now, cluster);
         }
+
         self.remember_pods(now, cluster);
         self.update_outlook(now, cluster);
         self.count_pods(now, cluster);
     }
 
-    /// Restores the state saved by an earlier process, keeping any explicit watch arguments. The next observation
-    /// reports what was missed.
+    /// Restores the state saved by an earlier process, keeping any explicit watch arguments. The next
+    /// observation reports what was missed.
     pub fn restore(&mut self, saved: Self) {
         let args = std::mem::take(&mut self.args);
         *self = saved;
@@ -118,6 +127,7 @@ impl WatchedUpdate {
             let text = format!("no data for {}", format_duration(now.since(last)));
             entries.push(TimelineEntry::new(now, TimelineEvent::Unwatched, text));
         }
+
         self.is_live = is_live;
         if is_live {
             self.live = Some(now);
@@ -131,13 +141,16 @@ impl WatchedUpdate {
                 self.tracks.insert(row.name.clone(), NodeTracker::new(row, now));
             }
         }
+
         let is_mixed = self.has_mixed_versions();
         let is_marked = self.tracks.values().any(|track| track.marks.to_come.is_some());
-        // Pools can differ in version for a long time, so only a difference within a pool explains its old cordons.
+        // Pools can differ in version for a long time, so only a difference within a pool explains its old
+        // cordons.
         let pooled = cluster.nodes.values().filter_map(|row| Some((row.pool()?, row.version.as_str())));
         let versions: BTreeSet<(&str, &str)> = pooled.collect();
         let is_pool_mixed = |pool: &str| versions.iter().filter(|(other, _)| *other == pool).count() > 1;
         let args = self.args.since;
+
         for row in cluster.nodes.values() {
             let Some(track) = self.tracks.get_mut(&row.name) else { continue };
             let is_evident = is_marked || (row.cordoned && row.pool().map_or(is_mixed, is_pool_mixed));
@@ -190,6 +203,7 @@ impl WatchedUpdate {
             self.stage = UpdateStage::Rolling { began };
             return false;
         }
+
         self.was_mixed = self.has_mixed_versions();
         let began = self.args.since.filter(|_| is_first).unwrap_or(began);
         self.stage = UpdateStage::Rolling { began };
@@ -198,23 +212,34 @@ impl WatchedUpdate {
         self.apps.reset();
         self.blocks = crate::observe::block_log::BlockLog::default();
         self.aim = UpdateTarget::Unknown;
-        (self.samples, self.intervals, self.together) = (Vec::new(), Vec::new(), Vec::new());
-        (self.reported_stall, self.has_surge_evidence) = (None, false);
+
+        self.samples = Vec::new();
+        self.intervals = Vec::new();
+        self.together = Vec::new();
+        self.reported_stall = None;
+        self.has_surge_evidence = false;
         self.tracks.retain(|_, track| !track.is_retired);
+
         for track in self.tracks.values_mut() {
             let is_new = track.just_ended || (track.phase.is_unfinished() && !before.contains(&track.name));
             track.was_listed = track.marks.is_listed;
-            (track.has_evidence, track.was_stuck) = (false, false);
+            track.has_evidence = false;
+            track.was_stuck = false;
             track.note_evidence();
+
             if !track.is_extra && !track.just_ended {
-                (track.replaces, track.arrival) = (None, None);
+                track.replaces = None;
+                track.arrival = None;
             }
+
             if is_new {
                 track.start = track.baseline.clone();
                 track.updates = 0;
             } else if !track.phase.is_unfinished() {
                 track.start = track.now.clone();
-                (track.updates, track.flaps, track.took) = (0, 0, None);
+                track.updates = 0;
+                track.flaps = 0;
+                track.took = None;
                 track.changed.clear();
                 track.was_ill = track.readiness != Readiness::Ready;
             }
@@ -233,11 +258,13 @@ impl WatchedUpdate {
                 "watching {nodes}, no update in progress; manually replace any that do not match the target"
             ),
             (true, _) => format!("rolling update detected: {nodes}"),
-            // pitstop taints the nodes of a roll one at a time, so the first taint does not show how many there are.
+            // pitstop taints the nodes of a roll one at a time, so the first taint does not show how many
+            // there are.
             (false, _) if self.is_listed => "rolling update started".to_owned(),
             (false, _) => format!("rolling update started: {nodes}"),
         };
         self.timeline.push(TimelineEntry::new(began, TimelineEvent::Began, text));
+
         let surges = self.tracks.values().filter(|track| track.is_extra).map(NodeTracker::joined_entry);
         for entry in surges.filter(|entry| !entries.contains(entry)) {
             self.timeline.push(entry);
@@ -258,13 +285,16 @@ impl WatchedUpdate {
             }
         }
         self.together.extend(started.iter().map(|(role, _)| (*role, busy)));
+
         let is_roll = self.tracks.values().any(|track| track.just_ended) && self.is_recognized();
         for track in self.tracks.values_mut().filter(|track| track.just_ended) {
-            // Outside a rolling update, nothing suggests that an empty node was serviced while it was cordoned.
+            // Outside a rolling update, nothing suggests that an empty node was serviced while it was
+            // cordoned.
             let is_empty = (is_roll || track.was_listed) && track.load.is_known && track.load.left == 0;
             let is_updating = !track.changed.is_empty() || is_empty || track.has_drained;
             track.updates += u32::from(is_updating);
             track.done_at = Some(if track.since.0 == 0 { now } else { track.since });
+
             let took = track.took.filter(|took| !took.is_zero());
             if let (true, Some(entered), Some(took)) = (is_updating, track.entered, took) {
                 self.samples.push(UpdateSample {
@@ -289,6 +319,7 @@ impl WatchedUpdate {
         } else {
             UpdateTarget::infer(&self.args, members, is_rolling)
         };
+
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
             let text = format!("roll target: {}", target.describe());
             entries.push(TimelineEntry::new(now, TimelineEvent::Target, text));
@@ -296,11 +327,13 @@ impl WatchedUpdate {
         if is_rolling || self.stage == UpdateStage::Idle {
             self.aim = target;
         }
+
         for track in self.tracks.values_mut() {
             let has_ended = std::mem::take(&mut track.just_ended);
             if track.phase.is_unfinished() {
                 continue;
             }
+
             let is_met = self.aim.is_met(track);
             let phase = if is_met { NodePhase::Done } else { NodePhase::Waiting };
             if has_ended {
@@ -318,6 +351,7 @@ impl WatchedUpdate {
                 let event = if is_met { TimelineEvent::Done } else { TimelineEvent::GivenUp };
                 entries.push(track.timeline_entry(track.done_at.unwrap_or(now), event, text));
             }
+
             if phase != track.phase {
                 track.phase = phase;
                 track.since = track.done_at.filter(|_| has_ended).unwrap_or(now);
@@ -342,6 +376,7 @@ impl WatchedUpdate {
         let is_busy = !self.active_nodes().is_empty();
         let failed = count_of(NodePhase::Failed);
         let waiting = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
+
         if let UpdateStage::Ended { began, at, how: outcome } = self.stage {
             // A failed node or application has recovered.
             if outcome == UpdateEnd::Failed && failed == 0 && !is_busy && !self.has_harmed_applications() {
@@ -349,10 +384,12 @@ impl WatchedUpdate {
             }
             return;
         }
+
         let UpdateStage::Rolling { began } = self.stage else { return };
         if is_busy || self.is_led || !self.is_live || !self.is_recognized() || self.awaits_applications(now) {
             return;
         }
+
         let idle = self.idle_time(began, now);
         let has_updates = members().any(|track| track.updates > 0 || track.was_updated) || failed > 0;
         let outcome = match (waiting, failed) {
@@ -363,31 +400,36 @@ impl WatchedUpdate {
             _ if has_updates && idle > self.idle_timeout(failed > 0) => UpdateEnd::Stopped,
             _ => return,
         };
+
         let at = members().filter_map(|track| track.done_at).max().filter(|at| *at >= began).unwrap_or(now);
         self.stage = UpdateStage::Ended { began, at, how: outcome };
         let text = self.describe_outcome();
         self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, text));
     }
 
-    /// Discards activity that never became a rolling update. The remaining cordons then predate the next update, which
-    /// does not wait for them to be lifted.
+    /// Discards activity that never became a rolling update. The remaining cordons then predate the next
+    /// update, which does not wait for them to be lifted.
     fn forget_if_idle(&mut self, now: Stamp, cluster: &ClusterState) {
         let UpdateStage::Rolling { began } = self.stage else { return };
         if !self.is_live || self.is_recognized() {
             return;
         }
+
         if !self.tracks.values().any(NodeTracker::is_touched) && !self.has_harmed_applications() {
             // Every cordon was lifted again, or its node was scaled down.
-            (self.stage, self.driver) = (UpdateStage::Idle, None);
+            self.stage = UpdateStage::Idle;
+            self.driver = None;
         } else if self.idle_time(began, now) > FORGET_AFTER
             && self.active_nodes().iter().all(|track| track.is_only_cordoned())
         {
-            let (args, selector) = (self.args.clone(), self.selector.take());
+            let args = self.args.clone();
+            let selector = self.selector.take();
             *self =
                 Self { args, selector, seen: self.seen, live: self.live, is_live: true, ..Self::default() };
             self.initialize(now, cluster);
             for track in self.tracks.values_mut() {
-                (track.was_cordoned, track.midway) = (track.is_unschedulable, false);
+                track.was_cordoned = track.is_unschedulable;
+                track.midway = false;
             }
         }
     }
@@ -409,8 +451,8 @@ impl WatchedUpdate {
         }
     }
 
-    /// Describes the unready system-critical pods that may delay the update. kops, for example, starts no further node
-    /// while one is unready.
+    /// Describes the unready system-critical pods that may delay the update. kops, for example, starts no
+    /// further node while one is unready.
     fn unready_critical_pods(&self, cluster: &ClusterState) -> Vec<String> {
         let is_updating =
             |node: &NodeName| self.tracks.get(node).is_some_and(|track| track.phase.is_unfinished());

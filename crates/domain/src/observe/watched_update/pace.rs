@@ -13,7 +13,8 @@ use crate::observe::impact::Prospect;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long a PDB that may recover can block before the update counts as stuck. A permanent block counts immediately.
+/// How long a PDB that may recover can block before the update counts as stuck. A permanent block counts
+/// immediately.
 const BLOCK_STALL_AFTER: Duration = Duration::from_mins(1);
 /// How long a block lasts before it appears in the timeline. Shorter blocks are normal during a drain.
 const BLOCK_REPORT_AFTER: Duration = Duration::from_secs(10);
@@ -25,8 +26,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_mins(4);
 const QUIET_AFTER: Duration = Duration::from_secs(30);
 const STALL_FACTOR: u32 = 3;
 const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
-/// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise look like
-/// progress.
+/// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise
+/// look like progress.
 const FLAP_THRESHOLD: u32 = 3;
 
 /// A condition that keeps a rolling update from progressing.
@@ -84,6 +85,7 @@ impl WatchedUpdate {
         if let Some(stall) = self.stalls(now).into_iter().next() {
             return UpdatePace::Stuck(stall);
         }
+
         let busy = self.active_nodes();
         let moved = self.totals().moved.unwrap_or_default();
         let quiet = now.since(moved);
@@ -92,6 +94,7 @@ impl WatchedUpdate {
         {
             return UpdatePace::Moving;
         }
+
         let typically = |stats: Option<(Duration, Duration)>| {
             stats.map(|(median, _)| format!(" (typically {})", format_duration(median))).unwrap_or_default()
         };
@@ -127,6 +130,7 @@ impl WatchedUpdate {
         if !self.is_rolling() || !self.is_live {
             return Vec::new();
         }
+
         let tracks: Vec<&NodeTracker> = self.unfinished_nodes().chain(self.leaving_surge_nodes()).collect();
         // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
         let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
@@ -141,6 +145,7 @@ impl WatchedUpdate {
             });
             all.push(stall);
         }
+
         all.extend(self.surge_stall(now).or_else(|| self.idle_stall(now)));
         all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
         all
@@ -163,6 +168,7 @@ impl WatchedUpdate {
                 ..stall(track.since, why)
             });
         }
+
         let may_drain = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
         if let Some(block) = track.load.blocking().filter(|_| may_drain)
             && (block.never.is_some() || now.since(block.since) > BLOCK_STALL_AFTER)
@@ -173,6 +179,7 @@ impl WatchedUpdate {
                 ..stall(block.since, format!("{name} is {}, {}", track.phase, block.describe()))
             });
         }
+
         // While a node reboots, its pods fail for that reason alone.
         if let Some(pod) = track.tool_pod.as_ref().filter(|_| may_drain) {
             let since = pod.since.map_or(track.since, |since| since.max(track.since));
@@ -180,6 +187,7 @@ impl WatchedUpdate {
                 return Some(stall(since, format!("{name} is {}, and {}", track.phase, pod.describe())));
             }
         }
+
         if let Some((pod, deadline)) = &track.load.lingering
             && may_drain
             && now.since(*deadline) > TERMINATION_STALL_AFTER
@@ -192,6 +200,7 @@ impl WatchedUpdate {
                 reason + &prefixed(", held by the finalizer ", track.load.finalizer.as_ref()),
             ));
         }
+
         let holdout = track
             .load
             .holdout
@@ -207,9 +216,11 @@ impl WatchedUpdate {
                 format!("{name} waits for {holdout}; let it finish, or remove that annotation"),
             ));
         }
+
         if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
             return Some(stall(lapsed, format!("{name} is flapping: {}", describe_flapping(track))));
         }
+
         let since = match (track.is_only_cordoned(), may_drain) {
             (true, _) => at_rest_since?.max(track.moved),
             (false, true) => track.moved,
@@ -218,13 +229,14 @@ impl WatchedUpdate {
         if self.sight.observed_time(since, now) <= self.stall_timeout(track.phase) {
             return None;
         }
+
         let activity = self.status_detail(track, now) + &prefixed(", such as ", holdout);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
         Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
     }
 
-    /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if the
-    /// tool has moved on to other nodes, or if pods have nowhere to run.
+    /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if
+    /// the tool has moved on to other nodes, or if pods have nowhere to run.
     fn missing_nodes_stall(&self, now: Stamp) -> Option<Stall> {
         let is_missing = |track: &&NodeTracker| track.is_gone && track.phase == NodePhase::Down;
         let missing: Vec<&NodeTracker> = self.unfinished_nodes().filter(is_missing).collect();
@@ -264,7 +276,8 @@ impl WatchedUpdate {
         Some(Stall { since: track.since, node: Some(track.name.clone()), budget: None, why, never: None })
     }
 
-    /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few samples.
+    /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few
+    /// samples.
     fn stall_timeout(&self, phase: NodePhase) -> Duration {
         let default = match phase {
             NodePhase::Down | NodePhase::Ready => Duration::from_mins(10),
@@ -277,16 +290,19 @@ impl WatchedUpdate {
     fn idle_stall(&self, now: Stamp) -> Option<Stall> {
         const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
         const MIN_TIMEOUT: Duration = Duration::from_mins(2);
+
         let totals = self.totals();
         let pending = totals.pending();
         if pending == 0 || self.unfinished_nodes().next().is_some() || !self.is_recognized() {
             return None;
         }
+
         let since = totals.changed?;
         let timeout = match self.interval(None) {
             Some((_, p90)) if self.samples.len() > MIN_SAMPLES => (p90 * (STALL_FACTOR + 1)).max(MIN_TIMEOUT),
             _ => DEFAULT_TIMEOUT,
         };
+
         // A tool that validates the cluster between nodes is probably waiting for the unready pods.
         let validation_limit =
             self.interval(None).map_or(MIN_TIMEOUT, |(_, p90)| (p90 * 2).max(MIN_STALL_TIMEOUT));
@@ -294,6 +310,7 @@ impl WatchedUpdate {
         if self.sight.observed_time(since, now) <= timeout {
             return None;
         }
+
         let pending = pluralize(pending, "node");
         let reason = format!("no node is being updated; {pending} pending{}", self.delay_suffix());
         Some(Stall { since, node: None, budget: None, why: reason, never: None })
@@ -304,12 +321,15 @@ impl WatchedUpdate {
         if !self.is_live {
             return;
         }
+
         for track in self.tracks.values_mut() {
             let Some(block) = track.load.blocking() else { continue };
             if track.may_be_draining() {
-                let (budget, node) = (block.budget.clone(), track.name.clone());
+                let budget = block.budget.clone();
+                let node = track.name.clone();
                 self.blocks.record(PdbBlock { budget, node, since: block.since, until: now });
             }
+
             let should_report = block.never.is_some() || now.since(block.since) >= BLOCK_REPORT_AFTER;
             if !(track.phase.is_active() || track.marks.failed.is_some())
                 || track.is_block_reported
@@ -317,6 +337,7 @@ impl WatchedUpdate {
             {
                 continue;
             }
+
             let permanent_reason = prefixed(": ", block.never.as_ref());
             let pods = prefixed(", cannot evict ", block.pods.first());
             let text = format!("{} is {}{pods}{permanent_reason}", track.name, block.describe());
@@ -324,6 +345,7 @@ impl WatchedUpdate {
             track.is_block_reported = true;
             self.timeline.push(entry);
         }
+
         let stalls = self.stalls(now);
         for name in stalls.iter().filter_map(|stall| stall.node.as_ref()) {
             if let Some(track) = self.tracks.get_mut(name) {
@@ -334,11 +356,13 @@ impl WatchedUpdate {
                 track.was_stuck |= track.is_disrupted && track.phase == NodePhase::Draining;
             }
         }
+
         let stall = stalls.into_iter().next();
         let key = stall.as_ref().map(Stall::key);
         if key == self.reported_stall {
             return;
         }
+
         // PDB blocks have their own entries.
         let was_block = self.reported_stall.as_ref().is_some_and(|key| key.budget.is_some());
         match stall {

@@ -18,7 +18,8 @@ pub struct PodCounts {
     /// Terminating pods, which are not counted in any other state.
     pub leaving: u64,
     pub restarts: u64,
-    /// The first few pods that failed or have a waiting reason such as `CrashLoopBackOff`, each with its reason.
+    /// The first few pods that failed or have a waiting reason such as `CrashLoopBackOff`, each with its
+    /// reason.
     pub troubled: Vec<String>,
 }
 
@@ -32,6 +33,7 @@ impl PodCounts {
                 counts.leaving += 1;
                 continue;
             }
+
             let state = match pod.phase {
                 PodPhase::Running if pod.ready => &mut counts.running,
                 PodPhase::Running => &mut counts.not_ready,
@@ -41,6 +43,7 @@ impl PodCounts {
                 PodPhase::Succeeded => continue,
             };
             *state += 1;
+
             let is_waiting = pod.waiting.is_some() && !pod.ready;
             if counts.troubled.len() < MAX_LISTED_PODS
                 && (is_waiting || matches!(pod.phase, PodPhase::Failed))
@@ -52,8 +55,8 @@ impl PodCounts {
         counts
     }
 
-    /// Formats the changes, such as `Running 40 → 38, Pending 0 → 2, restarts 3 → 5`. These three counts always appear;
-    /// the others only if they differ.
+    /// Formats the changes, such as `Running 40 → 38, Pending 0 → 2, restarts 3 → 5`. These three counts
+    /// always appear; the others only if they differ.
     pub fn describe_changes(&self, now: &Self) -> String {
         let all = [
             ("Running", self.running, now.running, true),
@@ -64,6 +67,7 @@ impl PodCounts {
             ("terminating", self.leaving, now.leaving, false),
             ("restarts", self.restarts, now.restarts, true),
         ];
+
         let shown = all.iter().filter(|(_, before, after, always)| *always || before != after);
         let parts = shown.map(|(label, before, after, _)| {
             if before == after { format!("{label} {after}") } else { format!("{label} {before} → {after}") }

@@ -1,4 +1,5 @@
-//! Lists the pending nodes of a rolling update in the order in which they will probably be updated, with their expected times.
+//! Lists the pending nodes of a rolling update in the order in which they will probably be updated, with
+//! their expected times.
 //!
 //! Tools go through the roles in order, but the order within a role is their own. Names are the best guess.
 

@@ -1,7 +1,8 @@
 //! Handles removed and added nodes. A replacement takes over the update of the node that it replaces.
 //!
-//! Kubernetes does not record which new node replaces which old one. A new node therefore starts as a *surge node*, a
-//! removed node is kept as *gone*, and [`Matcher`] pairs them. A node that returns under its own name undoes its pairing.
+//! Kubernetes does not record which new node replaces which old one. A new node therefore starts as a *surge
+//! node*, a removed node is kept as *gone*, and [`Matcher`] pairs them. A node that returns under its own
+//! name undoes its pairing.
 
 use super::surge::{Arrival, SurgeVersions};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
@@ -27,7 +28,8 @@ fn group(track: &NodeTracker) -> Group<'_> {
     (track.role, track.pool.as_deref())
 }
 
-/// How unlikely a spare is to be the replacement of a node. The fields are in order of importance, and less is better.
+/// How unlikely a spare is to be the replacement of a node. The fields are in order of importance, and less
+/// is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_in_another_pool: bool,
@@ -83,17 +85,20 @@ impl<'a> Matcher<'a> {
                 reimaged.insert(group(track));
             }
         }
+
         reimaged.retain(|group| !renamed.contains(group));
         let down_timeout = update.down_timeout();
         Self { update, cluster, now, added, established, reimaged, has_surged, down_timeout }
     }
 
-    /// Returns the names of removed nodes with those of their replacements, earliest removal first within a zone.
+    /// Returns the names of removed nodes with those of their replacements, earliest removal first within a
+    /// zone.
     fn pairs(&self) -> Vec<(NodeName, NodeName)> {
         let mut spares: Vec<&NodeTracker> =
             self.update.surge_nodes().filter(|track| track.is_spare()).collect();
         let mut unmatched: Vec<&NodeTracker> = self.update.awaiting_replacement().collect();
         unmatched.sort_by_key(|track| track.since);
+
         let mut pairs = Vec::new();
         // The first round keeps an early removal from taking the only spare in another node's zone.
         for needs_same_zone in [true, false] {
@@ -125,6 +130,7 @@ impl<'a> Matcher<'a> {
             // The new node comes from a scale-up of another pool, unless it has not been labeled yet.
             return new.pool.is_none() && has_waited(DOUBTFUL_MATCH_DELAY);
         }
+
         // A node that joins while another is missing is its replacement.
         if self.added.contains(&new.name) {
             return true;
@@ -133,6 +139,7 @@ impl<'a> Matcher<'a> {
         if self.reimaged.contains(&group(old)) {
             return false;
         }
+
         // AKS reimages a node under its name and deletes the surge node afterward.
         let is_aks =
             self.cluster.nodes.get(&new.name).is_some_and(|row| row.labels.contains_key(AKS_POOL_LABEL));
@@ -172,6 +179,7 @@ impl WatchedUpdate {
                 self.handle_removed(name, is_updating, &surges, now, entries);
             }
         }
+
         let mut added: BTreeSet<NodeName> = BTreeSet::new();
         for row in cluster.nodes.values() {
             if let Some(track) = self.tracks.get_mut(&row.name).filter(|track| !track.is_retired) {
@@ -182,6 +190,7 @@ impl WatchedUpdate {
                 added.insert(row.name.clone());
             }
         }
+
         if self.awaiting_replacement().next().is_some() {
             let pairs = Matcher::new(self, cluster, &added, now).pairs();
             for (old, new) in pairs {
@@ -196,7 +205,8 @@ impl WatchedUpdate {
         self.tracks.values().filter(|track| track.is_gone && !track.is_retired)
     }
 
-    /// Keeps a removed node as gone if the update has removed it, so that a replacement is expected. Otherwise forgets it.
+    /// Keeps a removed node as gone if the update has removed it, so that a replacement is expected.
+    /// Otherwise forgets it.
     fn handle_removed(
         &mut self,
         name: &NodeName,
@@ -215,18 +225,22 @@ impl WatchedUpdate {
         } else {
             (is_updating && is_included) || surges.differ_from(track)
         };
+
         if is_part_of_update && !track.is_extra {
             track.is_gone = true;
             return;
         }
+
         entries.push(track.removed_entry(now));
         self.tracks.remove(name);
     }
 
     fn add_surge_node(&mut self, row: &NodeRow, arrival: Option<Arrival>, now: Stamp) {
         let mut track = NodeTracker::new(row, now);
-        (track.is_extra, track.arrival) = (true, arrival);
-        (track.was_ill, track.was_cordoned) = (!row.is_ready(), row.cordoned);
+        track.is_extra = true;
+        track.arrival = arrival;
+        track.was_ill = !row.is_ready();
+        track.was_cordoned = row.cordoned;
         self.tracks.insert(row.name.clone(), track);
     }
 
@@ -238,17 +252,19 @@ impl WatchedUpdate {
         track.replaces.get_or_insert_with(|| old.clone());
         track.name = surge.name;
         track.arrival = surge.arrival.filter(|_| !is_new);
-        (track.is_gone, track.was_cordoned) = (false, false);
+        track.is_gone = false;
+        track.was_cordoned = false;
         entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{new} replaced {old}")));
         self.tracks.insert(new.clone(), track);
     }
 
-    /// Hands an update back to a removed node that has returned under its own name. Its supposed replacement is a surge
-    /// node again. Returns whether `row` is such a node.
+    /// Hands an update back to a removed node that has returned under its own name. Its supposed replacement
+    /// is a surge node again. Returns whether `row` is such a node.
     fn reclaim(&mut self, row: &NodeRow, now: Stamp, cluster: &ClusterState, entries: &mut Entries) -> bool {
         if !self.is_rolling() {
             return false;
         }
+
         let stands_in = |track: &&NodeTracker| {
             track.replaces.as_ref() == Some(&row.name)
                 && track.updates + u32::from(track.phase.is_unfinished()) <= 1
@@ -259,21 +275,27 @@ impl WatchedUpdate {
             return false;
         };
         let Some(mut track) = self.tracks.remove(&surge.name) else { return false };
+
         self.add_surge_node(surge, track.arrival.take(), now);
         self.samples.retain(|sample| sample.node != surge.name);
-        (track.name, track.replaces) = (row.name.clone(), None);
+        track.name = row.name.clone();
+        track.replaces = None;
+
         if !track.phase.is_unfinished() {
-            (track.phase, track.updates, track.took) = (NodePhase::Down, 0, None);
+            track.phase = NodePhase::Down;
+            track.updates = 0;
+            track.took = None;
             track.baseline = track.start.clone();
         }
+
         let text = format!("{} joined again; {} is a surge node", row.name, surge.name);
         entries.push(track.timeline_entry(now, TimelineEvent::Added, text));
         self.tracks.insert(row.name.clone(), track);
         true
     }
 
-    /// Stops waiting for the replacement of nodes that an autoscaler removed. In a rolling update, such a node is done
-    /// once no more pods are pending than before.
+    /// Stops waiting for the replacement of nodes that an autoscaler removed. In a rolling update, such a
+    /// node is done once no more pods are pending than before.
     fn retire_scaled_down_nodes(&mut self, now: Stamp, entries: &mut Entries) {
         let is_due = |track: &&NodeTracker| {
             track.may_be_scaled_down() && track.has_been_gone_for(SCALE_DOWN_DELAY, now)
@@ -283,6 +305,7 @@ impl WatchedUpdate {
         if due.is_empty() {
             return;
         }
+
         let is_roll = self.is_recognized();
         // Pending pods mean that the autoscaler will still add a node.
         if is_roll
@@ -291,6 +314,7 @@ impl WatchedUpdate {
         {
             return;
         }
+
         for name in &due {
             let Some(mut track) = self.tracks.remove(name) else { continue };
             entries.push(track.removed_entry(now));
@@ -312,7 +336,8 @@ impl NodeTracker {
         !self.is_gone && !self.phase.is_unfinished() && !self.marks.is_surplus && !self.marks.is_disrupted
     }
 
-    /// Returns whether a removed node has been missing for longer than `delay`, or for so long that it counts as failed.
+    /// Returns whether a removed node has been missing for longer than `delay`, or for so long that it counts
+    /// as failed.
     fn has_been_gone_for(&self, delay: Duration, now: Stamp) -> bool {
         self.phase == NodePhase::Failed || self.phase == NodePhase::Down && self.time_in_phase(now) > delay
     }

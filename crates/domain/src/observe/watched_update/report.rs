@@ -27,7 +27,8 @@ pub struct NodeReport {
     pub role: Role,
     pub phase: NodePhase,
     pub since: Stamp,
-    /// The numbers of evicted and total pods. Set only while the node is cordoned or draining and its pods are known.
+    /// The numbers of evicted and total pods. Set only while the node is cordoned or draining and its pods
+    /// are known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<(u64, u64)>,
     pub waits_for: String,
@@ -124,6 +125,7 @@ impl WatchedUpdate {
             let elapsed = track.time_in_phase(now);
             phases.entry(track.phase).or_insert(Secs(Duration::ZERO)).0 += elapsed;
         }
+
         NodeReport {
             node: track.name.clone(),
             role: track.role,
@@ -145,6 +147,7 @@ impl WatchedUpdate {
         let reports = |tracks: Vec<&super::NodeTracker>| {
             tracks.into_iter().map(|track| self.node_report(track, now)).collect::<Vec<_>>()
         };
+
         let estimate = self.estimate(now);
         let no_estimate = estimate.as_ref().err().cloned();
         WatchStatus {

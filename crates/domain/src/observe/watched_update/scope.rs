@@ -1,7 +1,7 @@
 //! Determines which nodes a rolling update includes.
 //!
-//! Tools process roles in order and node pools one at a time, so a role or pool that an update passes by is not waited
-//! for. It is included as soon as the update reaches it.
+//! Tools process roles in order and node pools one at a time, so a role or pool that an update passes by is
+//! not waited for. It is included as soon as the update reaches it.
 
 use super::{NodePhase, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::text::{abbreviate, pluralize};
@@ -21,8 +21,8 @@ impl NodeTracker {
             && (self.had_cordon || self.is_gone || self.baseline.differs_from(&self.now))
     }
 
-    /// Returns whether the node shows that the update includes its pool. Karpenter disrupts nodes of any pool at any
-    /// time.
+    /// Returns whether the node shows that the update includes its pool. Karpenter disrupts nodes of any pool
+    /// at any time.
     fn involves_pool(&self) -> bool {
         let is_serviced = self.is_being_serviced() || (self.updates > 0 && self.had_cordon);
         self.marks.to_come.is_some()
@@ -42,7 +42,10 @@ impl WatchedUpdate {
         let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
         // kured reboots any node that needs it, in any order.
         let includes_all = self.args.is_explicit() || self.selector.is_some() || self.is_driven_by("kured");
-        let (first_role, pools, is_open_ended) = (self.first_role(), self.pools(), self.is_open_ended());
+        let first_role = self.first_role();
+
+        let pools = self.pools();
+        let is_open_ended = self.is_open_ended();
         for track in self.tracks.values_mut() {
             let is_included =
                 track.phase == NodePhase::Done || track.marks.to_come.is_some() || track.is_being_serviced();
@@ -63,7 +66,8 @@ impl WatchedUpdate {
         involved.map(|track| track.role).min().unwrap_or(Role::ControlPlane)
     }
 
-    /// Returns the worker pools that the update has reached. `None` stands for the nodes without a pool label.
+    /// Returns the worker pools that the update has reached. `None` stands for the nodes without a pool
+    /// label.
     fn pools(&self) -> BTreeSet<Option<String>> {
         let workers = || self.tracks.values().filter(|track| track.role == Role::Worker);
         let involved = workers().filter(|track| !track.is_extra && track.involves_pool());

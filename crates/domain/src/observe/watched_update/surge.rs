@@ -1,7 +1,7 @@
 //! Tracks surge nodes, which join before the node that they may replace is removed.
 //!
-//! A new node may just as well come from a scale-up, so it is no evidence of an update and does not count as progress.
-//! It stays apart until it replaces a node, is removed again or turns out to be an ordinary node.
+//! A new node may just as well come from a scale-up, so it is no evidence of an update and does not count as
+//! progress. It stays apart until it replaces a node, is removed again or turns out to be an ordinary node.
 
 use super::observe::FORGET_AFTER;
 use super::{IdentityChange, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpdate};
@@ -22,7 +22,8 @@ const SURGE_SPREAD: Duration = Duration::from_mins(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Arrival {
     pub(super) at: Stamp,
-    /// Whether the node was seen to join. Otherwise it is only presumed to be a surge node, because of its age.
+    /// Whether the node was seen to join. Otherwise it is only presumed to be a surge node, because of its
+    /// age.
     pub(super) is_observed: bool,
 }
 
@@ -30,7 +31,8 @@ pub(super) struct Arrival {
 pub(super) struct SurgeVersions(BTreeSet<(Role, Option<String>, Text)>);
 
 impl SurgeVersions {
-    /// Returns whether a surge node in the pool of `track` runs another version, which a scale-up would not cause.
+    /// Returns whether a surge node in the pool of `track` runs another version, which a scale-up would not
+    /// cause.
     pub(super) fn differ_from(&self, track: &NodeTracker) -> bool {
         let version = &track.now.version;
         let differs = |(role, pool, other): &(Role, Option<String>, Text)| {
@@ -48,17 +50,20 @@ impl WatchedUpdate {
         )
     }
 
-    /// Presumes at the first observation that the newest nodes of each pool are surge nodes, if they have just joined.
+    /// Presumes at the first observation that the newest nodes of each pool are surge nodes, if they have
+    /// just joined.
     pub(super) fn presume_surge_nodes(&mut self, now: Stamp, cluster: &ClusterState) {
         // kops usually removes a node first, so a new node has already replaced one.
         if self.tracks.values().any(|track| track.marks.tool() == Some("kops")) {
             return;
         }
         let Some(oldest) = self.tracks.values().filter_map(|track| track.created).min() else { return };
+
         let mut pools: BTreeMap<(Role, Option<&str>), Vec<&NodeTracker>> = BTreeMap::new();
         for track in self.tracks.values() {
             pools.entry((track.role, track.pool.as_deref())).or_default().push(track);
         }
+
         let mut surges: Vec<(NodeName, Stamp)> = Vec::new();
         for tracks in pools.values() {
             let updating = || tracks.iter().filter(|track| track.midway);
@@ -70,14 +75,17 @@ impl WatchedUpdate {
                 idle.filter_map(|track| Some((&track.name, track.created?))).collect();
             recent.retain(|(_, at)| started.since(*at) < SURGE_LEAD && at.since(oldest) > SURGE_LEAD);
             recent.sort_by_key(|(_, at)| Reverse(*at));
+
             let newest = recent.first().map_or(now, |(_, at)| *at);
             let together = recent.iter().filter(|(_, at)| newest.since(*at) < SURGE_SPREAD).count();
             recent.truncate(together.max(updating().count()));
             surges.extend(recent.into_iter().map(|(name, at)| (name.clone(), at)));
         }
+
         for (name, at) in surges {
             if let Some(track) = self.tracks.get_mut(&name) {
-                (track.is_extra, track.arrival) = (true, Some(Arrival { at, is_observed: false }));
+                track.is_extra = true;
+                track.arrival = Some(Arrival { at, is_observed: false });
             }
         }
     }
@@ -87,6 +95,7 @@ impl WatchedUpdate {
         if self.surge_nodes().next().is_none() {
             return;
         }
+
         let members = || self.tracks.values().filter(|track| !track.is_extra);
         let is_quiet = !(members().any(|track| track.phase.is_unfinished())
             || (self.is_rolling() && self.is_recognized()));
@@ -94,25 +103,30 @@ impl WatchedUpdate {
         let outdated = self.outdated_versions();
         for track in self.tracks.values_mut().filter(|track| track.is_extra) {
             let joined = track.arrival.map_or(track.since, |arrival| arrival.at);
-            // A surge node is drained before its removal, which happens after the other nodes are done or in a rollback.
+            // A surge node is drained before its removal, which happens after the other nodes are done or in
+            // a rollback.
             let (may_be_temporary, idle_since) = match self.stage {
                 UpdateStage::Idle => (false, joined),
                 UpdateStage::Rolling { .. } => (has_updates || self.has_surge_evidence, joined),
                 UpdateStage::Ended { at, .. } => (joined <= at, joined.max(at)),
             };
+
             let is_ordinary = if track.phase.is_unfinished() {
                 track.is_single || (track.had_cordon && !may_be_temporary)
             } else {
                 (track.just_ended && !track.has_crashed())
                     || (is_quiet && now.since(idle_since) > FORGET_AFTER)
             };
+
             if is_ordinary || track.marks.to_come.is_some() || outdated.contains(&track.now.version) {
-                (track.is_extra, track.arrival) = (false, None);
+                track.is_extra = false;
+                track.arrival = None;
             }
         }
     }
 
-    /// Returns whether the surge nodes with the new version were removed again before any node was changed or replaced.
+    /// Returns whether the surge nodes with the new version were removed again before any node was changed or
+    /// replaced.
     pub(super) fn is_rolled_back(&self) -> bool {
         let is_as_before = |track: &NodeTracker| {
             !track.is_extra

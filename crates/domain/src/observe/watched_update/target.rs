@@ -52,8 +52,8 @@ impl UpdateTarget {
         }
     }
 
-    /// Returns whether the target alone shows which nodes are pending. For a reboot, it is only an assumption that all
-    /// nodes are included.
+    /// Returns whether the target alone shows which nodes are pending. For a reboot, it is only an assumption
+    /// that all nodes are included.
     pub fn identifies_pending_nodes(&self) -> bool {
         matches!(self, Self::Version(_) | Self::Image(_) | Self::Kernel(_))
     }
@@ -67,6 +67,7 @@ impl UpdateTarget {
         if let Some(version) = &args.to_version {
             return Self::Version(version.clone());
         }
+
         let updated = tracks.clone().filter(|track| track.updates > 0);
         // The most significant change decides, with the value of the node that had it last.
         let changes =
@@ -81,6 +82,7 @@ impl UpdateTarget {
                 IdentityChange::Boot => Self::Rebooted,
             };
         }
+
         // The changes of an update that was already in progress at the first observation are unknown.
         let has_full_update = updated.clone().any(|track| !track.midway || track.updates > 1);
         match Self::infer_from_differences(args, tracks, is_rolling) {
@@ -90,7 +92,8 @@ impl UpdateTarget {
         }
     }
 
-    /// Infers the target from differences between the nodes, assuming that the newest value is the desired one.
+    /// Infers the target from differences between the nodes, assuming that the newest value is the desired
+    /// one.
     fn infer_from_differences<'a>(
         args: &WatchArgs,
         tracks: impl Iterator<Item = &'a NodeTracker> + Clone,
@@ -102,6 +105,7 @@ impl UpdateTarget {
             let newest = all.iter().max_by(|a, b| natural_cmp(a, b)).map(|text| (*text).to_owned());
             newest.filter(|_| all.len() > 1)
         };
+
         if let Some(version) = newest(|identity| &identity.version) {
             return Self::Version(version);
         }
@@ -111,7 +115,9 @@ impl UpdateTarget {
         if !is_rolling {
             return Self::Unknown;
         }
-        // Node pools can differ permanently in image and kernel, so use them only while an update is in progress.
+
+        // Node pools can differ permanently in image and kernel, so use them only while an update is in
+        // progress.
         if let Some(image) = newest(|identity| &identity.os_image) {
             return Self::Image(image);
         }
@@ -123,12 +129,15 @@ impl UpdateTarget {
         if track.is_retired {
             return true;
         }
+
         // kured removes its annotation shortly after the node is done.
         let was_serviced = track.updates > 0 && track.had_cordon && !track.changed.is_empty();
         if track.marks.to_come.is_some() && !was_serviced {
             return false;
         }
-        let (start, now) = (&track.start, &track.now);
+
+        let start = &track.start;
+        let now = &track.now;
         let has = |change: IdentityChange| start.changes(now).contains(&change);
         let was_updated = track.was_updated || (track.midway && track.updates > 0);
         let is_new = has(IdentityChange::Node) || track.replaces.is_some();
@@ -145,7 +154,8 @@ impl UpdateTarget {
 }
 
 impl WatchedUpdate {
-    /// Whether the update has ended with no failed node, and with no node left that a target, a list or a mark names.
+    /// Whether the update has ended with no failed node, and with no node left that a target, a list or a
+    /// mark names.
     pub fn has_succeeded(&self) -> bool {
         match self.stage {
             UpdateStage::Ended { how: UpdateEnd::Complete, .. } => true,
@@ -160,7 +170,8 @@ impl WatchedUpdate {
         }
     }
 
-    /// Returns whether the pending nodes are known, either from the target or because the driving tool marked them.
+    /// Returns whether the pending nodes are known, either from the target or because the driving tool marked
+    /// them.
     pub fn knows_pending_nodes(&self) -> bool {
         self.aim.identifies_pending_nodes() || self.is_listed || self.totals().has_marked
     }

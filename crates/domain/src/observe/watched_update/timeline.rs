@@ -54,7 +54,8 @@ pub enum TimelineEvent {
 }
 
 impl TimelineEvent {
-    /// Returns whether the event is about the effect on an application, which matters from the first drain on.
+    /// Returns whether the event is about the effect on an application, which matters from the first drain
+    /// on.
     pub fn is_impact(self) -> bool {
         matches!(
             self,

@@ -43,14 +43,17 @@ impl FailingToolPod {
 }
 
 impl NodeTracker {
-    /// Reads what update tools are doing on the node. Returns whether that explains a cordon which predates the update.
+    /// Reads what update tools are doing on the node. Returns whether that explains a cordon which predates
+    /// the update.
     pub(super) fn observe_tools(&mut self, cluster: &ClusterState) -> bool {
         let is_here = |actor: &&Actor| actor.node.as_ref() == Some(&self.name) && is_rolling_tool(actor);
         let actors: Vec<&Actor> = cluster.actors.iter().filter(is_here).collect();
         self.tool_pod = actors.iter().find_map(|actor| FailingToolPod::find(actor, cluster)).map(Box::new);
         let is_explained = self.was_cordoned && !actors.is_empty();
         if is_explained {
-            (self.was_cordoned, self.was_ill, self.midway) = (false, false, true);
+            self.was_cordoned = false;
+            self.was_ill = false;
+            self.midway = true;
         }
         is_explained
     }

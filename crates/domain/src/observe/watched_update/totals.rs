@@ -49,14 +49,17 @@ impl Totals {
         self.has_stuck |= track.was_stuck;
         self.moved = self.moved.max(Some(track.moved));
         self.changed = self.changed.max(Some(track.moved.max(track.since)));
+
         if track.updates > 0 {
             self.last_completion = self.last_completion.max(track.done_at);
         }
         if !track.is_touched() {
             return;
         }
+
         self.touched += 1;
         self.has_cordon |= track.had_cordon;
+
         // Single-node pitstop runs and crashes do not count, however many there are.
         if !track.is_single && !track.has_crashed() {
             let is_evident = track.is_evidence(was_mixed);

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// At the first observation, an older cordon is considered unrelated unless there is other evidence of an update.
+/// At the first observation, an older cordon is considered unrelated unless there is other evidence of an
+/// update.
 const STALE_CORDON_AGE: Duration = Duration::from_hours(1);
 
 /// The observed state of one node in a rolling update.
@@ -131,7 +132,8 @@ pub struct NodeTracker {
 }
 
 impl NodeTracker {
-    /// Returns whether a tool has cordoned, marked or created the node. Any other node that goes down has failed.
+    /// Returns whether a tool has cordoned, marked or created the node. Any other node that goes down has
+    /// failed.
     pub fn is_claimed_by_tool(&self) -> bool {
         self.had_cordon || self.marks.at_work.is_some() || self.replaces.is_some() || self.is_extra
     }
@@ -151,12 +153,14 @@ impl NodeTracker {
         if zone != self.zone.as_deref() {
             self.zone = zone.map(str::to_owned);
         }
+
         // A recreated Node object may get its labels late, so a missing label changes nothing.
         let pool = row.pool().filter(|pool| self.replaces.is_none() && Some(*pool) != self.pool.as_deref());
         if let Some(pool) = pool {
             self.pool = Some(pool.to_owned());
         }
         self.created = row.created;
+
         if !self.now.matches(row) {
             self.now = NodeIdentity::from_row(row);
         }
@@ -179,7 +183,8 @@ impl NodeTracker {
         self.updates > 0 || self.phase.is_unfinished()
     }
 
-    /// Determines at the first observation whether the node's cordon or unreadiness predates the rolling update.
+    /// Determines at the first observation whether the node's cordon or unreadiness predates the rolling
+    /// update.
     pub(super) fn classify_initial_state(&mut self, row: &NodeRow, now: Stamp, is_evident: bool) {
         let note = row.cordon.as_ref();
         let is_pitstop_cordon = note.is_some_and(|note| note.run.is_some());
@@ -216,11 +221,13 @@ impl NodeTracker {
         if self.is_retired {
             return;
         }
+
         let ObserveContext { cluster, mut last, now, .. } = *ctx;
         if self.observe_tools(cluster) {
             // The cordon began before the previous observation, which took it to be unrelated.
             last = Stamp(0);
         }
+
         let row = cluster.nodes.get(&self.name);
         if let Some(row) = row {
             self.read_row(row);
@@ -230,6 +237,7 @@ impl NodeTracker {
             self.holder = row.cordon.as_ref().map(|note| note.holder.clone());
             self.update_drain(now, cluster, entries);
         }
+
         let next = self.next_phase(row, now, ctx);
         // Prefer the object's own timestamp if it is later than the previous observation.
         let stamp =
@@ -242,6 +250,7 @@ impl NodeTracker {
             }
             self.observe_idle(row, now, ctx.is_rolling);
         }
+
         let run = row.and_then(|row| row.cordon.as_ref()?.run.as_ref());
         self.is_single |= self.phase.is_unfinished() && run.is_some() && !self.was_listed;
         self.note_evidence();
@@ -254,6 +263,7 @@ impl NodeTracker {
             self.load = if is_idle { DrainProgress::default() } else { load.into_unknown() };
             return;
         }
+
         let before = (self.load.left, self.load.leaving);
         let previous_block = self.load.blocking().map(|block| (block.since, block.describe()));
         let mut progress = std::mem::take(&mut self.load).refreshed(&self.name, now, cluster);
@@ -262,6 +272,7 @@ impl NodeTracker {
         if before != (progress.left, progress.leaving) {
             self.moved = now;
         }
+
         // Someone has started to drain a node that was cordoned long ago.
         self.was_cordoned &= progress.leaving == 0;
         if self.is_block_reported && progress.blocking().is_none() {
@@ -274,11 +285,13 @@ impl NodeTracker {
                 entries.push(self.timeline_entry(now, TimelineEvent::Unblocked, text));
             }
         }
+
         self.load = progress;
         if matches!(self.phase, NodePhase::Cordoned | NodePhase::Draining) {
             let elapsed = self.emptied_after.or(self.entered.map(|entered| now.since(entered)));
             self.emptied_after = elapsed.filter(|_| self.load.left == 0);
         }
+
         let is_drained = self.load.left == 0 && self.load.total > 0;
         if self.phase == NodePhase::Draining && is_drained && !self.has_drained {
             self.has_drained = true;
@@ -290,6 +303,7 @@ impl NodeTracker {
 
     fn next_phase(&self, row: Option<&NodeRow>, now: Stamp, ctx: &ObserveContext<'_>) -> NodePhase {
         use NodePhase as P;
+
         let is_updating = self.phase.is_unfinished();
         let or_failed = |phase: NodePhase| {
             // Time without cluster data does not count toward the timeout.
@@ -299,16 +313,19 @@ impl NodeTracker {
                 && ctx.gaps.observed_time(self.since, now) > ctx.down_timeout;
             if timed_out || self.phase == P::Failed { P::Failed } else { phase }
         };
+
         let Some(row) = row else { return or_failed(P::Down) };
         // A scale-down is no update, even if the autoscaler cordons the node.
         if self.marks.is_surplus && !is_updating {
             return self.phase;
         }
+
         let has_changed = self.baseline.differs_from(&self.now);
         let is_cordoned = self.is_unschedulable && !self.was_cordoned;
         if self.marks.failed.is_some() && (is_updating || is_cordoned) {
             return P::Failed;
         }
+
         let shows_update = has_changed || self.had_cordon;
         match (row.is_ready(), is_cordoned) {
             (false, _) if is_updating && (has_changed || self.phase == P::Back) => P::Back,
@@ -324,29 +341,31 @@ impl NodeTracker {
         }
     }
 
-    /// Returns the phase of a node that is Ready and cordoned, which is the case both before and after it is serviced.
+    /// Returns the phase of a node that is Ready and cordoned, which is the case both before and after it is
+    /// serviced.
     fn cordoned_phase(&self, has_changed: bool) -> NodePhase {
         use NodePhase as P;
         let is_evicting = self.load.evicted() > 0 || self.load.leaving > 0;
         match self.phase {
             P::Back | P::Ready | P::Failed => P::Ready,
             _ if has_changed && self.phase.is_unfinished() => P::Ready,
-            // A restart of the API server or kubelet makes the node briefly unreachable. It has not been serviced yet.
+            // A restart of the API server or kubelet makes the node briefly unreachable. It has not been
+            // serviced yet.
             P::Down | P::Draining => P::Draining,
             _ if is_evicting || self.marks.is_disrupted => P::Draining,
             _ => P::Cordoned,
         }
     }
 
-    /// Returns whether the node has changed or was drained. An update may change nothing visible in the API, whereas a
-    /// postponed node still has its pods.
+    /// Returns whether the node has changed or was drained. An update may change nothing visible in the API,
+    /// whereas a postponed node still has its pods.
     fn is_serviced(&self, has_changed: bool) -> bool {
         let is_empty = self.load.is_known && self.load.left == 0;
         has_changed || self.phase == NodePhase::Ready || (self.had_cordon && (self.has_drained || is_empty))
     }
 
-    /// Returns whether the node's last update was really a crash: only its boot ID changed, and it had neither a cordon
-    /// nor a tool's marker.
+    /// Returns whether the node's last update was really a crash: only its boot ID changed, and it had
+    /// neither a cordon nor a tool's marker.
     pub(super) fn has_crashed(&self) -> bool {
         !self.had_cordon && self.changed == [IdentityChange::Boot] && self.marks.tool().is_none()
     }
@@ -359,19 +378,23 @@ impl NodeTracker {
             self.start_update(at);
         }
         self.had_cordon |= matches!(next, NodePhase::Cordoned | NodePhase::Draining);
+
         let is_lapse = before == NodePhase::Ready && matches!(next, NodePhase::Back | NodePhase::Down);
         if is_lapse {
             self.lapses += 1;
             self.lapsed = self.lapsed.or(Some(at));
         }
+
         let elapsed = at.since(self.since);
         self.phase = next;
         self.since = at;
         self.moved = at;
+
         if next == NodePhase::Done {
             self.finish_update(at, entries);
             return;
         }
+
         let (event, text) = if is_lapse && row.is_some() {
             let times = format_times(self.lapses);
             (TimelineEvent::Flapped, format!("{} became NotReady {times} since it came back", self.name))
@@ -391,12 +414,13 @@ impl NodeTracker {
         self.is_block_reported = false;
         self.is_single = false;
         self.is_disrupted = false;
-        (self.lapses, self.lapsed) = (0, None);
+        self.lapses = 0;
+        self.lapsed = None;
         self.load.total = self.load.left;
     }
 
-    /// Handles a node that is Ready and schedulable again after an update or a flap. Whether it reached the target is
-    /// evaluated later.
+    /// Handles a node that is Ready and schedulable again after an update or a flap. Whether it reached the
+    /// target is evaluated later.
     fn finish_update(&mut self, at: Stamp, entries: &mut Entries) {
         let changed = self.baseline.changes(&self.now);
         let is_flap = changed.is_empty() && !self.had_cordon;
@@ -408,6 +432,7 @@ impl NodeTracker {
             self.entered = None;
             return;
         }
+
         self.took = self.entered.map(|entered| at.since(entered));
         self.changed = changed;
         self.just_ended = true;
@@ -417,8 +442,8 @@ impl NodeTracker {
         }
     }
 
-    /// Handles a node that is not being updated. Any change of identity is recorded as an update whose start was
-    /// missed.
+    /// Handles a node that is not being updated. Any change of identity is recorded as an update whose start
+    /// was missed.
     fn observe_idle(&mut self, row: Option<&NodeRow>, now: Stamp, is_rolling: bool) {
         if row.is_some_and(NodeRow::is_ready) {
             if self.baseline.differs_from(&self.now) {
@@ -447,6 +472,7 @@ impl NodeTracker {
             pods if self.load.is_known => format!("{pods} to evict"),
             _ => "pod count unknown".to_owned(),
         };
+
         match self.phase {
             NodePhase::Cordoned if self.marks.blocks_scheduling && self.holder.is_none() => {
                 let by = prefixed(" by ", self.marks.tool());

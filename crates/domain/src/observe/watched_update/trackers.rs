@@ -49,7 +49,8 @@ impl Trackers {
             // This cheap sort leaves little to do for the second, because most names differ only in a number.
             order.sort_by_cached_key(|at| (all[*at].role, all[*at].name.as_str().len()));
             order.sort_by(|a, b| {
-                let (a, b) = (all[*a], all[*b]);
+                let a = all[*a];
+                let b = all[*b];
                 a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str()))
             });
             order

@@ -42,6 +42,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
     if !is_blocking(facts) {
         return Vec::new();
     }
+
     let is_exhausted = !facts.budget.allows_disruption();
     let if_exhausted =
         |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_exhausted.then(|| rule(facts)).flatten();
@@ -62,6 +63,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
     ];
     let mut findings: Vec<BlockFinding> = findings.into_iter().flatten().collect();
     adjust_for_operator(&mut findings);
+
     let waiting = verdict(facts, &findings);
     for finding in &mut findings {
         finding.waiting = waiting;
@@ -69,7 +71,8 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
     findings
 }
 
-/// A known operator that releases the pod explains the block better than the PDB's numbers do, so it is listed first.
+/// A known operator that releases the pod explains the block better than the PDB's numbers do, so it is
+/// listed first.
 fn adjust_for_operator(findings: &mut [BlockFinding]) {
     let releases_automatically =
         findings.iter().any(|one| one.class == BlockClass::OperatorOwned && one.waiting == Waiting::Helps);
@@ -104,6 +107,7 @@ fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
     if let Some(job) = findings.iter().find(|finding| finding.class == BlockClass::RunningJob) {
         return job.waiting;
     }
+
     let release = release(facts);
     let causes = findings.iter().filter_map(|finding| match (finding.class, finding.waiting, release) {
         // These describe the PDB or its pods, but none of them refuses an eviction.
@@ -113,6 +117,7 @@ fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
         (_, Waiting::Never, Some(AllowsEviction::Conditionally)) => Some(Waiting::MayHelp),
         (_, waiting, _) => Some(waiting),
     });
+
     let waits_for_data = known_operator(facts).is_some_and(|(one, _)| one.release == Release::WhenDataIsSafe);
     let best = if waits_for_data { Waiting::MayHelp } else { Waiting::Helps };
     causes.max().unwrap_or(Waiting::MayHelp).max(best)
@@ -137,6 +142,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
             evidence.push(format!("{} started {age} ago and is not Ready yet", pod.row.key.name));
         }
     }
+
     for workload in facts.workloads.iter().flatten() {
         let rollout = &workload.rollout;
         let desired = workload.replicas.unwrap_or(0);
@@ -148,6 +154,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
                 && !pod.row.ready
                 && (!pod.is_starting() || facts.is_overdue(pod))
         };
+
         if is_progressing
             && !facts.pods.iter().any(is_stuck)
             && rollout.updated < desired
@@ -159,12 +166,14 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
             );
         }
     }
+
     let starting = facts.reachable_pods().filter(|pod| pod.is_starting()).count();
     let brief = if starting > 0 {
         format!("{} not Ready yet", pluralize(starting, "pod"))
     } else {
         "rolling out".into()
     };
+
     let is_certain = |pod: &CoveredPod| {
         // A container that has run for this long may be waiting for a person, as a sealed Vault does.
         let is_slow = pod.row.started.is_some_and(|at| facts.now.since(at) > Duration::from_mins(1));
@@ -243,6 +252,7 @@ fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
             });
         }
     }
+
     let is_other = |pod: &&PodRow| !facts.pod(&pod.key).is_some_and(|pod| pod.is_target);
     let held = facts.stuck_terminating().filter(is_other);
     hanging.extend(held.map(|pod| format!("{} is stuck in Terminating", pod.key.name)));
@@ -283,9 +293,11 @@ fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
             pods.push(pod.row.key.name.as_str());
         }
     }
+
     if pods.is_empty() {
         return None;
     }
+
     let names = join(names, ", ");
     let evidence = vec![
         format!("{} also covered by {names}", abbreviate(pods, 1)),
@@ -306,6 +318,7 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     } else if row.expected == 0 && row.healthy > 0 && row.demand != BudgetConstraint::Nothing {
         evidence.push("its pods have no controller with a replica count".to_owned());
     }
+
     let needs_scale = row.sync_failed.is_some() || row.expected == 0;
     if let (Some(pod), true) = (facts.unscalable_pods().next(), needs_scale && !evidence.is_empty()) {
         let (kind, owner) = pod.owner.as_ref().map_or(("", ""), |owner| (&owner.kind, &owner.name));
@@ -316,6 +329,7 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     if !evidence.is_empty() {
         evidence.push(format!("{} of {} matching pods are healthy", facts.healthy(), facts.pods.len()));
     }
+
     if let Ok(age) = facts.controller_lease_age
         && facts.is_controller_down()
     {
@@ -323,6 +337,7 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
         evidence.insert(0, format!("kube-controller-manager has not renewed its lease for {age}"));
         waiting = Waiting::MayHelp;
     }
+
     let brief = match (&row.sync_failed, row.is_current()) {
         (Some(_), _) => "not computed: SyncFailed",
         _ if facts.is_controller_down() => "its controller is down",
@@ -346,22 +361,26 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     if let Some(owner) = facts.ownership.operator() {
         evidence.push(format!("the PDB is owned by {} {}", owner.kind, owner.name));
     }
+
     for workload in facts.workloads.iter().flatten() {
         if let Some(owner) = workload.ownership.operator() {
             evidence.push(format!("{} is owned by {} {}", workload.key, owner.kind, owner.name));
         }
     }
+
     let custom_owner =
         facts.pods.iter().filter_map(|pod| pod.row.owner.as_ref()).find(|owner| !owner.is_builtin());
     if let Some(owner) = custom_owner {
         evidence.push(format!("its pods are owned by {} {}", owner.kind, owner.name));
     }
+
     // A role label alone does not prove that an operator is involved.
     if !evidence.is_empty()
         && let Some(role) = primary_role(&facts.budget.selector.labels)
     {
         evidence.push(format!("the PDB covers only the {role}"));
     }
+
     let brief = format!("managed by {}", known.map_or("an operator", |operator| operator.name));
     let waiting = match known {
         Some(operator) if operator.release.is_automatic() => Waiting::Helps,
@@ -385,7 +404,8 @@ fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
 }
 
 fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
-    let (mut evidence, mut is_in_grace) = (Vec::new(), true);
+    let mut evidence = Vec::new();
+    let mut is_in_grace = true;
     for pod in facts.targets() {
         let name = &pod.row.key.name;
         let Some(deadline) = pod.row.deleting else {
@@ -396,6 +416,7 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
             );
             continue;
         };
+
         is_in_grace &= facts.now <= deadline && facts.node_of(&pod.row).is_none_or(NodeRow::is_ready);
         if let Some(node) = facts.node_of(&pod.row).filter(|node| !node.is_ready()) {
             evidence.push(format!("{name} is Terminating, but its node {} is not Ready", node.name));
@@ -410,10 +431,12 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
             evidence.push(format!("{name} is Terminating, {remaining} of its grace period left"));
         }
     }
+
     if facts.is_namespace_terminating == Ok(true) {
         is_in_grace = false;
         evidence.push("the namespace is terminating, so no pods can be created in it".to_owned());
     }
+
     let waiting = if is_in_grace { Waiting::Helps } else { Waiting::MayHelp };
     let brief = if is_in_grace { "Terminating" } else { "stuck in Terminating" };
     finding(BlockClass::NotTheBudget, waiting, brief, evidence)
@@ -424,6 +447,7 @@ fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
     if known_operator(facts).is_some() {
         return None;
     }
+
     let names: Vec<String> = match &facts.workloads {
         Ok(workloads) => workloads.iter().map(super::facts::Workload::kubectl_name).collect(),
         Err(_) => {
@@ -432,6 +456,7 @@ fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
             owners.into_iter().map(str::to_owned).collect()
         }
     };
+
     let evidence = vec![format!("covers pods of {} workloads: {}", names.len(), names.join(", "))];
     finding(BlockClass::WideSelector, Waiting::Never, "one PDB covers multiple workloads", evidence)
         .filter(|_| names.len() > 1)

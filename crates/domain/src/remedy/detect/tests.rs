@@ -115,12 +115,15 @@ fn detects_uncomputed_status() {
     facts.budget.allowed = 0;
     assert_eq!(classes(&facts), [BlockClass::Uncomputed]);
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::Never);
+
     facts.budget.sync_failed = None;
     facts.budget.generation = 2;
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::MayHelp);
+
     facts.controller_lease_age = Ok(Duration::from_mins(3));
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::MayHelp);
     assert!(evidence(&facts, BlockClass::Uncomputed).starts_with("kube-controller-manager has not renewed"));
+
     let mut bare = super::super::fixtures::facts(MaxUnavailable(Pods(1)), 1);
     bare.pods[0].row.owner = None;
     bare.budget.expected = 0;
@@ -138,6 +141,7 @@ fn detects_operator_by_owner_or_label() {
         uid: "c".into(),
     });
     facts.pods[0].row.labels.insert("cnpg.io/cluster".into(), "orders".into());
+
     facts.budget.selector.labels.insert("cnpg.io/instanceRole".into(), "primary".into());
     assert!(classes(&facts).contains(&BlockClass::OperatorOwned));
     assert_eq!(
@@ -157,6 +161,7 @@ fn releasing_operator_outranks_structural_zero() {
         let first = detect(&facts).remove(0).class;
         (first, waiting(&facts, BlockClass::StructuralZero), super::super::summary(&facts, &detect(&facts)))
     };
+
     for label in [
         ("longhorn.io/component", "instance-manager"),
         ("elasticsearch.k8s.elastic.co/cluster-name", "logs"),
@@ -166,12 +171,14 @@ fn releasing_operator_outranks_structural_zero() {
         assert_eq!((first, waiting), (BlockClass::OperatorOwned, Waiting::MayHelp), "{label:?}");
         assert!(message.contains("allows the eviction") && !message.contains("never"), "{message}");
     }
+
     let (first, waiting, message) = diagnose(None, "example.net/v1");
     assert_eq!(
         (first, waiting),
         (BlockClass::StructuralZero, Waiting::MayHelp),
         "unknown operator: {message}"
     );
+
     let (first, waiting, _) = diagnose(None, "apps/v1");
     assert_eq!(
         (first, waiting),
@@ -199,10 +206,12 @@ fn detects_terminating_pod() {
         "web-1 is Terminating, 20s of its grace period left"
     );
     assert_eq!(waiting(&facts, BlockClass::NotTheBudget), Waiting::Helps);
+
     facts.pods[0].row.deleting = Some(Stamp(NOW.0 - 20_000));
     facts.pods[0].row.finalizers = vec!["example.net/flush".into()];
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("blocked by finalizer example.net/flush"));
     assert_eq!(waiting(&facts, BlockClass::NotTheBudget), Waiting::MayHelp);
+
     let mut not_ready = node("worker-1", true);
     not_ready.readiness = crate::cluster::node::Readiness::NotReady;
     facts.nodes.as_mut().unwrap().insert(not_ready);
@@ -218,6 +227,7 @@ fn detects_selector_spanning_workloads() {
     facts.workloads.as_mut().unwrap().push(other);
     assert_eq!(classes(&facts), [BlockClass::StructuralZero, BlockClass::WideSelector]);
     assert!(evidence(&facts, BlockClass::WideSelector).contains("deployment/web, deployment/api"));
+
     // Without the workloads, two ReplicaSets of one Deployment still count as one.
     facts.workloads = Err("not read".into());
     for (index, hash) in [(0, "aaa"), (1, "bbb"), (2, "bbb")] {
@@ -225,6 +235,7 @@ fn detects_selector_spanning_workloads() {
         row.labels.insert("pod-template-hash".into(), hash.into());
         row.owner.as_mut().unwrap().name = format!("web-{hash}").into();
     }
+
     assert!(!classes(&facts).contains(&BlockClass::WideSelector));
     facts.pods[2].row.owner.as_mut().unwrap().name = "api-bbb".into();
     assert!(evidence(&facts, BlockClass::WideSelector).contains("api, web"));

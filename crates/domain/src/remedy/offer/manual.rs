@@ -1,4 +1,5 @@
-//! Remedies that pitstop explains but does not apply, because they need a human decision or credentials that it lacks.
+//! Remedies that pitstop explains but does not apply, because they need a human decision or credentials that
+//! it lacks.
 
 use super::{Condition, Diagnosis, Offer};
 use crate::base::selector::{Requirement, SelectorOperator};
@@ -38,11 +39,13 @@ fn offer_handover(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let Some((operator, pod)) = known_operator(diagnosis.facts) else {
         return offer_unknown_operator(diagnosis, narrow);
     };
+
     let effect = match operator.release {
         Release::AfterCordon | Release::ToReplica { .. } => "Brief interruption; another pod takes over",
         other if other.is_automatic() => "No downtime; the operator waits until it is safe",
         _ => "One member is down until it restarts",
     };
+
     let is_alone = release(diagnosis.facts) == Some(AllowsEviction::Never);
     let advice = diagnosis.operator_in_charge().map(|Operator { name, .. }| {
         if is_alone {
@@ -169,6 +172,7 @@ fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {
     if has_unscalable_pods(diagnosis) && !diagnosis.has(BlockClass::Overlap) {
         return offer_exclusion(diagnosis);
     }
+
     let key = &facts.budget.key;
     let others =
         facts.other_budgets.iter().filter(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
@@ -181,6 +185,7 @@ fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {
         .require("the PDB covers multiple workloads", true, "use one PDB per workload")
         .with_command(cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
     }
+
     let condition = Condition::check("another PDB covers the same pods", true, others.join(", "));
     let names = [key.name.as_str()].into_iter().chain(others);
     Offer::new(Remedy::Narrow, "No downtime; the other PDB still protects the pods")
@@ -195,7 +200,9 @@ pub(super) fn offer_last_resort(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let key = &diagnosis.facts.budget.key;
     if diagnosis.has(BlockClass::NotTheBudget) {
         let pod = &diagnosis.facts.targets().find(|pod| pod.row.deleting.is_some())?.row;
-        let (namespace, name, finalizers) = (&pod.key.namespace, &pod.key.name, pod.finalizers.join(", "));
+        let namespace = &pod.key.namespace;
+        let name = &pod.key.name;
+        let finalizers = pod.finalizers.join(", ");
         let warning = format!("blocked by finalizer {finalizers}; find the controller that must remove it");
         let offer =
             Offer::new(Remedy::ForceDelete, "Two copies of the pod may run at once; data may be lost")
@@ -209,6 +216,7 @@ pub(super) fn offer_last_resort(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
                 );
         return Some(offer);
     }
+
     let offer = Offer::new(Remedy::DeleteBudget, "Removes the protection, including for all later drains")
         .with_command(cmd!("kubectl -n {} get pdb {} -o yaml > {}.yaml", key.namespace, key.name, key.name))
         .with_command(cmd!("kubectl -n {} delete pdb {}", key.namespace, key.name))

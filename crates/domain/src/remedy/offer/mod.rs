@@ -1,5 +1,5 @@
-//! Builds an offer for each applicable remedy, with its preconditions, impact and undo. Each submodule covers one
-//! family of remedies.
+//! Builds an offer for each applicable remedy, with its preconditions, impact and undo. Each submodule covers
+//! one family of remedies.
 
 mod manual;
 mod outcome;
@@ -119,17 +119,20 @@ pub struct Offer {
     /// The result of playing the remedy's steps, if it moves pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<crate::forecast::drain::RemedyForecast>,
-    /// Whether the remedy must not be repeated for the node's other pods, because one of them would not be replaced.
+    /// Whether the remedy must not be repeated for the node's other pods, because one of them would not be
+    /// replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_single_use: bool,
-    /// Whether the remedy would be available to a user with more RBAC permissions. A precondition names the missing one.
+    /// Whether the remedy would be available to a user with more RBAC permissions. A precondition names the
+    /// missing one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forbidden: bool,
 }
 
 impl Offer {
     fn new(remedy: Remedy, effect: &str) -> Self {
-        let (title, effect) = (remedy.title().to_owned(), effect.to_owned());
+        let title = remedy.title().to_owned();
+        let effect = effect.to_owned();
         Self { remedy, title, effect, restores: NO_UNDO.to_owned(), ..Self::default() }
     }
 
@@ -173,7 +176,9 @@ impl Offer {
             };
             return self.with_condition(condition(Met::Yes, reason));
         };
-        let (tool, evidence) = (manager.name(), &manager.evidence);
+
+        let tool = manager.name();
+        let evidence = &manager.evidence;
         if manager.tool.reverts_changes() {
             self.reverted_by = Some(tool.to_owned());
             self.suspend_command =
@@ -195,7 +200,8 @@ impl Offer {
     /// Replaces the effect with a downtime warning if `is_down`.
     fn downtime_if(mut self, is_down: bool, effect: &str) -> Self {
         if is_down {
-            (self.downtime, self.effect) = (true, format!("DOWNTIME {effect}"));
+            self.downtime = true;
+            self.effect = format!("DOWNTIME {effect}");
         }
         self
     }
@@ -251,6 +257,7 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     if !is_blocking(facts) {
         return (Vec::new(), notes);
     }
+
     let diagnosis = Diagnosis { facts, findings };
     let mut offers = narrow_offers(&diagnosis, &mut notes);
     offers.extend(repair::offer_capacity(&diagnosis, &offers));
@@ -260,6 +267,7 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     offers.extend(pods::offer_disable_eviction(&diagnosis));
     offers.extend(pods::offer_out_of_service(&diagnosis));
     offers.extend(manual::offer_last_resort(&diagnosis));
+
     if facts.is_unprotected() || facts.targets().any(|pod| facts.dead_node_of(&pod.row).is_some()) {
         // Neither eviction nor deletion terminates a pod on a dead node.
         offers.retain(|offer| {
@@ -328,7 +336,8 @@ impl<'a> Diagnosis<'a> {
             || self.has_broken_sibling()
     }
 
-    /// A sibling without a node may only be waiting for this drain to end. A switchover needs just one standby.
+    /// A sibling without a node may only be waiting for this drain to end. A switchover needs just one
+    /// standby.
     fn has_broken_sibling(&self) -> bool {
         let is_elsewhere =
             |pod: &PodRow| pod.node.is_some() && self.targets().all(|target| target.row.node != pod.node);
@@ -386,8 +395,8 @@ impl<'a> Diagnosis<'a> {
         self.targets().find(|pod| pod.row.ready == ready)
     }
 
-    /// Returns the workload that owns the target pods, or `None` if there are several. Falls back to the PDB's only
-    /// workload if no target has one.
+    /// Returns the workload that owns the target pods, or `None` if there are several. Falls back to the
+    /// PDB's only workload if no target has one.
     fn workload(&self) -> Fetched<Option<&'a Workload>> {
         let workloads = self.facts.workloads.as_ref().map_err(Clone::clone)?;
         let mut owners =
@@ -419,10 +428,11 @@ fn expected_pods(facts: &BudgetFacts) -> i32 {
     }
 }
 
-/// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The last two
-/// cases add a note.
+/// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The
+/// last two cases add a note.
 fn surge_size(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
-    let (demand, pods) = (facts.spec.demand, expected_pods(facts));
+    let demand = facts.spec.demand;
+    let pods = expected_pods(facts);
     notes.push(match size::required_surge(demand, pods) {
         Some(0) => return None,
         Some(delta) if delta <= size::MAX_SURGE => return Some(delta),

@@ -54,13 +54,15 @@ impl Offer {
             }
             Ok(_) => Condition::new(COMPLETES, Met::Yes, ""),
         });
+
         let lacks_quotas =
             diagnosis.facts.cluster.as_ref().is_ok_and(|cluster| cluster.inspection.quotas.is_none());
         self.warn_if(lacks_quotas, "ResourceQuotas could not be listed, and may not allow another pod")
             .with_side_effects(diagnosis, forecast.ok(), moved)
     }
 
-    /// Completes the offer of a remedy that removes the Ready `pod` first, and says for how long it is missing.
+    /// Completes the offer of a remedy that removes the Ready `pod` first, and says for how long it is
+    /// missing.
     pub(super) fn removing_one(mut self, diagnosis: &Diagnosis<'_>, pod: &PodRow) -> Self {
         let mut forecast = diagnosis.play(&[RemedyStep::Remove(vec![pod])]);
         if let Ok(forecast) = &mut forecast
@@ -81,11 +83,13 @@ impl Offer {
             Ok(other) if other.is_lasting_loss() => Some("until the cause is fixed".to_owned()),
             Ok(_) => None,
         };
+
         if let Some(until) = &until {
             let healthy = diagnosis.facts.healthy();
             self.effect =
                 format!("One fewer pod {until}: {} of {} healthy", healthy - 1, diagnosis.full_size());
         }
+
         let is_down = diagnosis.is_down_without(|other| other.key == pod.key);
         self.downtime_if(is_down, until.as_deref().unwrap_or("until the replacement is Ready"))
             .with_replacements(diagnosis, forecast, &[pod])

@@ -12,8 +12,8 @@ use crate::remedy::facts::{BudgetFacts, CoveredPod, STARTUP_GRACE};
 use crate::remedy::impact::{add_risks, causes_downtime};
 use crate::remedy::{Harm, Remedy, kubectl};
 
-/// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it discards its
-/// progress.
+/// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it
+/// discards its progress.
 fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition {
     let description = "the pod will not become Ready";
     let age = pod.row.starting_since().map(|start| diagnosis.facts.now.since(start));
@@ -114,6 +114,7 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
         Operator::from_labels(&pod.labels)
             .is_some_and(|operator| operator.intercepts_evictions(cluster.pods().all()))
     };
+
     let mut down = Vec::new();
     for budget in cluster.budgets().values() {
         let covered: Vec<&PodRow> =
@@ -121,11 +122,13 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
         if covered.is_empty() {
             continue;
         }
+
         let is_allowed = budget.allows_disruption()
             && usize::try_from(budget.allowed).is_ok_and(|allowed| allowed >= covered.len());
         if budget.key != facts.budget.key && (!is_allowed || covered.iter().any(is_vetoed)) {
             add_risks(&mut offer.needs, &BudgetFacts::from_state(budget, cluster, facts.now), &covered);
         }
+
         let pods: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
         if causes_downtime(&pods, |pod| covered.iter().any(|gone| gone.key == pod.key)) {
             down.push(budget.key.to_string());

@@ -25,10 +25,12 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
     if is_allowed || !diagnosis.has(BlockClass::AppUnhealthy) || diagnosis.has(BlockClass::Overlap) {
         return None;
     }
+
     let patched = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..facts.spec };
     let (apply, revert) = kubectl::patch(facts, patched);
     let unready: Vec<_> = diagnosis.targets().filter(|pod| !pod.row.ready).collect();
     let first = unready.first().map_or("all are Ready", |pod| &pod.row.key.name);
+
     let supports = |minor: &u32| (*minor >= UNHEALTHY_POLICY_MIN_MINOR, format!("1.{minor}"));
     let support =
         Condition::from_fetched("the API server supports the policy (1.27+)", &facts.server_minor, supports);
@@ -52,6 +54,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     if diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
         return None;
     }
+
     let facts = diagnosis.facts;
     let relaxed = relaxed_demand(diagnosis)?;
     let patched = BudgetSpec { demand: relaxed, ..facts.spec };
@@ -60,6 +63,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         BudgetConstraint::MaxUnavailable(_) => "spec.maxUnavailable",
         _ => "spec.minAvailable",
     };
+
     let target = diagnosis.first_target(true).or_else(|| diagnosis.targets().next());
     let controller =
         Condition::from_fetched("the disruption controller is running", &facts.controller_lease_age, |age| {
@@ -83,6 +87,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_command(revert)
         .with_warning("a concurrent drain could use the extra disruption")
         .with_undo("the PDB is restored immediately after the eviction");
+
     offer.conditions.extend(operator_condition(diagnosis));
     offer.relaxed = Some(relaxed);
     offer = match target {
@@ -90,6 +95,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         Some(pod) => offer.removing(diagnosis, &[&pod.row]),
         None => offer,
     };
+
     if diagnosis.targets().count() > 1 {
         let rounds: Vec<_> = diagnosis
             .targets()
@@ -105,8 +111,8 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
 fn relaxed_demand(diagnosis: &Diagnosis<'_>) -> Option<BudgetConstraint> {
     let facts = diagnosis.facts;
     let row = &facts.budget;
-    // Percentages and `maxUnavailable` depend on the owners' scale. An integer `minAvailable` works even if that lookup
-    // fails.
+    // Percentages and `maxUnavailable` depend on the owners' scale. An integer `minAvailable` works even if
+    // that lookup fails.
     if facts.is_status_stale() || row.expected == 0 {
         let healthy = facts.pods.iter().filter(|pod| row.counts_as_healthy(&pod.row)).count();
         let healthy = i32::try_from(healthy).unwrap_or(i32::MAX);

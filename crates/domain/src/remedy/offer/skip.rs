@@ -12,6 +12,7 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let label = pod.row.labels.iter().find(|(label, _)| !is_rollout_label(label));
     let selector =
         label.map_or_else(|| "LABEL!=VALUE".to_owned(), |(label, value)| format!("{label}!={value}"));
+
     let is_down = diagnosis.is_down_without(|other| other.node.as_ref() == Some(node));
     let upgrade = crate::cmd!(
         "pitstop upgrade --to VERSION {} --pod-selector {}   # the pod keeps running",
@@ -24,6 +25,7 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
         .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --pod-selector {}", node, selector))
         .with_command(upgrade)
         .with_warning("the pod stays on the node; a reboot stops it regardless of its PDB");
+
     if let Some(others) = other_members_down(diagnosis.facts, &pod.row) {
         pod_offer.effect += &format!(", although {others}");
     }

@@ -14,6 +14,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     if !diagnosis.has(BlockClass::StructuralZero) || diagnosis.has(BlockClass::Overlap) {
         return None;
     }
+
     let delta = surge_size(diagnosis.facts, notes)?;
     let extra = if delta == 1 { "a pod".to_owned() } else { format!("{delta} pods") };
     let mut offer = diagnosis
@@ -21,10 +22,13 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         .with_condition(check_single_workload(diagnosis));
     offer.surge = Some(delta);
     let Ok(Some(workload)) = diagnosis.workload() else { return Some(offer) };
+
     // Never write a replica count that was not read or that an operator manages.
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
     let Some(replicas) = workload.replicas.filter(|_| can_scale) else { return Some(offer) };
-    let (row, surged) = (&diagnosis.facts.budget, replicas + delta);
+    let row = &diagnosis.facts.budget;
+    let surged = replicas + delta;
+
     let targets: Vec<&PodRow> = diagnosis.targets().map(|pod| &*pod.row).collect();
     let count = pluralize(usize::try_from(surged).unwrap_or(0), "replica");
     offer = offer
@@ -42,6 +46,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         .adding_pods(diagnosis, &surge_steps(&targets, delta), &targets)
         .with_condition(check_readiness_probe(workload))
         .with_warning(format!("the application must support running {count} at once (no singleton lock)"));
+
     let no_autoscaler = "no autoscaler removes the extra pods";
     offer = match &workload.autoscaler {
         Err(reason) => offer.with_condition(Condition::new(no_autoscaler, Met::Unknown, reason)),
@@ -51,6 +56,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
             .with_commands([kubectl::scale(workload, replicas, surged), kubectl::rollout_status(workload)]),
         Ok(Some(autoscaler)) => raise_min_replicas(offer, workload, autoscaler, surged),
     };
+
     let (revert, restored) = match &workload.autoscaler {
         Ok(Some(autoscaler)) => (min_replicas_command(autoscaler, autoscaler.min), "minReplicas"),
         _ => (kubectl::scale(workload, surged, replicas), "the replica count"),
@@ -73,12 +79,13 @@ fn surge_steps<'a>(targets: &[&'a PodRow], delta: i32) -> Vec<RemedyStep<'a>> {
 }
 
 fn min_replicas_command(autoscaler: &Autoscaler, min: Option<i32>) -> String {
-    let (key, patch) = (&autoscaler.key, serde_json::json!({"spec": {"minReplicas": min}}));
+    let key = &autoscaler.key;
+    let patch = serde_json::json!({"spec": {"minReplicas": min}});
     crate::cmd!("kubectl -n {} patch hpa {} --type merge -p {}", key.namespace, key.name, patch)
 }
 
-/// Amends the offer to raise the autoscaler's minimum, because the autoscaler would undo manual scaling at its next
-/// sync (15s).
+/// Amends the offer to raise the autoscaler's minimum, because the autoscaler would undo manual scaling at
+/// its next sync (15s).
 fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autoscaler, desired: i32) -> Offer {
     let reason = format!("{} allows at most {}", autoscaler.key.name, autoscaler.max);
     let operator = autoscaler.ownership.operator();
@@ -87,6 +94,7 @@ fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autosc
         let message = format!("{} {} manages the autoscaler", owner.kind, owner.name);
         offer.conditions.push(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
     }
+
     offer
         .require(&format!("the autoscaler allows scaling to {desired}"), desired <= autoscaler.max, reason)
         .with_manager_check(&autoscaler.ownership, "spec.minReplicas", &autoscaler.key.namespace)
@@ -140,8 +148,8 @@ fn check_readiness_probe(workload: &Workload) -> Condition {
     Condition::new("a readiness probe shows when the new pod is serving", met, reason)
 }
 
-/// Offers a rollout restart, which replaces every pod without consulting the PDB. Availability is unaffected if the
-/// strategy surges and allows no unavailable pods.
+/// Offers a rollout restart, which replaces every pod without consulting the PDB. Availability is unaffected
+/// if the strategy surges and allows no unavailable pods.
 pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let classes =
         [BlockClass::StructuralZero, BlockClass::Overlap, BlockClass::Uncomputed, BlockClass::WideSelector];
@@ -150,6 +158,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     if !is_deployment || !diagnosis.has_any(&classes) {
         return None;
     }
+
     let (strategy, reason) = check_rolling_strategy(workload);
     let surge = match workload.strategy {
         Strategy::Rolling { surge, .. } => {
@@ -157,6 +166,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         }
         _ => 0,
     };
+
     let steps = diagnosis.targets().next().map(|pod| RemedyStep::Roll { pod: &pod.row, surge });
     let replaced: Vec<&PodRow> =
         diagnosis.facts.pods.iter().map(|pod| &*pod.row).filter(|pod| workload.owns(pod)).collect();
@@ -173,6 +183,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_warning(format!("all replicas of {} are replaced, not only the one on this node", workload.key))
         .with_warning("new pods pick up changed ConfigMaps and mutable image tags")
         .with_manager_check(&workload.ownership, "spec.template", namespace);
+
     if let Some(operator) = workload.ownership.operator() {
         let owner = format!("{} {}", operator.kind, operator.name);
         offer.reverted_by = Some(owner.clone());
@@ -181,8 +192,8 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     Some(offer.with_undo("a rollout that does not complete is rolled back"))
 }
 
-/// Returns whether the effective `maxSurge` is at least 1 and `maxUnavailable` is 0, with an explanation. As in
-/// `deployment_util.go`, percentages round up for the former and down for the latter.
+/// Returns whether the effective `maxSurge` is at least 1 and `maxUnavailable` is 0, with an explanation. As
+/// in `deployment_util.go`, percentages round up for the former and down for the latter.
 fn check_rolling_strategy(workload: &Workload) -> (bool, String) {
     let Strategy::Rolling { surge, unavailable } = workload.strategy else {
         return (false, "its strategy is Recreate".to_owned());

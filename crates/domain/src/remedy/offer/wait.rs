@@ -34,6 +34,7 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         Some(operator) => Some(operator.describe()),
         None => first_summary.filter(|_| is_passing).map(|finding| finding.class.description().to_owned()),
     };
+
     Offer { advice, ..Offer::new(Remedy::Wait, "Waits until the pod can leave; changes nothing") }
         .with_condition(Condition::new("waiting can help", met, reason))
         .with_command(kubectl::watch(diagnosis.facts))

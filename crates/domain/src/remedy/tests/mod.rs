@@ -47,9 +47,11 @@ fn single_replica_offers_are_ordered_by_safety() {
             "delete-budget"
         ]
     );
+
     let ranks: Vec<u8> = analyze(&single).offers.iter().map(|offer| offer.remedy.rank()).collect();
     assert!(ranks.is_sorted());
     assert!(unmet_condition(&single, Remedy::Wait).contains("will not help"));
+
     let surge = offer(&single, Remedy::Surge);
     assert!(surge.is_runnable() && !surge.is_uncertain(), "{:?}", surge.conditions);
     assert_eq!(surge.surge, Some(1));
@@ -224,6 +226,7 @@ fn summarizes_block_in_one_line() {
         "the PDB requires all its pods: minAvailable 1 requires 1 of 1; waiting will not help"
     );
     assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "not blocking: 1 can be evicted");
+
     let mut used = facts(MaxUnavailable(Pods(1)), 3);
     used.budget.disrupted = vec!["web-2".into()];
     used.budget.healthy = 2;
@@ -249,12 +252,15 @@ fn deleting_starting_pod_is_uncertain() {
     young.pods[0].row.created = Some(Stamp(young.now.0 - 20_000));
     young.budget.healthy = 1;
     recompute_allowed(&mut young);
+
     let delete = offer(&young, Remedy::DeleteUnready);
     assert!(delete.is_runnable() && delete.is_uncertain(), "{:?}", delete.conditions);
     assert!(analyze(&young).choose(Remedy::DeleteUnready).is_unsure, "the name is typed");
+
     let mut old = young.clone();
     old.pods[0].row.created = Some(Stamp(old.now.0 - 3_600_000));
     assert!(!offer(&old, Remedy::DeleteUnready).is_uncertain());
+
     let mut crashing = facts(MinAvailable(Pods(2)), 2);
     crash_pod(&mut crashing, 0);
     assert!(!offer(&crashing, Remedy::DeleteUnready).is_uncertain());
@@ -264,11 +270,13 @@ fn deleting_starting_pod_is_uncertain() {
 #[test]
 fn omits_scale_commands_for_unknown_or_managed_replicas() {
     type Change = fn(&mut facts::Workload);
+
     let cases: [Change; 4] = [
         // The replica count of an operator's custom resource is never read.
         |workload| {
             workload.key = key("example.net/v1", "BrokerPool", "events");
-            (workload.replicas, workload.is_scalable) = (None, false);
+            workload.replicas = None;
+            workload.is_scalable = false;
         },
         |workload| {
             workload.key = key("apps/v1", "StatefulSet", "db");
@@ -281,6 +289,7 @@ fn omits_scale_commands_for_unknown_or_managed_replicas() {
             workload.ownership.controller = Some(owner);
         },
     ];
+
     for change in cases {
         let mut facts = facts(MinAvailable(Pods(1)), 1);
         change(&mut facts.workloads.as_mut().unwrap()[0]);
@@ -302,18 +311,21 @@ fn operator_gets_handover_and_data_pdb_is_not_bypassed() {
     for label in [("longhorn.io/component", "instance-manager"), ("rook_cluster", "rook-ceph")] {
         let facts = facts_with_label(label);
         assert!(offer(&facts, Remedy::Wait).is_runnable(), "it is released: {label:?}");
+
         let handover = offer(&facts, Remedy::HandOver);
         assert!(
             !handover.commands.is_empty()
                 && !handover.commands.iter().any(|command| command.contains("cnpg")),
             "{handover:?}"
         );
+
         for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
             let bypass = offer(&facts, remedy);
             assert!(bypass.needs.risk(&GateId::OperatorBypass).is_some(), "{bypass:?}");
             assert!(!bypass.restores.contains("on another node"));
         }
     }
+
     let vm = facts_with_label(("kubevirt.io", "virt-launcher"));
     let delete = offer(&vm, Remedy::DeleteHealthy);
     assert!(delete.needs.risk(&GateId::OperatorBypass).is_some(), "{delete:?}");
@@ -325,9 +337,11 @@ fn facts_with_job_pod(has_ended: bool) -> BudgetFacts {
     for pod in &mut facts.pods {
         pod.row.labels.insert("tier".into(), "front".into());
     }
+
     let mut job = (*facts.pods[0].row).clone();
     job.key.name = "nightly-1".into();
     job.labels.remove("tier");
+
     let owner = Owner {
         api_version: "batch/v1".into(),
         kind: "Job".into(),
@@ -335,6 +349,7 @@ fn facts_with_job_pod(has_ended: bool) -> BudgetFacts {
         uid: "job".into(),
     };
     job.owner = Some(owner.into());
+
     if has_ended {
         job.phase = crate::cluster::pod::PodPhase::Succeeded;
         facts.finished_pods.push(job.into());
@@ -347,8 +362,11 @@ fn facts_with_job_pod(has_ended: bool) -> BudgetFacts {
             resource_version: String::new(),
         });
     }
+
     facts.budget.sync_failed = Some("jobs.batch does not implement the scale subresource".into());
-    (facts.budget.healthy, facts.budget.allowed, facts.budget.expected) = (0, 0, 0);
+    facts.budget.healthy = 0;
+    facts.budget.allowed = 0;
+    facts.budget.expected = 0;
     facts
 }
 
@@ -357,14 +375,17 @@ fn uncomputed_pdb_counts_pods_and_reports_cause() {
     let ended = facts_with_job_pod(true);
     assert_eq!(offer(&ended, Remedy::Relax).effect, "Briefly one fewer pod: 2 of 3 healthy");
     assert_eq!(analyze(&ended).healthy, 3);
+
     let evidence = analyze(&ended).findings[0].evidence.join("; ");
     assert!(
         evidence.contains("nightly-1 has finished and belongs to Job nightly, which has no replica count"),
         "{evidence}"
     );
     assert!(evidence.ends_with("3 of 3 matching pods are healthy"), "{evidence}");
+
     let narrow = offer(&ended, Remedy::Narrow);
     assert_eq!(narrow.first_unmet(), None);
+
     let label = r#"kubectl -n shop patch pdb web --type merge -p '{"spec":{"selector":{"matchLabels":{"tier":"front"}}}}'"#;
     assert_eq!(narrow.commands, [label]);
     assert_eq!(

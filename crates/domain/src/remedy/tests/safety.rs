@@ -71,8 +71,10 @@ fn disable_eviction_considers_every_pdb_on_the_node() {
     let offer = |allowed: i32, replicas: &[&str]| {
         let mut facts = facts(MaxUnavailable(Pods(0)), 3);
         let mut budget = facts.budget.clone();
-        (budget.key.name, budget.allowed) = ("db".into(), allowed);
+        budget.key.name = "db".into();
+        budget.allowed = allowed;
         budget.selector.labels.insert("app".into(), "db".into());
+
         let pod = |on: &&str| PodRow {
             node: Some((*on).into()),
             ready: *on != "worker-3",
@@ -88,6 +90,7 @@ fn disable_eviction_considers_every_pdb_on_the_node() {
     };
     let violated = offer(0, &["worker-1", "worker-2", "worker-3"]);
     assert!(violated.needs.risk(&GateId::MembersDown).is_some(), "{violated:?}");
+
     let allowed = offer(1, &["worker-1", "worker-2"]);
     assert!(allowed.is_runnable() && !allowed.downtime, "{allowed:?}");
     assert!(offer(1, &["worker-1"]).effect.starts_with("DOWNTIME for shop/db"));
@@ -104,10 +107,12 @@ fn remedies_that_leave_no_healthy_pod_report_downtime() {
         assert!(offers.iter().all(|offer| offer.downtime == offer.effect.starts_with("DOWNTIME")));
         offers.iter().filter(|offer| offer.downtime).map(|offer| offer.remedy).collect()
     };
+
     let all = [Remedy::Relax, Remedy::SkipPod, Remedy::DeleteHealthy, Remedy::DisableEviction];
     assert_eq!(down(&facts(MinAvailable(Pods(1)), 1)), all);
     let mut two = facts(MinAvailable(Pods(2)), 2);
     assert_eq!(down(&two), []);
+
     let mut together = two.clone();
     together.pods[1].row.node = Some("worker-1".into());
     assert_eq!(down(&together), [Remedy::SkipPod, Remedy::DisableEviction]);
@@ -122,11 +127,14 @@ fn waiting_helps_a_primary_only_if_it_has_a_standby() {
         facts.pods[0].row.labels.insert("cnpg.io/cluster".into(), "orders".into());
         facts.peers.extend(standby.map(|ready| {
             let mut pod = facts.pods[0].row.clone();
-            (pod.key.name, pod.node, pod.ready) = ("web-2".into(), Some("worker-2".into()), ready);
+            pod.key.name = "web-2".into();
+            pod.node = Some("worker-2".into());
+            pod.ready = ready;
             pod
         }));
         detect(&facts).iter().map(|finding| finding.waiting).collect::<Vec<_>>()
     };
+
     assert_eq!(verdicts(None), [Waiting::Never; 2]);
     assert_eq!(verdicts(Some(false)), [Waiting::MayHelp; 2]);
     assert_eq!(verdicts(Some(true)), [Waiting::Helps; 2]);
@@ -135,27 +143,32 @@ fn waiting_helps_a_primary_only_if_it_has_a_standby() {
 #[test]
 fn skips_are_unavailable_for_a_foreign_drain() {
     let cordoned = |run: Option<&str>, holder: &str| {
-        let (run, holder) = (run.map(Into::into), holder.to_owned());
+        let run = run.map(Into::into);
+        let holder = holder.to_owned();
         let note = CordonNote { run, holder, since: None, reason: None, prior_cordoned: None };
         NodeRow { cordon: Some(note), ..node("worker-1", true) }
     };
+
     let reasons = |node: &NodeRow, is_draining: bool| {
         let mut analysis = analyze(&facts(MinAvailable(Pods(1)), 1));
         analysis.restrict_skips(Some(node), "ann@desk", is_draining);
         [Remedy::SkipPod, Remedy::SkipNode]
             .map(|remedy| analysis.offer(remedy).unwrap().first_unmet().map(|one| one.why.clone()))
     };
+
     let both = |why: &str| [Some(why.to_owned()), Some(why.to_owned())];
     assert_eq!(reasons(&cordoned(None, "kops"), false), both("worker-1 was cordoned by kops"));
     assert_eq!(reasons(&cordoned(Some("r"), "bob@pc"), false), both("worker-1 was cordoned by bob@pc"));
     assert_eq!(reasons(&cordoned(None, "kops"), true), [None, None]);
+
     let mut ours = cordoned(Some("r"), "ann@desk");
     assert!(matches!(reasons(&ours, false), [Some(_), None]));
     ours.foreign_locks.push("kops: scheduled for update".into());
     assert!(matches!(reasons(&ours, false), [Some(_), Some(why)] if why.contains("kops")));
 }
 
-/// With a number as `minAvailable`, Kubernetes expects every pod that exists, even one that has failed or just exited.
+/// With a number as `minAvailable`, Kubernetes expects every pod that exists, even one that has failed or
+/// just exited.
 #[test]
 fn finished_pod_does_not_hide_the_remedies() {
     let runnable = |facts: &BudgetFacts| -> Vec<Remedy> {

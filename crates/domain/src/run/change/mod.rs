@@ -24,8 +24,8 @@ pub enum Change {
     Include(NodeName),
     /// Updates the conditions that show the node's maintenance, or records an Event about it.
     Publish(NodeName),
-    /// Sets or removes the annotation which records that a reboot did not clear the node's need for one, or removes the
-    /// record of a reboot request.
+    /// Sets or removes the annotation which records that a reboot did not clear the node's need for one, or
+    /// removes the record of a reboot request.
     Annotate(NodeName),
     /// Removes pitstop's label, annotations and conditions from a node that pitstop no longer has cordoned.
     Tidy(NodeName),
@@ -221,8 +221,8 @@ impl Change {
         self.inverse().is_some_and(|inverse| Self::from(inverse) == *other)
     }
 
-    /// Returns whether the run's view tracks the change: a cordon, a load balancer label, the lock, their inverses, or
-    /// a patch that an abort must wait for.
+    /// Returns whether the run's view tracks the change: a cordon, a load balancer label, the lock, their
+    /// inverses, or a patch that an abort must wait for.
     ///
     /// Temporary changes are tracked in the checkpoint, with their original values.
     pub fn is_recorded(&self) -> bool {
@@ -263,7 +263,8 @@ impl Change {
             Self::Evict { node, .. } | Self::Delete { node, .. } => {
                 node.as_ref().is_some_and(|node| nodes.contains(node))
             }
-            // A tidy-up may concern any node, because it removes only marks that no run needs. The rules of the run's kind limit the others, which target no single node.
+            // A tidy-up may concern any node, because it removes only marks that no run needs. The rules of
+            // the run's kind limit the others, which target no single node.
             Self::Tidy(_)
             | Self::Defragment(_)
             | Self::Around(_)
@@ -280,8 +281,8 @@ impl Change {
 
     /// Returns `true` if the change cannot be undone, so that a resumed run must know that it was requested.
     ///
-    /// Evictions are excluded. They rely on fresh node state and must not be delayed, and the pod's UID prevents them
-    /// from being repeated.
+    /// Evictions are excluded. They rely on fresh node state and must not be delayed, and the pod's UID
+    /// prevents them from being repeated.
     pub fn is_irreversible(&self) -> bool {
         matches!(
             self,

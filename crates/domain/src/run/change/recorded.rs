@@ -1,6 +1,7 @@
 //! Tracks the reversible changes of a run that are still in effect. An undo reverts them in reverse order.
 //!
-//! A change counts as in effect once it is announced, because an interrupted request may still have reached the server.
+//! A change counts as in effect once it is announced, because an interrupted request may still have reached
+//! the server.
 
 use super::Change;
 use crate::base::failure::FailureKind;
@@ -22,8 +23,8 @@ struct RecordedChange {
 pub struct RecordedChanges(Vec<RecordedChange>);
 
 impl RecordedChanges {
-    /// Reconstructs the list for a view stored by an older version, assuming that every started step may have requested
-    /// its change.
+    /// Reconstructs the list for a view stored by an older version, assuming that every started step may have
+    /// requested its change.
     pub fn from_steps(steps: &[StepView]) -> Self {
         let mut changes = Self::default();
         for view in steps {
@@ -76,8 +77,8 @@ impl RecordedChanges {
             }
             Outcome::Failed(failure) => match failure.kind {
                 FailureKind::Denied | FailureKind::Forbidden | FailureKind::Refused => {
-                    // A request from an earlier attempt may have succeeded. The lock is exempt because its holder is
-                    // read on every attempt.
+                    // A request from an earlier attempt may have succeeded. The lock is exempt because its
+                    // holder is read on every attempt.
                     let is_earlier =
                         |recorded: &RecordedChange| recorded.is_sure || recorded.attempt != view.attempts;
                     self.0.retain(|recorded| {

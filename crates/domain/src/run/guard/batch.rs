@@ -8,8 +8,8 @@ use crate::run::config::Policy;
 
 /// Returns the confirmation needed for a batch of remedies on `node`.
 ///
-/// On a worker, the user types the number of PDBs, which shows that they read the list. The node itself was confirmed
-/// with the waiting drain. Otherwise they type the name of the node or protected context.
+/// On a worker, the user types the number of PDBs, which shows that they read the list. The node itself was
+/// confirmed with the waiting drain. Otherwise they type the name of the node or protected context.
 ///
 /// Fails if a remedy bypasses its PDB or applies to another node.
 pub fn required_batch_level(
@@ -54,6 +54,7 @@ pub fn grant_batch(
             Failure::new(FailureKind::Denied, "resolve was not confirmed").with_hint(format!("type {name}"))
         );
     }
+
     let permit = |request: &Request| Permit {
         kind: request.kind,
         nodes: request.nodes.clone(),
@@ -88,15 +89,18 @@ mod tests {
 
     #[test]
     fn node_name_confirms_all_remedies_in_batch() {
-        let (policy, input) = (Policy::default(), GuardInput::default());
+        let policy = Policy::default();
+        let input = GuardInput::default();
         let node = NodeName::from("worker-1");
         let requests = [
             remedy_request("web", Remedy::Relax, "worker-1"),
             remedy_request("api", Remedy::Surge, "worker-1"),
         ];
         assert!(grant_batch(&policy, &node, &requests, input, "web").is_err());
+
         let permits = grant_batch(&policy, &node, &requests, input, "worker-1").expect("typed");
         assert_eq!(permits.len(), 2);
+
         for disallowed in [
             remedy_request("web", Remedy::DeleteHealthy, "worker-1"),
             remedy_request("web", Remedy::Relax, "worker-2"),

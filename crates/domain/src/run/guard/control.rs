@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 /// Returns the confirmation needed to send `command` to a detached run. Fails if the policy is read-only.
 ///
-/// The sender did not necessarily start the run, so a protected context must be named. A pause starts nothing and is exempt.
+/// The sender did not necessarily start the run, so a protected context must be named. A pause starts nothing
+/// and is exempt.
 pub fn required_control_level(policy: &Policy, command: &RunCommand) -> Result<ConfirmLevel, Failure> {
     if policy.read_only {
         return Err(Failure::new(FailureKind::Denied, "cannot control the run: this console is read-only")

@@ -1,7 +1,7 @@
 //! Confirmation levels and the permits that a confirmation grants.
 //!
-//! Every function that changes a cluster or host takes a `Permit`. Permits originate only in this module, which checks
-//! the policy again when granting one, so no code path can skip confirmation.
+//! Every function that changes a cluster or host takes a `Permit`. Permits originate only in this module,
+//! which checks the policy again when granting one, so no code path can skip confirmation.
 
 mod batch;
 mod control;
@@ -201,7 +201,8 @@ pub fn required_level(
 
 /// Returns the confirmation needed to start, resume or undo `request`.
 ///
-/// Fails if the request is malformed, violates the read-only policy, is unsafe or conflicts with the maintenance lock.
+/// Fails if the request is malformed, violates the read-only policy, is unsafe or conflicts with the
+/// maintenance lock.
 pub fn required_level_for(
     purpose: PermitPurpose,
     policy: &Policy,
@@ -214,6 +215,7 @@ pub fn required_level_for(
     if purpose != PermitPurpose::Undo && !is_half_replaced {
         validate_nodes(request, input, purpose)?;
     }
+
     if policy.read_only && request.kind.rules().changes_cluster {
         return Err(Failure::new(
             FailureKind::Denied,
@@ -221,11 +223,14 @@ pub fn required_level_for(
         )
         .with_hint("restart pitstop without --read-only"));
     }
+
     if request.drain.skip && purpose == PermitPurpose::Begin {
         check_no_drain_allowed(request, input)?;
     }
+
     let rules = request.kind.rules();
     (rules.denies)(request, input, purpose)?;
+
     let respects_lock = match &request.resolve {
         Some(resolution) => resolution.remedy.is_mutating(),
         None => rules.lock != LockUse::None,
@@ -234,6 +239,7 @@ pub fn required_level_for(
         return Err(Failure::new(FailureKind::Denied, format!("the maintenance lock is held: {holder}"))
             .with_hint(format!("wait for that run to finish; if it is abandoned, take over the lock (--adopt-lock) or clear it ({})", crate::cmd!("pitstop runs unlock"))));
     }
+
     let is_high_risk = policy.is_protected() || request.accepts_outage(input);
     if is_high_risk && request.kind.rules().changes_cluster {
         let level = ConfirmLevel::TypeContext(policy.context.clone());
@@ -243,6 +249,7 @@ pub fn required_level_for(
         // An undo only uncordons or releases the lock.
         return Ok(ConfirmLevel::Key);
     }
+
     let level = base_level(request, input);
     if request.lock == LockChoice::Without && rules.confirms_each_step {
         return Ok(without_lock(level));
@@ -250,8 +257,8 @@ pub fn required_level_for(
     Ok(level)
 }
 
-/// Allows `--no-drain` only for rebooting a worker or the cluster's only node. On a control-plane node it would take
-/// down pods that run nowhere else.
+/// Allows `--no-drain` only for rebooting a worker or the cluster's only node. On a control-plane node it
+/// would take down pods that run nowhere else.
 fn check_no_drain_allowed(request: &Request, input: GuardInput<'_>) -> Result<(), Failure> {
     let is_only = input.listed_cluster().is_some_and(|cluster| cluster.nodes.len() == 1);
     let is_worker = |node: &NodeName| {
@@ -263,6 +270,7 @@ fn check_no_drain_allowed(request: &Request, input: GuardInput<'_>) -> Result<()
     if is_only && (is_reboot || is_reboot_roll) || is_reboot && request.nodes.iter().all(is_worker) {
         return Ok(());
     }
+
     Err(Failure::new(
         FailureKind::Denied,
         "--no-drain applies only to rebooting a single worker, or a cluster's only node",
@@ -281,16 +289,18 @@ pub fn check_node_count(kind: Kind, nodes: usize) -> Result<(), Failure> {
     }
 }
 
-/// Fails if the request has no nodes, too many or an unknown one. A resumed rolling update may include deleted nodes,
-/// which it skips.
+/// Fails if the request has no nodes, too many or an unknown one. A resumed rolling update may include
+/// deleted nodes, which it skips.
 fn validate_nodes(request: &Request, input: GuardInput<'_>, purpose: PermitPurpose) -> Result<(), Failure> {
-    let (kind, scope) = (request.kind, request.kind.rules().nodes);
+    let kind = request.kind;
+    let scope = request.kind.rules().nodes;
     if scope == NodeScope::None {
         return Ok(());
     }
     if request.nodes.is_empty() && scope != NodeScope::FromPods {
         return Err(Failure::new(FailureKind::Denied, format!("{kind} requires a node name")));
     }
+
     check_node_count(kind, request.nodes.len())?;
     let is_resumed_roll = kind == Kind::Roll && purpose != PermitPurpose::Begin;
     let Some(cluster) = input.listed_cluster().filter(|_| !is_resumed_roll) else { return Ok(()) };
@@ -323,17 +333,21 @@ fn base_level(request: &Request, input: GuardInput<'_>) -> ConfirmLevel {
             return ConfirmLevel::TypeName(name);
         }
     }
+
     if request.kind == Kind::Query {
         return ConfirmLevel::Key;
     }
+
     let rules = request.kind.rules();
     let Some(first) = request.nodes.first() else {
         let name = || ConfirmLevel::TypeName(rules.name.to_owned());
         return if rules.requires_typed_name { name() } else { ConfirmLevel::Key };
     };
+
     let is_plain_worker = |node: &NodeName| {
         input.listed_cluster().is_some_and(|cluster| !cluster.hosts_control_plane_or_etcd(node))
     };
+
     // Prefer the name of the most critical node.
     let most_critical = request.nodes.iter().find(|node| !is_plain_worker(node)).unwrap_or(first);
     // No single node name represents a rolling update of several.
@@ -343,6 +357,7 @@ fn base_level(request: &Request, input: GuardInput<'_>) -> ConfirmLevel {
         _ => most_critical.0.clone().into(),
     };
     let typed = ConfirmLevel::TypeName(name);
+
     let forced = request.drain.force
         || request.drain.delete_emptydir_data
         || request.drain.disable_eviction
@@ -366,7 +381,8 @@ pub fn grant(
 
 /// Grants a permit to start, resume or undo `request`.
 ///
-/// Returns a `Denied` failure if the request is not allowed or `given` does not meet the required confirmation level.
+/// Returns a `Denied` failure if the request is not allowed or `given` does not meet the required
+/// confirmation level.
 pub fn grant_for(
     purpose: PermitPurpose,
     policy: &Policy,
@@ -388,10 +404,13 @@ pub fn grant_for(
         }
         (_, Confirmation::Key) => false,
     };
+
     if is_sufficient {
-        let (resolve, accept) = (request.resolve.clone(), request.accept.clone());
+        let resolve = request.resolve.clone();
+        let accept = request.accept.clone();
         return Ok(Permit { kind: request.kind, nodes: request.nodes.clone(), resolve, by: given, accept });
     }
+
     let failure = Failure::new(FailureKind::Denied, format!("{} was not confirmed", request.kind));
     Err(match level {
         ConfirmLevel::TypeContext(context) => failure.with_hint(format!(

@@ -1,7 +1,8 @@
-//! Planned outages, in which a reboot costs a fully healthy etcd cluster its quorum, or the nodes their API address.
+//! Planned outages, in which a reboot costs a fully healthy etcd cluster its quorum, or the nodes their API
+//! address.
 //!
-//! The former is unavoidable with one control-plane node or two etcd members. Losing quorum because a member is unhealthy is
-//! always denied.
+//! The former is unavoidable with one control-plane node or two etcd members. Losing quorum because a member
+//! is unhealthy is always denied.
 
 use super::{GuardInput, Request};
 use crate::base::failure::{Failure, FailureKind};
@@ -21,9 +22,9 @@ pub fn is_outage_unavoidable(quorum: Quorum) -> bool {
     quorum.voters > 0 && quorum.voters < 3 && quorum.healthy == quorum.voters
 }
 
-/// Returns `true` if rebooting `node` is a planned outage. Without a known etcd, as with SQLite, that applies to the
-/// only control-plane node. If etcd's members are unknown, as they are until a run has started a host pod, each
-/// control-plane node is assumed to have one.
+/// Returns `true` if rebooting `node` is a planned outage. Without a known etcd, as with SQLite, that applies
+/// to the only control-plane node. If etcd's members are unknown, as they are until a run has started a host
+/// pod, each control-plane node is assumed to have one.
 pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
     if is_api_endpoint(node, cluster) {
         return true;
@@ -39,7 +40,8 @@ pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
     etcd.clusters().filter(has_voter).any(|etcd| etcd.quorum().is_some_and(is_outage_unavoidable))
 }
 
-/// Returns whether kubeadm's `controlPlaneEndpoint` is this node itself, instead of a load balancer or a virtual address.
+/// Returns whether kubeadm's `controlPlaneEndpoint` is this node itself, instead of a load balancer or a
+/// virtual address.
 fn is_api_endpoint(node: &NodeName, cluster: &ClusterState) -> bool {
     let Some(row) = cluster.nodes.get(node) else { return false };
     let is_own = |host: &String| {
@@ -90,6 +92,7 @@ mod tests {
             lag: None,
             peer_urls: Vec::new(),
         };
+
         let members = members.iter().enumerate().map(member).collect();
         let mut cluster = ClusterState::default();
         cluster.etcd = Some(EtcdView { members, ..EtcdView::default() });
@@ -119,12 +122,14 @@ mod tests {
             );
             assert_eq!(reboot_level(small, true), Ok(ConfirmLevel::TypeContext("home".into())));
         }
+
         for broken in [&[true, false][..], &[true, true, false], &[true, false, true, false]] {
             assert!(
                 reboot_level(broken, true).is_err_and(|message| !message.contains(ACCEPT_OUTAGE_FLAG)),
                 "{broken:?}"
             );
         }
+
         assert_eq!(
             reboot_level(&[true; 3], true),
             Ok(ConfirmLevel::TypeName("cp-1".into())),

@@ -1,4 +1,5 @@
-//! Denies a reboot that would break quorum, or while an etcd alarm is active or another control-plane node is down.
+//! Denies a reboot that would break quorum, or while an etcd alarm is active or another control-plane node is
+//! down.
 
 use super::{ACCEPT_OUTAGE_FLAG, GuardInput, OUTAGE_IMPACT, is_outage_unavoidable};
 use crate::base::failure::{Failure, FailureKind};
@@ -6,10 +7,12 @@ use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::cluster::etcd::{EtcdView, MemberRow, RESTORE_HINT};
 
-/// Denies a reboot that would break quorum, or one during an alarm or while another control-plane node is down.
+/// Denies a reboot that would break quorum, or one during an alarm or while another control-plane node is
+/// down.
 ///
-/// With `outage`, the user accepts a planned control-plane outage, but not a quorum loss due to unhealthy members. Only
-/// known state is considered. Unknown state is left to the run's checks, which treat it as not passed.
+/// With `outage`, the user accepts a planned control-plane outage, but not a quorum loss due to unhealthy
+/// members. Only known state is considered. Unknown state is left to the run's checks, which treat it as not
+/// passed.
 pub(crate) fn deny_unsafe_reboot(
     node: &NodeName,
     input: GuardInput<'_>,
@@ -27,8 +30,8 @@ pub(crate) fn deny_unsafe_reboot(
     deny_if_other_control_plane_down("rebooting", node, input)
 }
 
-/// Denies rebooting the only control-plane node if there is no etcd, or while its members are unknown, as they are
-/// without a host pod.
+/// Denies rebooting the only control-plane node if there is no etcd, or while its members are unknown, as
+/// they are without a host pod.
 fn deny_only_control_plane(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     let is_unknown = input.etcd().is_none_or(|etcd| etcd.quorum().is_none());
     let Some(cluster) = input.listed_cluster().filter(|_| is_unknown) else { return Ok(()) };
@@ -74,8 +77,8 @@ pub(super) fn recovery_hint(node: &NodeName, input: GuardInput<'_>) -> String {
     )
 }
 
-/// Denies rebooting any control-plane or etcd node during an alarm, since an alarm on one member affects the whole
-/// cluster.
+/// Denies rebooting any control-plane or etcd node during an alarm, since an alarm on one member affects the
+/// whole cluster.
 fn deny_during_alarm(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     let (Some(etcd), Some(cluster)) = (input.etcd(), input.cluster) else { return Ok(()) };
     let alarmed = |members| Some((members, EtcdView::alarms(members).into_iter().next()?));
@@ -84,14 +87,16 @@ fn deny_during_alarm(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failu
     if !cluster.hosts_control_plane_or_etcd(node) && !etcd.has_nospace() {
         return Ok(());
     }
-    let (label, description) = (members.label(), alarm.describe(&members.member_name(alarm.member)));
+    let label = members.label();
+    let description = alarm.describe(&members.member_name(alarm.member));
     Err(Failure::new(
         FailureKind::Denied,
         format!("rebooting {node} is denied: {label} reports {description}"),
     ))
 }
 
-/// Denies the reboot unless the other healthy voters make up ⌊N/2⌋+1 of all N voters. A reboot does not reduce N.
+/// Denies the reboot unless the other healthy voters make up ⌊N/2⌋+1 of all N voters. A reboot does not
+/// reduce N.
 fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
     let (Some(member), Some(quorum)) = (etcd.member_on(node), etcd.quorum()) else { return Ok(()) };
     if quorum.can_lose(member) {
@@ -120,11 +125,13 @@ fn deny_quorum_loss(node: &NodeName, etcd: &EtcdView) -> Result<(), Failure> {
             quorum.needed()
         ),
     );
+
     let joining = etcd
         .members
         .iter()
         .filter(|row| row.learner || row.health == crate::cluster::etcd::MemberHealth::Unstarted)
         .find_map(MemberRow::remedy);
+
     Err(if let Some(remedy) = joining {
         failure.with_hint(remedy)
     } else if is_outage_unavoidable(quorum) {

@@ -87,7 +87,8 @@ pub struct KindRules {
     pub requires_typed_name: bool,
     /// Whether the run waits for further confirmations after it has started, unless it is in automatic mode.
     pub confirms_each_step: bool,
-    /// Whether the run starts automatically only within a maintenance window and sends a notification when it ends.
+    /// Whether the run starts automatically only within a maintenance window and sends a notification when it
+    /// ends.
     pub respects_windows: bool,
     pub drains: bool,
     pub reboots: bool,
@@ -97,7 +98,8 @@ pub struct KindRules {
     pub lifts_any_cordon: bool,
     /// Whether a node may have been replaced by another machine of the same name when the run resumes.
     pub may_replace_nodes: bool,
-    /// Whether the run may change anything other than local files. If not, it is allowed in a read-only context.
+    /// Whether the run may change anything other than local files. If not, it is allowed in a read-only
+    /// context.
     pub changes_cluster: bool,
     pub needs_api: bool,
     /// Whether the run changes only whether nodes are schedulable, and so needs no pods.
@@ -107,7 +109,8 @@ pub struct KindRules {
 }
 
 impl KindRules {
-    /// Returns whether the run removes the marks that earlier runs left behind, which takes the right to patch nodes.
+    /// Returns whether the run removes the marks that earlier runs left behind, which takes the right to
+    /// patch nodes.
     pub fn removes_stale_marks(&self) -> bool {
         self.access_rules.contains(&super::access::CORDON)
     }

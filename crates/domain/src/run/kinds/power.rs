@@ -44,8 +44,8 @@ pub(super) const OFF: KindRules = KindRules {
     ..DEFAULT_RULES
 };
 
-/// Applies the reboot rules to a working node. A node that is known to be down has nothing to lose, and is the intended
-/// target of a power cycle.
+/// Applies the reboot rules to a working node. A node that is known to be down has nothing to lose, and is
+/// the intended target of a power cycle.
 fn deny_unsafe_power_cut(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     super::reboot::deny_without_machine(node, input)?;
     let is_down = input.node(node).is_some_and(|row| !row.is_ready());
@@ -54,12 +54,14 @@ fn deny_unsafe_power_cut(node: &NodeName, input: GuardInput<'_>) -> Result<(), F
     if is_down && members.all(|member| !member.health.is_healthy()) {
         return Ok(());
     }
+
     deny_unsafe_reboot(node, input, false)?;
     let Some(cluster) = input.listed_cluster().filter(|cluster| cluster.hosts_control_plane_or_etcd(node))
     else {
         return Ok(());
     };
     let Some(other) = cluster.rebooting_control_plane(node) else { return Ok(()) };
+
     let message = format!("cutting the power of {node} is denied: {other} has a pending reboot");
     let clear = cmd!("kubectl annotate node {} {}-", other, REBOOT_REQUESTED);
     Err(Failure::new(FailureKind::Denied, message)

@@ -45,7 +45,8 @@ pub(super) static RULES: KindRules = KindRules {
     ..DEFAULT_RULES
 };
 
-/// Denies the request if any of its nodes cannot be rebooted safely, ignoring those that a rolling update skips.
+/// Denies the request if any of its nodes cannot be rebooted safely, ignoring those that a rolling update
+/// skips.
 ///
 /// A reboot that was already requested may finish, because stopping halfway is no safer.
 pub(super) fn deny_unsafe_reboots(
@@ -57,6 +58,7 @@ pub(super) fn deny_unsafe_reboots(
     if request.roll.as_ref().is_some_and(|roll| roll.awaits_selection()) {
         return Ok(());
     }
+
     let mut skipped = BTreeSet::new();
     if let Some((roll, cluster)) = request.roll.as_ref().zip(input.listed_cluster()) {
         skipped = up_to_date(&roll.action, &request.nodes, cluster);
@@ -65,6 +67,7 @@ pub(super) fn deny_unsafe_reboots(
             skipped.extend(excluded.into_iter().map(|entry| entry.node));
         }
     }
+
     let mut nodes =
         request.nodes.iter().filter(|node| purpose.is_before_request() && !skipped.contains(*node));
     let only_drains = request.roll.as_ref().is_some_and(|roll| roll.action == RollAction::DrainOnly);

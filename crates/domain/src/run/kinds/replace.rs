@@ -38,22 +38,25 @@ pub(super) static RULES: KindRules = KindRules {
     ..DEFAULT_RULES
 };
 
-/// Denies the replacement if etcd is full, the node is Ready, its etcd member is healthy, quorum is or would be lost,
-/// or another control-plane node is down. Only known state is considered.
+/// Denies the replacement if etcd is full, the node is Ready, its etcd member is healthy, quorum is or would
+/// be lost, or another control-plane node is down. Only known state is considered.
 fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     let denied = |reason: &str, hint: &str| {
         Err(Failure::new(FailureKind::Denied, format!("replacing {node} is denied: {reason}"))
             .with_hint(hint))
     };
+
     let alive_hint = format!(
         "if the node just failed, wait a minute for the cluster to detect it and retry. If {node} responds, \
          reboot or drain it"
     );
+
     let clusters = || input.etcd().into_iter().flat_map(EtcdView::clusters);
     // Without quorum, no member can be removed and the node table is stale.
     if let Some(lost) = clusters().find(|etcd| etcd.has_lost_quorum()) {
         return denied(&lost.describe_quorum_loss(), &RESTORE_HINT.to_string());
     }
+
     // A full etcd cannot store the node's status, so the node may be down although it is Ready.
     let hosting = clusters().filter(|etcd| etcd.member_on(node).is_some());
     if let Some(full) = input.etcd().into_iter().chain(hosting).find(|etcd| etcd.has_nospace()) {
@@ -63,14 +66,17 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
         });
         return denied(&format!("{} is full and rejects writes", full.label()), &hint);
     }
+
     if input.node(node).is_some_and(NodeRow::is_ready) {
         return denied("it is Ready", &alive_hint);
     }
+
     for cluster in clusters() {
         let Some(member) = cluster.member_on(node) else { continue };
         if member.health.is_healthy() {
             return denied(&format!("its {} member is healthy", cluster.label()), &alive_hint);
         }
+
         if let Some(quorum) = cluster.quorum().filter(|quorum| !quorum.can_remove(member)) {
             // A member with an alarm counts as unhealthy, although it still votes.
             if let Some(alarm) = cluster.alarms().first() {
@@ -78,6 +84,7 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
                 let hint = "list the alarms with etcdctl alarm list, and retry after they are resolved";
                 return denied(&format!("{} reports {description}", cluster.label()), hint);
             }
+
             let reason =
                 format!("{} would have no quorum ({})", cluster.label(), quorum.describe_removal(member));
             let mut others = cluster.members.iter().filter(|other| other.id != member.id);
@@ -87,6 +94,7 @@ fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(),
             return denied(&reason, &hint);
         }
     }
+
     deny_if_other_control_plane_down("replacing", node, input).map_err(|failure| {
         match second_loss_hint(node, input) {
             Some(hint) => failure.with_hint(hint),
@@ -110,6 +118,7 @@ fn second_loss_hint(node: &NodeName, input: GuardInput<'_>) -> Option<String> {
             steps.push(cluster.removal_command(member)?);
         }
     }
+
     steps.push(crate::cmd!("kubectl delete node {}", other));
     Some(format!(
         "recover {other} first; if it is permanently lost too, keep it powered off and run, in this order: {}. Then \

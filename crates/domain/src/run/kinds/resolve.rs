@@ -1,4 +1,5 @@
-//! The `resolve` run, which applies a remedy to a blocked eviction. The remedy determines which changes are permitted.
+//! The `resolve` run, which applies a remedy to a blocked eviction. The remedy determines which changes are
+//! permitted.
 
 use super::{DEFAULT_RULES, KindRules, NodeScope};
 use crate::base::failure::{Failure, FailureKind};

@@ -1,5 +1,5 @@
-//! The `snapshot` run, which takes, verifies and stores an etcd snapshot. It does not change the cluster or need the
-//! API server.
+//! The `snapshot` run, which takes, verifies and stores an etcd snapshot. It does not change the cluster or
+//! need the API server.
 
 use super::{DEFAULT_RULES, KindRules};
 use crate::run::change::Change;

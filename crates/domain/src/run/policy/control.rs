@@ -119,8 +119,8 @@ impl Control {
         self.is_undoing = true;
     }
 
-    /// Restores the pause of a run that this process has taken over. A user who resumes a run ends its pause, but the next
-    /// pod of a Job does not. A roll keeps its pause in its view.
+    /// Restores the pause of a run that this process has taken over. A user who resumes a run ends its pause,
+    /// but the next pod of a Job does not. A roll keeps its pause in its view.
     pub fn restore_pause(&mut self, view: &RunView) {
         if self.who.is_job() && view.roll.is_none() && view.paused_by.is_some() {
             self.mode = Mode::Paused;
@@ -148,12 +148,14 @@ impl Control {
             }
             (_, unchanged) => unchanged,
         };
+
         if matches!(trigger, Trigger::Automatic | Trigger::Confirmed) {
             self.has_warning = false;
         }
     }
 
-    /// Records that a step of this kind has ended with a warning. Returns whether that has ended automatic mode.
+    /// Records that a step of this kind has ended with a warning. Returns whether that has ended automatic
+    /// mode.
     pub fn warn(&mut self, step: StepKind) -> bool {
         self.has_warning = true;
         let holds =
@@ -164,7 +166,8 @@ impl Control {
         holds
     }
 
-    /// Returns whether a step must be confirmed before it starts. `is_held` is whether a hold has been reported for it.
+    /// Returns whether a step must be confirmed before it starts. `is_held` is whether a hold has been
+    /// reported for it.
     pub fn needs_confirmation(&self, step: StepKind, is_held: bool) -> bool {
         // Only the user can confirm that a manual step is done.
         if step == StepKind::ByHand {
@@ -191,6 +194,7 @@ impl Control {
             // Undoing a node run is part of the roll's undo, which is already confirmed.
             return prompts_at_every_step && self.role == Role::Standalone;
         }
+
         let follows_warning = self.has_warning && step.is_mutating();
         if !self.confirms_each_step() {
             return follows_warning;
@@ -209,7 +213,8 @@ impl Control {
         self.is_automatic() || self.who.is_unattended()
     }
 
-    /// Returns whether a user has confirmed all steps at once. Doing so outside the window exempts the run from it.
+    /// Returns whether a user has confirmed all steps at once. Doing so outside the window exempts the run
+    /// from it.
     pub fn is_confirmed_as_a_whole(&self) -> bool {
         self.who == Attendance::User && (!self.kind.rules().confirms_each_step || self.role == Role::Node)
     }
@@ -224,7 +229,8 @@ impl Control {
         !(self.who.is_job() && returns_node)
     }
 
-    /// Returns whether the probes can delay `step`. They do not delay the wait for a requested reboot, or the final steps.
+    /// Returns whether the probes can delay `step`. They do not delay the wait for a requested reboot, or the
+    /// final steps.
     pub fn obeys_probes(&self, step: StepKind) -> bool {
         if self.is_undoing || step.follows_automatically() || step.is_closing() {
             return false;
@@ -232,7 +238,8 @@ impl Control {
         self.confirms_each_step() || step.is_mutating()
     }
 
-    /// Decides what becomes of this run if no decision comes. `has_failed` is whether its current step has failed.
+    /// Decides what becomes of this run if no decision comes. `has_failed` is whether its current step has
+    /// failed.
     ///
     /// A reboot in a Job is undone if that is possible, or else completed if its node is not in doubt.
     pub fn when_abandoned(&self, view: &RunView, has_failed: bool) -> Abandoned {

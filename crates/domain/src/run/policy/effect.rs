@@ -26,6 +26,7 @@ pub enum Effect {
 /// Returns what `command` does to the run of `view`.
 pub fn effect(view: &RunView, command: &RunCommand) -> Effect {
     use RunCommand as C;
+
     let unapproved =
         view.roll.as_ref().filter(|roll| roll.brake == Some(Brake::Approval)).and_then(|roll| roll.next);
     match (command, unapproved) {
@@ -77,6 +78,7 @@ impl Effect {
                 .and_then(|index| view.steps.get(index))
                 .map_or("the step".to_owned(), |it| step_name(&it.step))
         };
+
         match self {
             Self::Approve(step) => {
                 format!(

@@ -82,9 +82,11 @@ pub enum WarningRule {
     Holds,
 }
 
-/// Returns what a warning of `step` does to a run of `kind`. This is the only list of the warnings that count.
+/// Returns what a warning of `step` does to a run of `kind`. This is the only list of the warnings that
+/// count.
 pub fn warning_rule(kind: Kind, role: Role, step: StepKind, who: Attendance) -> WarningRule {
     use StepKind as S;
+
     if kind == Kind::Roll {
         return match step {
             // The run of each node repeats the forecast, and a blocked node is postponed.
@@ -96,9 +98,11 @@ pub fn warning_rule(kind: Kind, role: Role, step: StepKind, who: Attendance) -> 
             _ => WarningRule::Holds,
         };
     }
+
     if kind.rules().confirms_each_step || role == Role::Node {
         return WarningRule::Holds;
     }
+
     match step {
         _ if kind != Kind::Drain => WarningRule::Shown,
         // A Job is in automatic mode although no one chose that.
@@ -125,8 +129,8 @@ impl RunView {
         steps.filter(|step| self.counts_warning_of(step))
     }
 
-    /// Returns whether the run has started a patch, an upgrade or a reboot, so that only completing it returns its node to
-    /// service.
+    /// Returns whether the run has started a patch, an upgrade or a reboot, so that only completing it
+    /// returns its node to service.
     pub fn is_committed(&self) -> bool {
         self.steps
             .iter()
@@ -165,6 +169,7 @@ fn next_with_flag(view: &RunView, index: usize) -> Next {
     if view.state == RunState::Failed {
         return Next::Leave;
     }
+
     let is_held = view.unanswered.hold.is_some();
     let must_stop = if view.steps[index].step.kind.is_closing() {
         // Only the window keeps a run from releasing its lock.
@@ -172,6 +177,7 @@ fn next_with_flag(view: &RunView, index: usize) -> Next {
     } else {
         is_held || view.unanswered_warnings().next().is_some()
     };
+
     if must_stop {
         Next::Leave
     } else if view.brake().is_some() {

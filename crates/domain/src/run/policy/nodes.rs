@@ -7,7 +7,8 @@ use crate::run::roll::{NodeRunView, RollAction, RollGroup, RollView};
 
 /// Returns whether the remaining nodes of a roll continue after one has failed.
 ///
-/// In an upgrade they do so only once the control plane is done, because a kubelet must never be newer than an API server.
+/// In an upgrade they do so only once the control plane is done, because a kubelet must never be newer than
+/// an API server.
 pub fn keeps_going(view: &RunView) -> bool {
     let Some(roll) = &view.roll else { return false };
     let mut control_plane = roll.node_runs.iter().filter(|node| node.group == RollGroup::ControlPlane);
@@ -56,8 +57,9 @@ impl NodeStop {
 }
 
 impl RollView {
-    /// Returns whether the other nodes go before a postponed one, whatever their roles. A scheduled Job would otherwise stop at
-    /// the same node every night. Only reboots can do that, because an upgrade depends on its order.
+    /// Returns whether the other nodes go before a postponed one, whatever their roles. A scheduled Job would
+    /// otherwise stop at the same node every night. Only reboots can do that, because an upgrade depends on
+    /// its order.
     pub fn passes_postponed_nodes(&self, who: Attendance) -> bool {
         who == (Attendance::Job { is_scheduled: true }) && self.options.action == RollAction::Reboot
     }
@@ -70,10 +72,11 @@ impl RollView {
 }
 
 impl RunView {
-    /// Returns whether an undo would return the node of this run to service, and the run has not started to check the
-    /// cluster. A failure of that check concerns all nodes.
+    /// Returns whether an undo would return the node of this run to service, and the run has not started to
+    /// check the cluster. A failure of that check concerns all nodes.
     pub fn can_be_postponed(&self) -> bool {
-        // A node that is down when its run resumes may have received a request that an outdated journal lacks.
+        // A node that is down when its run resumes may have received a request that an outdated journal
+        // lacks.
         let preflight = self.steps.iter().filter(|step| step.step.kind == StepKind::Preflight);
         let mut gates = preflight.flat_map(|step| &step.gates);
         let is_down = gates
@@ -88,8 +91,8 @@ impl RunView {
 
 /// Decides what becomes of a node run that is waiting when its roll is abandoned.
 ///
-/// A Job returns the node to service if it can: it undoes the run or, if that is too late, completes a run that was merely
-/// paused.
+/// A Job returns the node to service if it can: it undoes the run or, if that is too late, completes a run
+/// that was merely paused.
 pub fn when_node_abandoned(node_run: &RunView, who: Attendance) -> Abandoned {
     if !who.is_job() {
         Abandoned::Leave
@@ -146,7 +149,8 @@ pub struct RollStatus {
 }
 
 impl RollStatus {
-    /// Returns whether a Job has stopped waiting for a command. With `--yes`, the nodes that need no decision continue.
+    /// Returns whether a Job has stopped waiting for a command. With `--yes`, the nodes that need no decision
+    /// continue.
     pub fn is_winding_down(self) -> bool {
         self.who.is_job() && self.is_abandoned
     }

@@ -57,7 +57,8 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Returns why the run of `view` has stopped, or `None` if it is advancing. `previous` is the result for the last event.
+    /// Returns why the run of `view` has stopped, or `None` if it is advancing. `previous` is the result for
+    /// the last event.
     pub fn detect(view: &RunView, previous: Option<Self>, now: Stamp) -> Option<Self> {
         let cause = StopCause::of(view)?;
         let since = match previous {
@@ -68,6 +69,7 @@ impl Stop {
             Some(stop) if stop.cause == cause => stop.since,
             _ => now,
         };
+
         let paced = view.roll.as_ref().map(|roll| roll.paced.clone()).filter(|text| !text.is_empty());
         let reason = match (cause, &view.paused_by) {
             (StopCause::Person, Some(user)) => Some(format!("paused by {user}")),
@@ -78,7 +80,8 @@ impl Stop {
         Some(Self { cause, reason: reason.unwrap_or_else(|| view.state.label().to_owned()), since })
     }
 
-    /// Returns when the run is abandoned. `wait` is the configured limit, and `window` is the state at the time of the stop.
+    /// Returns when the run is abandoned. `wait` is the configured limit, and `window` is the state at the
+    /// time of the stop.
     pub fn deadline(&self, who: Attendance, wait: Duration, window: &WindowState) -> Stamp {
         let timeout = match self.cause {
             StopCause::Window | StopCause::Refusal => return self.since,

@@ -49,8 +49,9 @@ fn marks<T: Copy>(items: &[T], is_marked: impl Fn(T) -> bool) -> String {
 #[test]
 fn every_transition_of_the_mode() {
     use Trigger as T;
-    // Each group has the modes that follow Automatic, Stepwise and Paused. The groups are: a reboot, the same after a
-    // warning, a reboot in a Job, the same after a warning, and a drain.
+
+    // Each group has the modes that follow Automatic, Stepwise and Paused. The groups are: a reboot, the same
+    // after a warning, a reboot in a Job, the same after a warning, and a drain.
     let table = [
         (T::Automatic, "AAA AAA AAA AAA AAA"),
         (T::Confirmed, "ASS ASS AAA AAA ASS"),
@@ -64,6 +65,7 @@ fn every_transition_of_the_mode() {
         (T::Aborted, "SSS SSS SSS SSS SSS"),
         (T::Abandoned, "AAA AAA AAA AAA AAA"),
     ];
+
     for (trigger, expected) in table {
         for (person, job) in [(USER, JOB), (FLAG, NIGHTLY)] {
             let group = |who, kind, has_warning: bool| -> String {
@@ -77,6 +79,7 @@ fn every_transition_of_the_mode() {
                 };
                 MODES.into_iter().map(next).collect()
             };
+
             let groups = [
                 group(person, Kind::Reboot, false),
                 group(person, Kind::Reboot, true),
@@ -86,6 +89,7 @@ fn every_transition_of_the_mode() {
             ];
             assert_eq!(groups.join(" "), expected, "{trigger:?}");
         }
+
         let mut drain = after_warning(control(USER, Kind::Drain, Mode::Stepwise));
         drain.apply(trigger);
         drain.apply(T::Aborted);
@@ -133,6 +137,7 @@ fn steps_that_wait_for_a_confirmation() {
         (after_warning(control(USER, Kind::Reboot, Mode::Automatic)), true, ".....x"),
         (control(USER, Kind::Drain, Mode::Paused), false, "xxxx.x"),
     ];
+
     for (control, is_held, expected) in table {
         assert_eq!(marks(&steps, |step| control.needs_confirmation(step, is_held)), expected, "{control:?}");
     }
@@ -142,6 +147,7 @@ fn steps_that_wait_for_a_confirmation() {
 #[test]
 fn every_warning_rule() {
     use WarningRule::{Finding, Holds, Shown};
+
     let roll = [(S::Untaint, Shown), (S::NodeRun, Finding), (S::Components, Finding)];
     for (kind, step) in Kind::ALL.iter().flat_map(|kind| StepKind::ALL.map(|step| (*kind, step))) {
         for who in [USER, FLAG, JOB, NIGHTLY] {
@@ -161,6 +167,7 @@ fn every_warning_rule() {
             };
             let expected = exceptions.iter().find(|it| it.0 == step).map_or(default, |it| it.1);
             assert_eq!(warning_rule(kind, Role::Standalone, step, who), expected, "{kind} {step:?} {who:?}");
+
             for mode in MODES {
                 let mut control = control(who, kind, mode);
                 let holds = expected == Holds && mode == Mode::Automatic;
@@ -188,6 +195,7 @@ fn steps_that_the_window_and_the_probes_can_hold() {
     ] {
         assert_eq!(marks(&steps, |(step, is_committed)| control.obeys_window(step, is_committed)), expected);
     }
+
     let steps = [S::Verify, S::Cordon, S::Back, S::Settle, S::Unlock];
     for (control, expected) in [
         (control(USER, Kind::Reboot, Mode::Automatic), "xx..."),
@@ -196,6 +204,7 @@ fn steps_that_the_window_and_the_probes_can_hold() {
     ] {
         assert_eq!(marks(&steps, |step| control.obeys_probes(step)), expected);
     }
+
     let runs = [
         control(USER, Kind::Drain, Mode::Stepwise),
         node_control(USER, Kind::Reboot, Mode::Stepwise),
@@ -240,6 +249,7 @@ fn what_yes_does_at_a_stop() {
     let drain = |step| run(Kind::Drain, &[step, S::Cordon]).ran(0, warned());
     let mut node_run = drain(S::Drain);
     node_run.parent = Some("roll".into());
+
     let table = [
         (reboot().in_state(RunState::Running), None),
         (reboot().finished(RunState::Failed), None),
@@ -256,6 +266,7 @@ fn what_yes_does_at_a_stop() {
         (waiting(node_run), Some(Next::Leave)),
         (braked(Brake::Approval, RunState::Waiting), Some(Next::Wait)),
     ];
+
     for (row, (view, expected)) in table.into_iter().enumerate() {
         assert_eq!(next(&view, FLAG), expected, "row {row}");
         assert_eq!(next(&view, USER), expected.and(view.current()).map(Next::Ask), "row {row}");
@@ -266,8 +277,9 @@ fn what_yes_does_at_a_stop() {
 #[test]
 fn an_abandoned_job_returns_its_node_to_service_if_it_can() {
     use Abandoned::{Complete, Leave, Undo};
-    let (waiting, paused) =
-        (control(JOB, Kind::Reboot, Mode::Stepwise), control(JOB, Kind::Reboot, Mode::Paused));
+
+    let waiting = control(JOB, Kind::Reboot, Mode::Stepwise);
+    let paused = control(JOB, Kind::Reboot, Mode::Paused);
     // The columns are: before the cordon, after the cordon, after the reboot, and after the uncordon.
     let table = [
         (waiting, false, [Leave, Undo, Leave, Complete]),
@@ -278,12 +290,14 @@ fn an_abandoned_job_returns_its_node_to_service_if_it_can() {
         (control(JOB, Kind::Drain, Mode::Paused), false, [Leave; 4]),
         (node_control(JOB, Kind::Reboot, Mode::Paused), false, [Leave; 4]),
     ];
+
     for (control, has_failed, expected) in table {
         assert_eq!(
             [1, 2, 3, 4].map(|count| control.when_abandoned(&reboot_after(count), has_failed)),
             expected
         );
     }
+
     let paused = reboot_after(3).in_state(RunState::Paused);
     let upgrade = run(Kind::Reboot, &[S::Kubeadm]);
     for (view, expected) in [
@@ -297,6 +311,7 @@ fn an_abandoned_job_returns_its_node_to_service_if_it_can() {
         assert_eq!([JOB, FLAG].map(|who| when_node_abandoned(&view, who)), [expected, Leave]);
         assert_eq!(view.can_be_postponed(), expected == Undo);
     }
+
     let drained = run(Kind::Drain, &[S::Components]);
     assert!(drained.can_be_postponed() && !drained.ran(0, warned()).can_be_postponed());
 }
@@ -317,6 +332,7 @@ fn every_stop_of_a_node() {
                 (_, [_, _, _, true, _, _] | [.., true, true]) => NodeAction::Leave,
                 _ => NodeAction::Hold,
             };
+
             let stop = NodeStop {
                 who,
                 has_failed,
@@ -334,6 +350,7 @@ fn every_stop_of_a_node() {
 #[test]
 fn every_status_of_a_roll() {
     use RollPhase::{Aborting, HandingOver, Servicing};
+
     for (who, phase) in
         [USER, FLAG, JOB].into_iter().flat_map(|who| [Servicing, HandingOver, Aborting].map(|it| (who, it)))
     {
@@ -346,6 +363,7 @@ fn every_status_of_a_roll() {
                 is_abandoned,
                 awaits_decision,
             ] = flags;
+
             let status = RollStatus {
                 who,
                 phase,
@@ -356,6 +374,7 @@ fn every_status_of_a_roll() {
                 is_abandoned,
                 awaits_decision,
             };
+
             let ending = match (who, phase, flags) {
                 (_, _, [true, ..]) => None,
                 (_, Aborting, _) => Some(RollEnding::Aborted),
@@ -367,6 +386,7 @@ fn every_status_of_a_roll() {
                 }
                 _ => None,
             };
+
             let starts_none = matches!(
                 (who, phase, flags),
                 (_, Aborting | HandingOver, _) | (_, _, [_, _, true, false, ..]) | (JOB, _, [.., true, _])
@@ -392,6 +412,7 @@ fn an_upgrade_keeps_going_only_after_its_control_plane() {
 #[test]
 fn why_a_job_has_stopped() {
     use StopCause as C;
+
     let waiting = |view: RunView| view.in_state(RunState::Waiting);
     let fails = |view: RunView, step| view.ran(step, failed(FailureKind::Timeout)).in_state(RunState::Failed);
     let locked = run(Kind::Reboot, &[S::Lock, S::Backup, S::Predict, S::Cordon]).ran(0, done());
@@ -411,11 +432,14 @@ fn why_a_job_has_stopped() {
         (braked(Brake::Paused, RunState::Waiting).with(alarm()), Some((C::Brake, "braked"))),
     ]
     .map(|(view, expected)| (view, expected.map(|(cause, reason)| (cause, reason.to_owned()))));
+
     for (view, expected) in table {
         assert_eq!(Stop::detect(&view, None, Stamp(0)).map(|stop| (stop.cause, stop.reason)), expected);
     }
+
     let earlier = |cause| Some(Stop { cause, reason: "earlier".to_owned(), since: Stamp(1) });
-    let (window, problem) = (waiting(closed_window(reboot_after(2))), waiting(reboot_after(2).with(alarm())));
+    let window = waiting(closed_window(reboot_after(2)));
+    let problem = waiting(reboot_after(2).with(alarm()));
     for (view, previous, expected) in [
         (&window, C::Problem, (C::Problem, 1, true)),
         (&window, C::Person, (C::Window, 2, false)),
@@ -429,6 +453,7 @@ fn why_a_job_has_stopped() {
 #[test]
 fn how_long_a_job_waits() {
     use StopCause as C;
+
     let closes = WindowState::Open(ClockMoment { at: Stamp(40), clock: String::new() });
     for (who, window, expected) in [
         (JOB, WindowState::Always, [0, 0, 100, 100, 100]),
@@ -472,6 +497,7 @@ fn resume_is_described_by_what_it_does() {
         (&waiting, &RunCommand::Pause, "pause", "the run pauses after the current step"),
         (&waiting, &RunCommand::Abort, "undo", "the run stops and undoes its changes"),
     ];
+
     for (view, command, verb, description) in table {
         let effect = effect(view, command);
         assert_eq!((effect.verb(), effect.describe(view).as_str()), (verb, description));

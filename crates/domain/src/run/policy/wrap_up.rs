@@ -4,8 +4,8 @@ use super::Abandoned;
 use crate::run::plan::StepKind;
 use crate::run::progress::{RunView, StepView};
 
-/// A takeover that only returns nodes to service. It starts no node, and runs no command that it has from the journal, so the
-/// pod's arguments and configuration need not be those of the run.
+/// A takeover that only returns nodes to service. It starts no node, and runs no command that it has from the
+/// journal, so the pod's arguments and configuration need not be those of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WrapUp {
     /// Whether the run ends once its nodes are back. Otherwise it can still be resumed.
@@ -15,7 +15,8 @@ pub struct WrapUp {
 }
 
 impl WrapUp {
-    /// Decides about the run of one node. `is_request_sent` is whether its host may have received a reboot request.
+    /// Decides about the run of one node. `is_request_sent` is whether its host may have received a reboot
+    /// request.
     pub fn decide(self, node_run: &RunView, is_request_sent: bool) -> Abandoned {
         let has = |matches: fn(&StepView) -> bool| node_run.steps.iter().any(matches);
         // An undo keeps such a node cordoned, even if the request was rejected or someone else rebooted it.
@@ -43,6 +44,7 @@ mod tests {
     #[test]
     fn only_a_node_that_may_have_rebooted_is_completed() {
         use Abandoned::{Complete, Leave, Undo};
+
         for (kind, is_request_sent, expected) in [
             (StepKind::Drain, false, [Undo, Undo]),
             (StepKind::Patch, false, [Undo, Undo]),

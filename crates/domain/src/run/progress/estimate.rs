@@ -1,4 +1,5 @@
-//! Typical step durations, learned from earlier runs or taken from defaults, and the time that a run has left.
+//! Typical step durations, learned from earlier runs or taken from defaults, and the time that a run has
+//! left.
 
 use super::{RunState, RunView, StepState, StepView};
 use crate::base::time::{Stamp, format_duration};
@@ -69,6 +70,7 @@ impl TypicalDurations {
                 add(StepKind::NodeRun, run.steps.iter().map(|view| view.elapsed(run.started)).sum());
             }
         }
+
         let mut typical = Self::default();
         for ((is_control_plane, kind), durations) in samples {
             let medians = if is_control_plane { &mut typical.control_plane } else { &mut typical.worker };
@@ -106,6 +108,7 @@ impl TypicalDurations {
                 sum.add(typical, completed_share(view, typical.duration, now));
             }
         }
+
         if let Some(roll) = run.roll.as_deref().filter(|_| !is_undoing) {
             for role in [PauseRole::ControlPlane, PauseRole::Worker] {
                 self.add_node_runs(&mut sum, run, roll, role, now);
@@ -128,6 +131,7 @@ impl TypicalDurations {
             (None, RollAction::DrainOnly) => default_of(StepKind::Drain),
             (None, _) => Estimate { duration: COMMAND_NODE_RUN, is_measured: false },
         };
+
         let open = steps.iter().filter(|view| !matches!(view.state, StepState::Ended(..))).count();
         let limit = if is_control_plane { 1 } else { roll.options.max_unavailable.resolve(steps.len()) };
         let concurrency = u32::try_from(limit.min(open).max(1)).unwrap_or(u32::MAX);
@@ -142,8 +146,8 @@ impl TypicalDurations {
 }
 
 impl RunView {
-    /// Returns whether the run services a control-plane or etcd node, which its plan shows by an etcd snapshot or, for
-    /// a drain, by the lock.
+    /// Returns whether the run services a control-plane or etcd node, which its plan shows by an etcd
+    /// snapshot or, for a drain, by the lock.
     pub fn is_on_control_plane(&self) -> bool {
         let marker = if self.kind == Kind::Drain { StepKind::Lock } else { StepKind::Backup };
         self.steps.iter().any(|view| view.step.kind == marker && view.step.not_applicable.is_none())
@@ -177,7 +181,8 @@ impl Sum {
     }
 }
 
-/// Returns how much of a step is complete, by its own count of pods or bytes if it has one, and otherwise by time.
+/// Returns how much of a step is complete, by its own count of pods or bytes if it has one, and otherwise by
+/// time.
 fn completed_share(view: &StepView, typical: Duration, now: Stamp) -> f64 {
     let StepState::Running(since) = view.state else { return f64::from(view.state.is_done_or_skipped()) };
     let counts = view.progress.as_ref().and_then(|progress| progress.done.zip(progress.total));
@@ -198,6 +203,7 @@ fn median(mut durations: Vec<Duration>) -> Option<Duration> {
 /// Returns a rough duration for a small cluster of virtual machines with the default timing settings.
 fn default_duration(kind: StepKind, is_control_plane: bool) -> Duration {
     use StepKind as S;
+
     Duration::from_secs(match kind {
         S::Provision | S::ByHand => 300,
         S::Kubeadm if !is_control_plane => 15,

@@ -1,6 +1,7 @@
 //! The reasons for which a run stops advancing automatically.
 //!
-//! To add one, add a variant to [`Hold`], give it a text and a [`HoldReason`], and pass it to the driver's `hold`.
+//! To add one, add a variant to [`Hold`], give it a text and a [`HoldReason`], and pass it to the driver's
+//! `hold`.
 
 use super::RunChange;
 use crate::base::ids::NodeName;

@@ -160,7 +160,8 @@ pub struct Progress {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<u64>,
     pub deadline: Option<Stamp>,
-    /// One line for each item being waited for, such as a pod and the reason. Items that need attention come first.
+    /// One line for each item being waited for, such as a pod and the reason. Items that need attention come
+    /// first.
     #[serde(default)]
     pub items: Vec<String>,
     /// One line for each finished item of interest, such as an evicted pod and where its replacement runs.
@@ -253,9 +254,11 @@ pub enum RunCommand {
     /// Records that a user on another machine left a pod on its node. The drain applies this, not the driver.
     SkipPod(crate::base::ids::PodKey),
     Abort,
-    /// Overrides a failed check for this run, with a reason. Checks that make a reboot unsafe cannot be overridden.
+    /// Overrides a failed check for this run, with a reason. Checks that make a reboot unsafe cannot be
+    /// overridden.
     Accept {
-        /// The index of the step that evaluated the check, so that a late response cannot apply to a different step.
+        /// The index of the step that evaluated the check, so that a late response cannot apply to a
+        /// different step.
         step: usize,
         gate: GateId,
         reason: String,
@@ -312,17 +315,18 @@ pub enum RunChange {
         step: usize,
         gate: Gate,
     },
-    /// Emitted just before a step sends its irreversible request. From then on, the request may have been received.
+    /// Emitted just before a step sends its irreversible request. From then on, the request may have been
+    /// received.
     #[serde(rename = "asked")]
     RequestSent {
         step: usize,
-        /// Whether this takes back the previous event, because the request never left. Versions that do not know the field
-        /// keep assuming that it has.
+        /// Whether this takes back the previous event, because the request never left. Versions that do not
+        /// know the field keep assuming that it has.
         #[serde(default, rename = "withdrawn", skip_serializing_if = "std::ops::Not::not")]
         is_withdrawn: bool,
     },
-    /// A change that is relevant for undo is about to be requested or has been made. The journal stores it in separate
-    /// records.
+    /// A change that is relevant for undo is about to be requested or has been made. The journal stores it in
+    /// separate records.
     Recorded {
         step: usize,
         what: Change,
@@ -383,7 +387,8 @@ pub enum RunChange {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         view: Option<Box<RunView>>,
     },
-    /// The current view of a run that another process drives. It replaces any earlier one, and is never journaled.
+    /// The current view of a run that another process drives. It replaces any earlier one, and is never
+    /// journaled.
     Attached {
         view: Box<RunView>,
     },

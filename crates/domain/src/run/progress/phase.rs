@@ -1,7 +1,7 @@
 //! Groups the steps of a run into phases, such as Drain and Reboot, for display.
 //!
-//! A phase is one action together with the checks, waits and bookkeeping around it. Phases are derived from the plan and
-//! are never stored.
+//! A phase is one action together with the checks, waits and bookkeeping around it. Phases are derived from
+//! the plan and are never stored.
 
 use super::{Outcome, RunState, RunView, StepState, StepView};
 use crate::base::ids::NodeName;
@@ -70,7 +70,8 @@ impl RunPhase {
         }
     }
 
-    /// Returns the phase whose main action is a step of this kind, or `None` for a step that only supports another.
+    /// Returns the phase whose main action is a step of this kind, or `None` for a step that only supports
+    /// another.
     pub fn of_action(kind: StepKind) -> Option<Self> {
         if let Placement::Action(phase) = placement(kind) { Some(phase) } else { None }
     }
@@ -87,6 +88,7 @@ enum Placement {
 
 fn placement(kind: StepKind) -> Placement {
     use StepKind as S;
+
     Placement::Action(match kind {
         S::Lock
         | S::Before
@@ -150,8 +152,8 @@ pub struct PhaseSpan {
     pub action: usize,
 }
 
-/// Groups `steps` into phases that cover every step, in order. An action that does not apply gets no phase of its own,
-/// and an action that is repeated for several nodes gets one phase per node.
+/// Groups `steps` into phases that cover every step, in order. An action that does not apply gets no phase of
+/// its own, and an action that is repeated for several nodes gets one phase per node.
 pub fn group_steps<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Vec<PhaseSpan> {
     let mut spans: Vec<PhaseSpan> = Vec::new();
     let mut count = 0;
@@ -169,11 +171,13 @@ pub fn group_steps<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Vec<PhaseSp
             _ if start < index => continue,
             (_, Some(last)) => (last.phase, last.node.clone()),
         };
+
         match spans.last_mut() {
             Some(last) if last.phase == phase && last.node == node => last.steps.end = count,
             _ => spans.push(PhaseSpan { phase, node, steps: start..count, action: index }),
         }
     }
+
     if let Some(last) = spans.last_mut() {
         last.steps.end = count;
     }
@@ -211,7 +215,8 @@ pub struct PhaseView {
     /// The phase's label, followed by its node if the run has this phase for several nodes.
     pub title: String,
     pub state: PhaseState,
-    /// The time spent in the phase's steps. Waiting for a confirmation does not count, except between a roll's nodes.
+    /// The time spent in the phase's steps. Waiting for a confirmation does not count, except between a
+    /// roll's nodes.
     pub elapsed: Duration,
 }
 
@@ -224,7 +229,9 @@ impl RunView {
             let steps = planned..self.steps.len();
             spans.push(PhaseSpan { phase: RunPhase::Undo, node: None, steps, action: planned });
         }
-        let (current, now) = (self.current(), self.ended.unwrap_or(now));
+
+        let current = self.current();
+        let now = self.ended.unwrap_or(now);
         let is_repeated =
             |span: &PhaseSpan| spans.iter().any(|other| other.phase == span.phase && other.node != span.node);
         let view = |span: &PhaseSpan| PhaseView {
@@ -249,6 +256,7 @@ impl RunView {
                 _ => PhaseState::Running,
             };
         }
+
         if any(|state| matches!(state, StepState::Ended(Outcome::Failed(_), _))) {
             PhaseState::Failed
         } else if steps.iter().all(|view| view.state == StepState::Pending && view.attempts == 0) {
@@ -289,6 +297,7 @@ impl StepView {
 /// Describes a step in progress, such as `Draining cp-1` or `Waiting for cp-1 to shut down`.
 pub fn describe_activity(step: &Step) -> String {
     use StepKind as S;
+
     let template = match step.kind {
         S::Preflight => "Running the preflight checks",
         S::Lock => "Acquiring the maintenance lock",
@@ -420,7 +429,8 @@ pub(super) mod tests {
         let mut run = reboot(true, 6, 2);
         run.state = RunState::Waiting;
         assert_eq!(states(&run), [Done, Done, Done, Waiting, Pending, Pending]);
-        (run.state, run.steps[6].state) = (RunState::Running, StepState::Running(Stamp(4_000)));
+        run.state = RunState::Running;
+        run.steps[6].state = StepState::Running(Stamp(4_000));
         let seconds: Vec<u64> = run.phases(Stamp(9_000)).iter().map(|view| view.elapsed.as_secs()).collect();
         assert_eq!(seconds, [4, 2, 6, 5, 0, 0]);
         run.steps[6].state = StepState::Ended(Outcome::Aborted, Duration::ZERO);

@@ -10,7 +10,8 @@ use crate::run::roll::RollAction;
 pub struct ActionPrompt {
     /// The action and its object, such as `Reboot cp-2`.
     pub action: String,
-    /// The label of the confirming key. The command line requires it as the response to an irreversible action.
+    /// The label of the confirming key. The command line requires it as the response to an irreversible
+    /// action.
     pub verb: &'static str,
     /// Whether the action cannot be undone, so that `y` must not confirm it.
     pub is_irreversible: bool,
@@ -20,6 +21,7 @@ impl ActionPrompt {
     /// Describes the step that `run` is waiting at. In a roll, that can be a step of one of its node runs.
     pub fn new(run: &RunView) -> Option<Self> {
         use StepKind as K;
+
         let (run, index) = run.decision_target();
         let view = run.steps.get(index?)?;
         let node = view.step.node.as_ref().map_or("the nodes", |node| node.as_str());
@@ -31,6 +33,7 @@ impl ActionPrompt {
             (K::NodeRun, Some(RollAction::Command(_))) => K::Command,
             (kind, _) => kind,
         };
+
         let (action, verb, is_irreversible) = match kind {
             K::Cordon => (format!("Cordon {node}"), "cordon", false),
             K::Uncordon => (format!("Uncordon {node}"), "uncordon", false),
@@ -64,7 +67,8 @@ impl ActionPrompt {
 }
 
 impl RunView {
-    /// Returns the warnings of the steps that ran since the last action before step `index`, including that action's.
+    /// Returns the warnings of the steps that ran since the last action before step `index`, including that
+    /// action's.
     pub fn recent_warnings(&self, index: usize) -> impl Iterator<Item = (StepKind, &str)> {
         let earlier = self.steps.get(..index).unwrap_or_default();
         let is_confirmed = |view: &StepView| view.step.kind.is_action() && view.attempts > 0;

@@ -49,7 +49,8 @@ pub struct StepView {
 }
 
 impl StepView {
-    /// Returns whether this is a drain that has not removed all of its pods. It can end that way if a later step retries them.
+    /// Returns whether this is a drain that has not removed all of its pods. It can end that way if a later
+    /// step retries them.
     pub fn has_remaining_pods(&self) -> bool {
         self.step.kind == StepKind::Drain
             && self.progress.as_ref().is_some_and(|progress| progress.done < progress.total)

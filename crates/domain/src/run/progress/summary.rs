@@ -7,7 +7,8 @@ use crate::run::kinds::{Kind, NodesOutcome};
 use crate::run::plan::StepKind;
 use crate::run::roll::RollAction;
 
-/// Summarizes a completed run. `is_cordoned` returns a node's current cordon state, or `None` if it is unknown.
+/// Summarizes a completed run. `is_cordoned` returns a node's current cordon state, or `None` if it is
+/// unknown.
 pub(crate) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option<bool>) -> String {
     // The last step's message contains the snapshot's location.
     if run.kind == Kind::Snapshot
@@ -15,6 +16,7 @@ pub(crate) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     {
         return message.clone();
     }
+
     if let Some(query) = run.steps.iter().find(|view| view.step.kind == StepKind::Query)
         && let StepState::Ended(Outcome::Done(message), _) = &query.state
     {
@@ -23,10 +25,12 @@ pub(crate) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     if let Some(resolution) = &run.resolve {
         return summarize_remedy(run, resolution);
     }
+
     let suffix = match run.roll.as_ref().map(|roll| &roll.options.action) {
         Some(RollAction::Upgrade(upgrade)) => format!(" with {}", upgrade.to),
         _ => String::new(),
     };
+
     let kind = if is_drain(run) { Kind::Drain } else { run.kind };
     let nodes = serviced_nodes(run);
     let cordoned: Vec<Option<bool>> = nodes.iter().map(is_cordoned).collect();
@@ -118,7 +122,8 @@ mod tests {
     #[test]
     fn result_reports_whether_nodes_are_schedulable() {
         let nodes = ["w1", "w2"].map(NodeName::from);
-        let (schedulable, cordoned) = (Some(false), Some(true));
+        let schedulable = Some(false);
+        let cordoned = Some(true);
         for (kind, states, expected) in [
             (Kind::Reboot, &[schedulable][..], "w1 is Ready and schedulable"),
             (Kind::Reboot, &[cordoned], "w1 is Ready, still cordoned as before"),

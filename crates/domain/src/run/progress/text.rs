@@ -30,7 +30,8 @@ pub struct LogEntry {
     pub extra_lines: Vec<String>,
     /// Whether the entry belongs only in a full report because a later entry repeats it.
     pub is_detail: bool,
-    /// For a step that succeeded or failed: the text without its outcome label, for views that show a symbol instead.
+    /// For a step that succeeded or failed: the text without its outcome label, for views that show a symbol
+    /// instead.
     pub unlabeled: Option<String>,
 }
 
@@ -216,7 +217,8 @@ fn need_entry(step: usize, node: &NodeName, need: &RebootNeed) -> LogEntry {
 }
 
 fn gate_entry(step: usize, gate: &Gate) -> LogEntry {
-    let (name, evidence) = (&gate.name, &gate.evidence);
+    let name = &gate.name;
+    let evidence = &gate.evidence;
     let text = match &gate.verdict {
         Verdict::Passed => format!("check {name} passed: {evidence}"),
         Verdict::Failed => format!("check {name} FAILED: {evidence}"),
@@ -224,6 +226,7 @@ fn gate_entry(step: usize, gate: &Gate) -> LogEntry {
         Verdict::NotApplicable => format!("check {name} is not applicable: {evidence}"),
         Verdict::Accepted(reason) => format!("check {name} overridden ({reason}): {evidence}"),
     };
+
     let has_failed = !gate.verdict.allows_progress();
     let offenders =
         gate.offenders.iter().filter(|_| has_failed).map(|offender| offender.line(gate.at)).collect();
@@ -311,6 +314,7 @@ fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
     // The steps log the host pods that they start.
     let reported = reported.filter(|change| !change.is_host_pod());
     let descriptions: Vec<String> = reported.map(TemporaryChange::describe_with_command).collect();
+
     match descriptions.as_slice() {
         [] if changes.is_empty() => LogEntry::info("all temporary changes reverted").into_detail(),
         [] if changes.iter().any(TemporaryChange::is_host_pod) => {
@@ -391,6 +395,7 @@ mod tests {
         });
         let mut view = StepView::new(serde_json::from_value(step).unwrap(), false);
         view.state = StepState::Ended(Outcome::Warned("the window is closed".into()), Duration::ZERO);
+
         let run = sample(Kind::Reboot, vec![view]);
         for is_repeat in [false, true] {
             let change = RunChange::Held {

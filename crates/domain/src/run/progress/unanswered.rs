@@ -11,7 +11,8 @@ pub struct ReportedHold {
     pub why: String,
 }
 
-/// What has happened since the last decision. Unlike `RunView::held`, it outlasts the steps that still run after a stop.
+/// What has happened since the last decision. Unlike `RunView::held`, it outlasts the steps that still run
+/// after a stop.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Unanswered {

@@ -104,8 +104,8 @@ impl RunView {
         if let [node] = &self.nodes[..] { Some(node) } else { None }
     }
 
-    /// Creates a view from a `Planned` event or from an `Attached` or `Resumed` event that carries a view. Returns
-    /// `None` for any other event.
+    /// Creates a view from a `Planned` event or from an `Attached` or `Resumed` event that carries a view.
+    /// Returns `None` for any other event.
     pub fn from_first_event(event: &RunEvent) -> Option<Self> {
         if let RunChange::Attached { view } = &event.change {
             return Some(Self { op: event.op, ..(**view).clone() });
@@ -116,6 +116,7 @@ impl RunView {
             return Some(view);
         }
         let RunChange::Planned { plan } = &event.change else { return None };
+
         let steps = plan.steps.iter().cloned().map(|step| StepView::new(step, false)).collect();
         Some(Self {
             op: event.op,
@@ -172,11 +173,13 @@ impl RunView {
             let state = match (is_made, view.request_sent) {
                 (true, _) => PatchState::Succeeded,
                 (false, true) => PatchState::Requested,
-                // Earlier versions left no record on the host, so its absence does not prove that nothing ran.
+                // Earlier versions left no record on the host, so its absence does not prove that nothing
+                // ran.
                 (false, false) => PatchState::Running,
             };
             return self.record_patch(change, state);
         }
+
         let mut changes = self.changes();
         if is_made {
             changes.record_applied(change);
@@ -206,8 +209,8 @@ impl RunView {
         self.patch_state().is_some_and(PatchState::is_in_flight)
     }
 
-    /// Resets the steps that were running when the previous process ended. Unfinished undo steps are marked as skipped
-    /// because they will be planned again.
+    /// Resets the steps that were running when the previous process ended. Unfinished undo steps are marked
+    /// as skipped because they will be planned again.
     fn reopen(&mut self, by: &str) {
         // A person who resumes the run ends its pause, but the next pod of a Job does not.
         self.paused_by.take_if(|_| job_of_holder(by).is_none());
@@ -219,6 +222,7 @@ impl RunView {
         self.left.clear();
         self.open.clear();
         self.compared.clear();
+
         for view in &mut self.steps {
             let is_open = !view.state.is_done_or_skipped();
             if view.is_undo && is_open {
@@ -228,6 +232,7 @@ impl RunView {
                 view.state = StepState::Pending;
             }
         }
+
         if let Some(roll) = &mut self.roll {
             roll.reopen(&self.steps);
         }
@@ -280,6 +285,7 @@ impl RunView {
         if let (RunCommand::Interval { role, quiet: interval }, Some(roll)) = (command, &mut self.roll) {
             roll.options.set_interval(*role, *interval);
         }
+
         let RunCommand::Accept { step, gate, reason } = command else { return };
         let Some(view) = self.steps.get_mut(*step) else { return };
         if let Some(existing) = view.gates.iter_mut().find(|existing| existing.name == *gate) {
@@ -293,6 +299,7 @@ impl RunView {
             roll.apply(event);
         }
         self.unanswered.apply(&event.change, &self.steps);
+
         match &event.change {
             RunChange::Planned { .. } if self.is_query() => {
                 if let Some(selected) = Self::from_first_event(event) {
@@ -318,7 +325,8 @@ impl RunView {
             RunChange::Compared { differences } => self.compared.clone_from(differences),
             RunChange::Held { why: reason, .. } => {
                 self.held = Some(reason.clone());
-                // This is how a failed handover is reported. One that is still pending is recorded again at its end.
+                // This is how a failed handover is reported. One that is still pending is recorded again at
+                // its end.
                 self.stop.take_if(|stop| *stop == StopRequest::HandOver);
             }
             RunChange::Window { opening } => self.window = opening.clone(),
@@ -386,8 +394,8 @@ impl RunView {
         }
     }
 
-    /// Returns the index of the running step, or else of the first step that is neither done nor skipped. During an
-    /// abort, only undo steps are considered.
+    /// Returns the index of the running step, or else of the first step that is neither done nor skipped.
+    /// During an abort, only undo steps are considered.
     pub fn current(&self) -> Option<usize> {
         if let Some(step) = self.roll.as_ref().and_then(|roll| roll.current(self)) {
             return Some(step);
@@ -405,8 +413,8 @@ impl RunView {
         std::iter::once(self.id.clone()).chain(node_runs).collect()
     }
 
-    /// Returns the run and step whose failed checks block progress. In a roll, this can be a node run that is still
-    /// waiting for its checks and is not stuck yet.
+    /// Returns the run and step whose failed checks block progress. In a roll, this can be a node run that is
+    /// still waiting for its checks and is not stuck yet.
     pub fn check_target(&self) -> (&Self, Option<usize>) {
         let has_failed_check = |run: &&Self| {
             let step = run.current().and_then(|index| run.steps.get(index));
@@ -430,8 +438,8 @@ impl RunView {
         }
     }
 
-    /// Returns the index and failed checks of the current step or, if the run stopped before starting it, of the last
-    /// step that ended with a warning.
+    /// Returns the index and failed checks of the current step or, if the run stopped before starting it, of
+    /// the last step that ended with a warning.
     pub fn failed_checks(&self) -> Option<(usize, Vec<&Gate>)> {
         let current = self.current()?;
         let failed_at = |index: usize| -> Vec<&Gate> {

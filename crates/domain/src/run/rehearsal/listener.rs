@@ -98,6 +98,7 @@ impl Listener {
         let now: BTreeSet<_> =
             waits.iter().map(|wait| (step_key.clone(), wait.node.clone(), wait.budget.clone())).collect();
         self.close_blocks(at, true, |key| key.0 == *step_key && !now.contains(key));
+
         let at = self.elapsed_at(at);
         for wait in waits {
             let key = (step_key.clone(), wait.node.clone(), wait.budget.clone());
@@ -105,10 +106,13 @@ impl Listener {
                 let block = self.reopen_block(wait, at).unwrap_or_else(|| new_block(wait, at));
                 self.open.insert(key.clone(), block);
             }
+
             let Some(block) = self.open.get_mut(&key) else { continue };
             if wait.waiting > block.waiting {
-                (block.waiting, block.why) = (wait.waiting, wait.why.clone());
+                block.waiting = wait.waiting;
+                block.why = wait.why.clone();
             }
+
             let pod = wait.pod.to_string();
             if !block.pods.contains(&pod) {
                 block.pods.push(pod);
@@ -116,7 +120,8 @@ impl Listener {
         }
     }
 
-    /// Removes and returns a matching block that just ended, as happens when an eviction is retried and refused again.
+    /// Removes and returns a matching block that just ended, as happens when an eviction is retried and
+    /// refused again.
     fn reopen_block(&mut self, wait: &BudgetWait, at: Duration) -> Option<RehearsedBlock> {
         let is_same = |block: &RehearsedBlock| {
             block.node == wait.node
@@ -146,15 +151,19 @@ impl Listener {
             Outcome::Aborted => (false, "stopped".to_owned()),
         };
         self.close_blocks(at, well, |key| key.0 == *step_key);
+
         let Some(began) = self.running.remove(step_key) else { return };
         let Some((node, step)) = self.step(step_key).map(|step| (step.node.clone(), step.kind)) else {
             return;
         };
-        let (began, now) = (self.elapsed_at(began), self.elapsed_at(at));
+
+        let began = self.elapsed_at(began);
+        let now = self.elapsed_at(at);
         self.steps.push(StepRecord { at: began, took: now.saturating_sub(began), node, step, well, message });
     }
 
-    /// Records that a user must decide. Ignores duplicates, since a rolling update repeats the message of its node run.
+    /// Records that a user must decide. Ignores duplicates, since a rolling update repeats the message of its
+    /// node run.
     pub fn record_intervention(
         &mut self,
         at: Stamp,
@@ -193,6 +202,7 @@ mod tests {
             why: format!("{waiting}"),
             waiting,
         };
+
         let mut emit = |second: i64, waits: Vec<BudgetWait>| {
             let progress = Progress { waits, ..Progress::default() };
             let change = RunChange::Progressed { step: 0, progress };
@@ -203,6 +213,7 @@ mod tests {
                 change,
             });
         };
+
         emit(0, Vec::new());
         emit(10, vec![wait(Waiting::Helps)]);
         emit(30, Vec::new());
@@ -210,6 +221,7 @@ mod tests {
         emit(50, Vec::new());
         emit(90, vec![wait(Waiting::Helps)]);
         emit(95, Vec::new());
+
         let blocks: Vec<(u64, u64, Waiting)> = listener
             .blocks
             .iter()

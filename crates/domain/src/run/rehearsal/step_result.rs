@@ -53,7 +53,8 @@ impl SimulatedResult {
 }
 
 impl Rehearsal {
-    /// Attaches the simulated results to the steps of `plan`. Steps that succeeded in under a second get none.
+    /// Attaches the simulated results to the steps of `plan`. Steps that succeeded in under a second get
+    /// none.
     pub fn annotate_plan(&self, plan: &mut Plan) {
         for step in &mut plan.steps {
             step.rehearsed = self.step_result(step.node.as_ref(), step.kind).map(Box::new);
@@ -82,6 +83,7 @@ impl Rehearsal {
             .filter(|block| Some(&block.node) == span.node.as_ref() && block.lasted >= MIN_REPORTED_BLOCK)
             .filter(|block| (span.at..=span.at + span.took).contains(&block.at))
             .map(|block| format!("blocked by {} for {}", block.budget, format_duration(block.lasted)));
+
         SimulatedResult {
             taken: self.taken.clone(),
             took: span.took,

@@ -1,5 +1,5 @@
-//! The result of a run. It is the only source of the exit code, the last line, the console's banner, the notification, a
-//! Job's termination message and the report's headline, so none of them can drop a warning.
+//! The result of a run. It is the only source of the exit code, the last line, the console's banner, the
+//! notification, a Job's termination message and the report's headline, so none of them can drop a warning.
 
 use super::plan::StepKind;
 use super::policy::{Attendance, StopCause};
@@ -30,8 +30,8 @@ enum_table! {
 }
 
 impl Exit {
-    /// Returns the exit status for a failure. A denial by pitstop itself (a check, a missing confirmation or a lock)
-    /// counts as a finding.
+    /// Returns the exit status for a failure. A denial by pitstop itself (a check, a missing confirmation or
+    /// a lock) counts as a finding.
     pub fn from_failure(kind: FailureKind) -> Self {
         match kind {
             FailureKind::Denied => Self::Findings,
@@ -123,6 +123,7 @@ impl RunResult {
                 Conclusion::Stopped
             }
         };
+
         let mut warnings = step_warnings(view);
         let hold = view.unanswered.hold.as_ref().filter(|hold| hold.reason.outlasts_run());
         // The hold after a step's warning only repeats it.
@@ -131,6 +132,7 @@ impl RunResult {
         }
         warnings.extend(skipped_nodes(view));
         warnings.extend(caveats(view));
+
         Self {
             conclusion,
             summary: summarize(view, is_cordoned),
@@ -180,7 +182,8 @@ impl RunResult {
         self.failure.as_deref().or(warning.map(|warning| warning.text.as_str()))
     }
 
-    /// Describes a warning from the checks after a node. A new run would take what it found for the normal state.
+    /// Describes a warning from the checks after a node. A new run would take what it found for the normal
+    /// state.
     pub fn warning_after_node(&self) -> Option<&str> {
         let is_after_node = |warning: &&RunWarning| {
             let WarningSource::Step(step) = warning.source else { return false };
@@ -198,7 +201,8 @@ impl RunResult {
         })
     }
 
-    /// Returns the exit status of the process that `who` attended. A completed run has the same one for `--yes` and a Job.
+    /// Returns the exit status of the process that `who` attended. A completed run has the same one for
+    /// `--yes` and a Job.
     pub fn exit(&self, who: Attendance, departure: Departure) -> Exit {
         match self.conclusion {
             Conclusion::Completed if self.has_findings(who) => Exit::Findings,
@@ -213,8 +217,9 @@ impl RunResult {
         }
     }
 
-    /// Kubernetes acts on a Job's exit code: 0 and 2 end the Job, and any other starts a new pod. So a run that a person or
-    /// the window has stopped exits 0, and a failure that a new pod would only repeat exits 2.
+    /// Kubernetes acts on a Job's exit code: 0 and 2 end the Job, and any other starts a new pod. So a run
+    /// that a person or the window has stopped exits 0, and a failure that a new pod would only repeat
+    /// exits 2.
     fn exit_of_job(&self, departure: Departure) -> Exit {
         let has_problem = match (self.conclusion, departure) {
             (Conclusion::Stopped | Conclusion::Failed(_), Departure::Signal) => return Exit::HandedOver,
@@ -256,7 +261,8 @@ impl RunView {
     }
 }
 
-/// Returns the findings of steps that no one has passed. A decision does not change what a final check has found.
+/// Returns the findings of steps that no one has passed. A decision does not change what a final check has
+/// found.
 fn step_warnings(view: &RunView) -> Vec<RunWarning> {
     let mut warnings = Vec::new();
     for (index, step) in view.steps.iter().enumerate().filter(|(_, step)| view.counts_warning_of(step)) {
@@ -269,6 +275,7 @@ fn step_warnings(view: &RunView) -> Vec<RunWarning> {
             StepKind::NodeRun => !is_node_settled(view, index),
             _ => view.unanswered.warnings.contains(&index),
         };
+
         if is_open {
             let node = step.step.node.as_ref().filter(|_| kind == StepKind::NodeRun);
             let subject = node.map_or(kind.label(), NodeName::as_str);
@@ -279,13 +286,15 @@ fn step_warnings(view: &RunView) -> Vec<RunWarning> {
     warnings
 }
 
-/// Returns whether a roll has passed the warning of the node at `index`: after a decision, it has started another node or
-/// repeated the checks successfully. With `--keep-going` it does not stop for warnings, so neither counts.
+/// Returns whether a roll has passed the warning of the node at `index`: after a decision, it has started
+/// another node or repeated the checks successfully. With `--keep-going` it does not stop for warnings, so
+/// neither counts.
 fn is_node_settled(view: &RunView, index: usize) -> bool {
     let Some(roll) = view.roll.as_ref().filter(|roll| !roll.options.keep_going) else { return false };
     if view.unanswered.warnings.contains(&index) {
         return false;
     }
+
     let ended = roll.node_run(index).and_then(|node_run| node_run.ended);
     let is_rechecked = |step: &StepView| {
         let has_passed =
@@ -318,6 +327,7 @@ fn caveats(view: &RunView) -> impl Iterator<Item = RunWarning> {
             // Other runs only return the node to the state in which they found it.
             Caveat::Tainted { .. } => view.kind.rules().lifts_any_cordon,
         };
+
         let text = match caveat {
             Caveat::ReplacementsNotReady { count: 1, .. } => "1 pod has no Ready replacement yet".to_owned(),
             Caveat::ReplacementsNotReady { count, .. } => {

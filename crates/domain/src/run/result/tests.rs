@@ -87,6 +87,7 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
         ),
         (with_caveat(run(Kind::Reboot, &[S::Drain]), not_ready()), 0, 0, true),
     ];
+
     for (row, (view, of_user, unattended, is_clean)) in table.into_iter().enumerate() {
         let result = RunResult::of(&view.finished(RunState::Done));
         for departure in [Departure::Ended, Departure::Signal, Departure::Unanswered(StopCause::Problem)] {
@@ -99,6 +100,7 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
             );
         }
     }
+
     let left =
         RunChange::Finished { state: RunState::Done, left: vec!["a taint".to_owned()], open: Vec::new() };
     assert!(!RunResult::of(&reboot().with(left)).is_clean());
@@ -108,6 +110,7 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
 fn every_other_ending() {
     use Departure::{Ended, EndedAbort, Signal, TakeoverFailed, Unanswered};
     use RunState::{Aborted, Failed, Interrupted};
+
     let departures = [
         Ended,
         EndedAbort,
@@ -116,11 +119,13 @@ fn every_other_ending() {
         Unanswered(StopCause::Window),
         Unanswered(StopCause::Problem),
     ];
+
     let undo = RunChange::Undoing { steps: vec![Step::new(S::Uncordon, "", "")] };
     let canary = || Hold::Canary { node: "w1".into(), is_clean: true }.at(0);
     let fails = |kind| reboot().ran(0, failed(kind));
     let mut of_earlier_version = reboot();
     of_earlier_version.held = Some("stored".to_owned());
+
     // The codes of `--yes` and then those of a Job, for each departure.
     let table = [
         (reboot(), Interrupted, [3, 3, 130, 3, 3, 3], [0, 0, 75, 0, 0, 2]),
@@ -134,6 +139,7 @@ fn every_other_ending() {
         (reboot(), Aborted, [3, 0, 3, 3, 3, 3], [0, 0, 0, 0, 0, 2]),
         (reboot().with(undo).ran(4, failed(FailureKind::Denied)), Aborted, [1; 6], [2; 6]),
     ];
+
     for (row, (view, state, of_yes, of_job)) in table.into_iter().enumerate() {
         let result = RunResult::of(&view.finished(state));
         let codes = |who| departures.map(|departure| result.exit(who, departure).code());
@@ -166,6 +172,7 @@ fn the_headline_has_the_first_warning() {
         ),
         (with_caveat(run(Kind::Reboot, &[S::Uncordon]), tainted()), "w1 is Ready"),
     ];
+
     for (view, expected) in table {
         let result = RunResult::of(&view.finished(RunState::Done));
         assert_eq!(result.headline(), expected);

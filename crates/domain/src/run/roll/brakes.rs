@@ -1,4 +1,5 @@
-//! The marks with which anyone who has kubectl can hold back a roll. A pause or an exclusion is a label or an annotation.
+//! The marks with which anyone who has kubectl can hold back a roll. A pause or an exclusion is a label or an
+//! annotation.
 
 use super::RollAction;
 use crate::base::ids::{NodeName, RunId};
@@ -27,8 +28,8 @@ pub enum Brake {
     Approval,
 }
 
-/// Returns whether a value of the pause annotation or the exclude label turns it on. A typo must not release a brake, so
-/// every value but `false` does.
+/// Returns whether a value of the pause annotation or the exclude label turns it on. A typo must not release
+/// a brake, so every value but `false` does.
 pub fn is_engaged(value: &str) -> bool {
     !value.trim().eq_ignore_ascii_case("false")
 }
@@ -58,7 +59,8 @@ pub struct Pause {
     pub form: Form,
     /// The annotation's value.
     pub reason: String,
-    /// The roll that `pitstop runs pause` paused, if the pause is not for all rolls. `reason` is then the user.
+    /// The roll that `pitstop runs pause` paused, if the pause is not for all rolls. `reason` is then the
+    /// user.
     pub run: Option<RunId>,
 }
 
@@ -112,7 +114,8 @@ pub fn include_command(row: &NodeRow) -> String {
     let form = if row.has_exclude_annotation { Form::Annotation } else { Form::Label };
     cmd!("kubectl {} node {} {}", form.kubectl_verb(), row.name, format!("{EXCLUDE_LABEL}-"))
 }
-/// Explains why the workers must not follow if `action` skips the control-plane node `row`. Returns `None` if they may.
+/// Explains why the workers must not follow if `action` skips the control-plane node `row`. Returns `None` if
+/// they may.
 pub fn skew_reason(action: &RollAction, row: &NodeRow) -> Option<String> {
     let RollAction::Upgrade(upgrade) = action else { return None };
     Version::parse_lenient(&row.version).is_none_or(|current| current < upgrade.to).then(|| {

@@ -66,7 +66,8 @@ impl ExcludedNode {
         format!("skipping {}: {}", self.node, self.why)
     }
 
-    /// Returns `true` if the node has no machine or its provider maintains it, so that no work is left undone.
+    /// Returns `true` if the node has no machine or its provider maintains it, so that no work is left
+    /// undone.
     pub fn is_by_platform(&self) -> bool {
         self.reason == Exclusion::Platform
     }
@@ -84,8 +85,8 @@ pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &Cluster
 
 /// Returns the workers that cannot be serviced or were already out of service.
 ///
-/// If that would exclude all `requested` nodes, the selection is taken as intentional and only those that cannot be
-/// serviced are returned.
+/// If that would exclude all `requested` nodes, the selection is taken as intentional and only those that
+/// cannot be serviced are returned.
 fn excluded_workers(
     action: &RollAction,
     nodes: &[NodeName],
@@ -98,6 +99,7 @@ fn excluded_workers(
     let unserviceable = |row: &NodeRow| {
         if only_drains { None } else { without_machine(row).or_else(|| by_machine_deployment(action, row)) }
     };
+
     let any_reason = |row: &NodeRow| {
         if only_drains {
             return without_machine(row);
@@ -108,7 +110,8 @@ fn excluded_workers(
     if all.len() < requested { all } else { workers().filter_map(unserviceable).collect() }
 }
 
-/// Excludes KubeOne workers from in-place upgrades, because the next machine would have the old version again.
+/// Excludes KubeOne workers from in-place upgrades, because the next machine would have the old version
+/// again.
 fn by_machine_deployment(action: &RollAction, row: &NodeRow) -> Option<ExcludedNode> {
     let RollAction::Upgrade(upgrade) = action else { return None };
     if !row.labels.contains_key("machine-controller/owned-by") {
@@ -130,7 +133,8 @@ fn without_machine(row: &NodeRow) -> Option<ExcludedNode> {
     Some(ExcludedNode::by_platform(&row.name, platform))
 }
 
-/// A command that is configured for the Linux nodes rarely suits Windows, so those nodes must be selected separately.
+/// A command that is configured for the Linux nodes rarely suits Windows, so those nodes must be selected
+/// separately.
 fn on_windows(row: &NodeRow) -> Option<ExcludedNode> {
     let why = "it runs Windows; select Windows nodes separately";
     row.is_windows().then(|| ExcludedNode::new(&row.name, Exclusion::Windows, why))
@@ -141,8 +145,8 @@ fn out_of_service(row: &NodeRow) -> Option<ExcludedNode> {
     Some(ExcludedNode::new(&row.name, Exclusion::OutOfService, format!("{state} before this run")))
 }
 
-/// Describes the node's cordon if it was set manually. A cordon from an earlier pitstop run is ignored so that the work
-/// can continue.
+/// Describes the node's cordon if it was set manually. A cordon from an earlier pitstop run is ignored so
+/// that the work can continue.
 pub fn manual_cordon_reason(row: &NodeRow) -> Option<String> {
     let note = row.cordon.as_ref();
     (row.cordoned && note.is_none_or(|note| note.run.is_none())).then(|| {

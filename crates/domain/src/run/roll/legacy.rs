@@ -1,4 +1,5 @@
-//! Reads the exclusions in journals of earlier versions, which stored only their text. These strings must never change.
+//! Reads the exclusions in journals of earlier versions, which stored only their text. These strings must
+//! never change.
 
 use super::{ExcludedNode, Exclusion};
 use crate::base::ids::NodeName;

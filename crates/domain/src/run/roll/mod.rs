@@ -1,8 +1,8 @@
 //! Plans a roll: the action applied to each node, the order, and how many nodes may be unavailable at once.
 //!
-//! Control-plane nodes go first, one at a time, with etcd followers before the leader. A single worker (the canary)
-//! follows, then the remaining workers, spread across zones. A node counts as unavailable from the start of its run
-//! until the end of the pause that follows it.
+//! Control-plane nodes go first, one at a time, with etcd followers before the leader. A single worker (the
+//! canary) follows, then the remaining workers, spread across zones. A node counts as unavailable from the
+//! start of its run until the end of the pause that follows it.
 
 pub mod brakes;
 mod excluded;
@@ -44,7 +44,8 @@ pub enum RollAction {
     #[default]
     Reboot,
     DrainOnly,
-    /// Runs all steps of a reboot, but with the named command from the configuration in place of the reboot itself.
+    /// Runs all steps of a reboot, but with the named command from the configuration in place of the reboot
+    /// itself.
     Command(String),
     Upgrade(Upgrade),
 }
@@ -162,7 +163,8 @@ pub struct RollOptions {
     /// Whether only the nodes that need a reboot are serviced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub if_needed: bool,
-    /// With `if_needed`, whether the roll's nodes are already those that need a reboot, longest-waiting first.
+    /// With `if_needed`, whether the roll's nodes are already those that need a reboot, longest-waiting
+    /// first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", rename = "selected")]
     pub is_selected: bool,
 }
@@ -261,7 +263,8 @@ pub struct RollPosition {
 impl RollPosition {
     /// Replaces `{role}`, `{turn}` and `{first}` in each argument.
     pub fn expand_placeholders(&self, argv: &[String]) -> Vec<String> {
-        let (position, first) = (self.turn.to_string(), self.is_first.to_string());
+        let position = self.turn.to_string();
+        let first = self.is_first.to_string();
         crate::base::shell::placeholder::fill_all(
             argv,
             &[("role", &self.role), ("turn", &position), ("first", &first)],
@@ -322,8 +325,8 @@ fn natural_sort_key(name: &str) -> Vec<(String, u64)> {
     parts
 }
 
-/// Orders the nodes for a roll: control-plane and etcd nodes with the etcd leader last, then the workers round-robin
-/// across zones.
+/// Orders the nodes for a roll: control-plane and etcd nodes with the etcd leader last, then the workers
+/// round-robin across zones.
 pub fn order_nodes(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec<RollNode> {
     let zone_of = |node: &NodeName| cluster.nodes.get(node).and_then(zone);
     let leader = cluster.etcd.as_ref().and_then(EtcdView::leader).and_then(|member| member.node.clone());
@@ -331,6 +334,7 @@ pub fn order_nodes(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> 
         nodes.iter().partition(|node| cluster.hosts_control_plane_or_etcd(node));
     control_plane.sort_by_key(|node| (Some(*node) == leader.as_ref(), natural_sort_key(node.as_str())));
     workers.sort_by_key(|node| natural_sort_key(node.as_str()));
+
     // Take the first node of each zone, then the second of each, and so on.
     let mut seen: BTreeMap<Option<String>, usize> = BTreeMap::new();
     let mut ranked: Vec<(usize, &NodeName)> = Vec::new();
@@ -340,6 +344,7 @@ pub fn order_nodes(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> 
         *rank += 1;
     }
     ranked.sort_by_key(|(rank, _)| *rank);
+
     let roll_node = |node: &NodeName, group| RollNode { node: node.clone(), group, zone: zone_of(node) };
     let mut ordered: Vec<RollNode> =
         control_plane.into_iter().map(|node| roll_node(node, RollGroup::ControlPlane)).collect();

@@ -47,6 +47,7 @@ impl Selection {
         results.sort_by(|a, b| {
             waiting(a.1).cmp(&waiting(b.1)).then_with(|| natural_cmp(a.0.as_str(), b.0.as_str()))
         });
+
         let mut selection = Self { total: results.len(), ..Self::default() };
         for (node, result) in results {
             match &result.need {
@@ -73,7 +74,8 @@ impl Selection {
 
     /// Summarizes the result in one line.
     pub fn summary(&self) -> String {
-        let (total, needed) = (self.total, abbreviate(&self.needed, MAX_LISTED_NODES));
+        let total = self.total;
+        let needed = abbreviate(&self.needed, MAX_LISTED_NODES);
         let mut parts = vec![match self.needed.len() {
             0 if self.unknown.is_empty() && self.persistent.is_empty() => {
                 format!("no node needs a reboot ({total} checked)")
@@ -82,6 +84,7 @@ impl Selection {
             1 => format!("1 of {} needs a reboot: {needed}", pluralize(total, "node")),
             count => format!("{count} of {total} nodes need a reboot: {needed}"),
         }];
+
         if !self.persistent.is_empty() {
             let nodes = abbreviate(&self.persistent, MAX_LISTED_NODES);
             parts.push(format!("skipping {nodes} because the last reboot did not help"));
@@ -93,12 +96,14 @@ impl Selection {
         parts.join("; ")
     }
 
-    /// Fails if there is no node to reboot but some are unknown, so that this is not taken for "nothing to do".
+    /// Fails if there is no node to reboot but some are unknown, so that this is not taken for "nothing to
+    /// do".
     pub fn ensure_conclusive(&self) -> Result<(), Failure> {
         if !self.needed.is_empty() || self.unknown.is_empty() {
             return Ok(());
         }
-        let (count, total) = (self.unknown.len(), pluralize(self.total, "node"));
+        let count = self.unknown.len();
+        let total = pluralize(self.total, "node");
         let message = format!("no node to reboot, but the result is unknown for {count} of {total}");
         Err(Failure::new(FailureKind::Denied, message)
             .with_causes(self.unknown.iter().take(MAX_LISTED_NODES).map(ExcludedNode::describe))

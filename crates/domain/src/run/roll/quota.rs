@@ -1,4 +1,5 @@
-//! Decides whether another worker may start, given the cluster-wide unavailability limit and each zone's share of it.
+//! Decides whether another worker may start, given the cluster-wide unavailability limit and each zone's
+//! share of it.
 
 use super::{MaxUnavailable, RollNode, zone};
 use crate::base::ids::NodeName;
@@ -10,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The workers that currently accept no pods, with their zones.
 pub type Unavailable = BTreeMap<NodeName, Option<String>>;
 
-/// Returns the workers that are not Ready, cordoned, about to reboot or `in_progress`. Nodes in `ignored` are intentionally out of
-/// service and do not count.
+/// Returns the workers that are not Ready, cordoned, about to reboot or `in_progress`. Nodes in `ignored` are
+/// intentionally out of service and do not count.
 pub fn unavailable_workers(
     rows: &Table<NodeRow>,
     is_control_plane: impl Fn(&NodeName) -> bool,
@@ -41,8 +42,8 @@ pub enum QuotaDecision {
 
 /// Picks the first waiting worker from the zone with the fewest unavailable nodes.
 ///
-/// Each zone may have at most its share of the limit in progress, rounded up. For example, a limit of three across
-/// three zones allows one node per zone.
+/// Each zone may have at most its share of the limit in progress, rounded up. For example, a limit of three
+/// across three zones allows one node per zone.
 pub fn next_worker(
     waiting: &[&RollNode],
     (unavailable, in_progress): (&Unavailable, &BTreeSet<NodeName>),
@@ -52,6 +53,7 @@ pub fn next_worker(
     let limit = quota.resolve(all.len());
     let zones: BTreeSet<&Option<String>> = all.iter().map(|candidate| &candidate.zone).collect();
     let share = limit.div_ceil(zones.len().max(1));
+
     // A node that is already unavailable does not count against itself.
     let fits =
         |candidate: &RollNode| unavailable.keys().filter(|node| **node != candidate.node).count() < limit;
@@ -65,9 +67,11 @@ pub fn next_worker(
             best = Some((missing, index));
         }
     }
+
     if let Some((_, index)) = best {
         return QuotaDecision::Next(index);
     }
+
     let rule = if unavailable.len() < limit {
         format!("{share} per zone across {}", pluralize(zones.len(), "zone"))
     } else {

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 /// Returns the schedulable nodes among `nodes` whose kubelet already has the target version of an upgrade.
 ///
-/// The set is empty for other actions, for an upgrade that also reboots, and if every node has the version: repeating an upgrade
-/// is how a changed kubeadm configuration is applied.
+/// The set is empty for other actions, for an upgrade that also reboots, and if every node has the version:
+/// repeating an upgrade is how a changed kubeadm configuration is applied.
 pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> BTreeSet<NodeName> {
     let RollAction::Upgrade(Upgrade { to, reboots: false }) = action else { return BTreeSet::new() };
     let rows = || nodes.iter().filter_map(|node| cluster.nodes.get(node));
@@ -21,7 +21,8 @@ pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
     current().filter(|row| !row.cordoned).map(|row| row.name.clone()).collect()
 }
 
-/// Orders the nodes of a roll like [`order_nodes`], with up-to-date workers last so that none of them becomes the canary.
+/// Orders the nodes of a roll like [`order_nodes`], with up-to-date workers last so that none of them becomes
+/// the canary.
 pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<RollNode> {
     if options.is_selected {
         return super::needed::order_by_waiting(nodes, cluster, options.canary);

@@ -39,6 +39,7 @@ fn orders_control_plane_first_and_workers_across_zones() {
     ]
     .into_iter()
     .collect();
+
     let ordered = ordered_nodes(&rows, true);
     let names: Vec<&str> = ordered.iter().map(|entry| entry.node.as_str()).collect();
     assert_eq!(names, ["cp-1", "cp-2", "worker-1", "worker-3", "worker-4", "worker-2", "worker-10"]);
@@ -130,6 +131,7 @@ fn expands_position_placeholders_in_command() {
         left_alone: Vec::new(),
         place: None,
     };
+
     let expand = |node: &str| {
         let argv = ["up", "{role}", "{turn}", "first={first}"].map(str::to_owned);
         roll.position_of(&node.into()).expect("it is of the roll").expand_placeholders(&argv)[1..].join(" ")

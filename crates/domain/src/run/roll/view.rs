@@ -39,7 +39,8 @@ pub struct NodeRunView {
     /// Whether the node still needed a reboot after its run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub still_needs_reboot: bool,
-    /// When the node was sent its reboot request, and when it was Ready again. A quick reboot never shows in its status.
+    /// When the node was sent its reboot request, and when it was Ready again. A quick reboot never shows in
+    /// its status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub down: Option<(Stamp, Option<Stamp>)>,
 }
@@ -119,6 +120,7 @@ impl RollView {
                 ..NodeRunView::default()
             })
             .collect();
+
         Some(Self {
             options: roll.options.clone(),
             queue: node_runs.iter().map(|entry| entry.step).collect(),
@@ -180,8 +182,8 @@ impl RollView {
         join(PauseRole::ALL.into_iter().filter_map(summarize), "; ")
     }
 
-    /// Returns the step index of a stuck node run or, while the roll is waiting, of the node that a confirmation
-    /// starts.
+    /// Returns the step index of a stuck node run or, while the roll is waiting, of the node that a
+    /// confirmation starts.
     pub fn current(&self, run: &RunView) -> Option<usize> {
         if run.steps.iter().any(|view| view.is_undo) {
             return None;
@@ -225,8 +227,8 @@ impl RollView {
 
     /// Prepares the view for a resumed run.
     ///
-    /// Nodes that were dequeued but not completed return to the front of the queue in planned order. This includes
-    /// failed nodes and nodes whose run had not started.
+    /// Nodes that were dequeued but not completed return to the front of the queue in planned order. This
+    /// includes failed nodes and nodes whose run had not started.
     pub(crate) fn reopen(&mut self, steps: &[StepView]) {
         let queued: BTreeSet<usize> = self.queue.iter().copied().collect();
         let is_open = |node_run: &&NodeRunView| {
@@ -238,7 +240,9 @@ impl RollView {
         queue.append(&mut self.queue);
         self.queue = queue;
         self.paced.clear();
-        (self.until, self.next, self.brake) = (None, None, None);
+        self.until = None;
+        self.next = None;
+        self.brake = None;
     }
 
     fn apply_command(&mut self, step: usize, command: &RunCommand) {
@@ -301,11 +305,15 @@ impl RollView {
                 if postponed.is_none() {
                     self.reassign_overtaken_canary();
                 }
+
                 if let Some(node_run) = postponed.and_then(|step| self.node_run_mut(step)) {
                     node_run.postponed = node_run.postponed.saturating_add(1);
                     // A node that had not started was only reordered.
                     node_run.put_off = node_run.began.map(|_| event.at);
-                    (node_run.run, node_run.child, node_run.began, node_run.ended) = (None, None, None, None);
+                    node_run.run = None;
+                    node_run.child = None;
+                    node_run.began = None;
+                    node_run.ended = None;
                     if node_run.group == RollGroup::Canary {
                         let step = node_run.step;
                         self.reassign_canary(step);

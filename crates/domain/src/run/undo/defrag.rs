@@ -12,7 +12,8 @@ pub fn disarm() -> Change {
 
 /// Lists the alarm that the run did not clear and the temporary files that it may have left.
 ///
-/// The journal cannot show whether the alarm is still active, so that entry carries [`disarm`] for a live check.
+/// The journal cannot show whether the alarm is still active, so that entry carries [`disarm`] for a live
+/// check.
 pub(super) fn left(view: &RunView) -> Vec<Leftover> {
     let of = |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
     let was_full = of(StepKind::Compact).chain(of(StepKind::Disarm)).any(may_have_acted);
@@ -24,6 +25,7 @@ pub(super) fn left(view: &RunView) -> Vec<Leftover> {
         ),
         change: Some(disarm()),
     });
+
     let failed = of(StepKind::Defragment)
         .chain(of(StepKind::Disarm))
         .filter(|step| step.request_sent && !has_succeeded(step));
@@ -36,8 +38,9 @@ pub(super) fn left(view: &RunView) -> Vec<Leftover> {
     alarm.into_iter().chain(files).collect()
 }
 
-/// Rebuilds the etcd entries among a finished run's `stored` leftovers, because version 0.2 stored a claim about the
-/// alarm that cannot be checked against the cluster. Entries of other kinds of runs are returned unchanged.
+/// Rebuilds the etcd entries among a finished run's `stored` leftovers, because version 0.2 stored a claim
+/// about the alarm that cannot be checked against the cluster. Entries of other kinds of runs are returned
+/// unchanged.
 pub(crate) fn refresh(view: &RunView, stored: Vec<Leftover>) -> Vec<Leftover> {
     if stored.is_empty() || !view.steps.iter().any(|step| step.step.kind == StepKind::Disarm) {
         return stored;

@@ -1,7 +1,8 @@
 //! Plans how to revert a run's recorded changes and reports what cannot be reverted.
 //!
-//! The console shows the plan before an abort, the engine executes it, and the run history uses it for runs that never
-//! finished. Each undo step checks the current state first, because a recorded change may never have been applied.
+//! The console shows the plan before an abort, the engine executes it, and the run history uses it for runs
+//! that never finished. Each undo step checks the current state first, because a recorded change may never
+//! have been applied.
 
 pub mod defrag;
 mod patch;
@@ -52,8 +53,8 @@ impl NodeHistory<'_> {
         self.view.changes().contains(&Change::Cordon(self.node.clone()))
     }
 
-    /// Returns whether a reboot may have been requested. A step that failed before sending the request did not affect
-    /// the host.
+    /// Returns whether a reboot may have been requested. A step that failed before sending the request did
+    /// not affect the host.
     fn is_reboot_requested(&self) -> bool {
         self.steps(StepKind::Reboot).any(|view| view.request_sent || view.state.is_done())
     }
@@ -68,8 +69,8 @@ impl NodeHistory<'_> {
         self.is_reboot_requested() && !self.has_completed(StepKind::Verify)
     }
 
-    /// Returns whether a roll's command may have run, and the node has not been verified since. Even a command that
-    /// reports a failure may have started a reboot.
+    /// Returns whether a roll's command may have run, and the node has not been verified since. Even a
+    /// command that reports a failure may have started a reboot.
     fn is_command_unverified(&self) -> bool {
         self.steps(StepKind::Command).any(|view| view.request_sent) && !self.has_completed(StepKind::Verify)
     }
@@ -87,8 +88,8 @@ impl NodeHistory<'_> {
         if evidence.is_empty() { None } else { Some(evidence.join("; ")) }
     }
 
-    /// Returns whether kubeadm was started and not seen to finish. It keeps running in a unit on the host without
-    /// pitstop.
+    /// Returns whether kubeadm was started and not seen to finish. It keeps running in a unit on the host
+    /// without pitstop.
     fn is_upgrading(&self) -> bool {
         // In a run that is resumed after a kill, the interrupted step is pending again.
         let is_open = |view: &StepView| match &view.state {
@@ -98,8 +99,8 @@ impl NodeHistory<'_> {
         self.steps(StepKind::Kubeadm).any(|view| view.attempts > 0 && !view.is_undo && is_open(view))
     }
 
-    /// Returns whether the node's control plane or configuration may have the new version while its kubelet has the old
-    /// one.
+    /// Returns whether the node's control plane or configuration may have the new version while its kubelet
+    /// has the old one.
     fn is_half_upgraded(&self) -> bool {
         (self.is_upgrading() || self.steps(StepKind::Kubeadm).any(has_succeeded))
             && !self.steps(StepKind::Kubelet).any(has_succeeded)
@@ -191,11 +192,13 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
     if let Some(roll) = &view.roll {
         roll::plan_roll_undo(roll, view, &mut plan);
     }
+
     // Wait for kubeadm to finish before the node is uncordoned.
     let upgrading = view.nodes.iter().filter(|node| NodeHistory { view, node }.is_upgrading());
     plan.steps.extend(upgrading.map(await_kubeadm_step));
     plan.steps.extend(patch::wait_step(view));
     plan.steps.extend(inverse_changes(view).iter().filter_map(|change| undo_step(change, view)));
+
     for step in pending_after_hooks(view) {
         if step.node.as_ref().is_some_and(|node| NodeHistory { view, node }.is_down()) {
             plan.remaining.push(format!("once the node is back, run its hook: {}", step.command));
@@ -205,6 +208,7 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
         let position = plan.steps.iter().position(|step| step.kind == StepKind::Unlock);
         plan.steps.insert(position.unwrap_or(plan.steps.len()), step);
     }
+
     for node in &view.nodes {
         let history = NodeHistory { view, node };
         match (history.is_cordoned_by_us(), history.is_down(), history.must_stay_cordoned()) {
@@ -219,13 +223,15 @@ pub fn plan_undo(view: &RunView) -> UndoPlan {
         plan.remaining.extend(irreversible_changes(&history));
         plan.remaining.extend(replacement::describe_with_remedy(&history, true));
     }
+
     plan.remaining.extend(patch_outcomes(view, RunState::Aborted));
     plan.remaining.extend(manual_changes(view));
     plan.remaining.extend(descriptions(defrag::left(view)));
     plan
 }
 
-/// Returns the step that applies `change`, if there is one. A node that has not passed its verification is not uncordoned.
+/// Returns the step that applies `change`, if there is one. A node that has not passed its verification is
+/// not uncordoned.
 fn undo_step(change: &Inverse, view: &RunView) -> Option<Step> {
     match change {
         Inverse::Restore(temporary) => Some(restore_step(temporary)),
@@ -238,8 +244,8 @@ fn undo_step(change: &Inverse, view: &RunView) -> Option<Step> {
     }
 }
 
-/// Summarizes the run's open changes, such as `cp-1 is cordoned, the lock is held`. Returns an empty string if there
-/// are none.
+/// Summarizes the run's open changes, such as `cp-1 is cordoned, the lock is held`. Returns an empty string
+/// if there are none.
 pub fn summarize_changes(view: &RunView) -> String {
     let nodes = view.nodes.iter().filter_map(|node| {
         let history = NodeHistory { view, node };
@@ -250,20 +256,24 @@ pub fn summarize_changes(view: &RunView) -> String {
             (false, false) => replacement::describe_progress(&history),
         }
     });
+
     let node_runs = view.roll.iter().flat_map(|roll| roll.node_runs.iter());
     let node_runs = node_runs
         .filter_map(|node_run| node_run.child.as_deref())
         .map(summarize_changes)
         .filter(|description| !description.is_empty());
+
     let temporary = view.temporary_changes.iter().map(TemporaryChange::summary);
     let lock = is_locked(view).then(|| "the lock is held".to_owned());
     let patch = view.is_patch_in_flight().then(|| "the patch command may still be running".to_owned());
     temporary.chain(nodes).chain(patch).chain(node_runs).chain(lock).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns whether the run may have cordoned `node` without receiving a response, so that the cluster must be checked.
+/// Returns whether the run may have cordoned `node` without receiving a response, so that the cluster must be
+/// checked.
 pub fn is_cordon_unconfirmed(view: &RunView, node: &NodeName) -> bool {
-    let (changes, cordon) = (view.changes(), Change::Cordon(node.clone()));
+    let changes = view.changes();
+    let cordon = Change::Cordon(node.clone());
     changes.contains(&cordon) && !changes.is_confirmed(&cordon)
 }
 
@@ -282,8 +292,8 @@ pub fn held_lock_leftover(view: &RunView) -> Option<Leftover> {
     is_locked(view).then_some(Leftover { description, change: Some(Change::TakeLock) })
 }
 
-/// Returns the leftovers of a run that ended without a final event, treating it as ended in state `end`. Its lock was
-/// not marked and is simply no longer renewed.
+/// Returns the leftovers of a run that ended without a final event, treating it as ended in state `end`. Its
+/// lock was not marked and is simply no longer renewed.
 pub fn unfinished_run_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
     let id = &view.id;
     let description = format!(
@@ -305,12 +315,14 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
     if let Some(roll) = &view.roll {
         leftovers.extend(roll::roll_leftovers(roll, view, end));
     }
+
     leftovers.extend(pending_after_hooks(view).map(|step| {
         let name = if step.kind == StepKind::After { "post-run command" } else { step.kind.label() };
         Leftover::from_description(format!("the {name} has not run: {}", step.command))
     }));
     leftovers.extend(defrag::left(view));
     leftovers.extend(manual_changes(view).filter(|_| end != RunState::Done).map(Leftover::from_description));
+
     for node in &view.nodes {
         let history = NodeHistory { view, node };
         let is_intended = end == RunState::Done && view.kind.rules().leaves_cordoned;
@@ -323,17 +335,20 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
             };
             leftovers.push(Leftover { description, change: Some(Change::Cordon(node.clone())) });
         }
+
         let excluded = Change::Exclude(node.clone());
         if view.changes().contains(&excluded) && !is_intended {
             let description = format!("{node} is excluded from load balancers until pitstop uncordons it");
             leftovers.push(Leftover { description, change: Some(excluded) });
         }
+
         if end != RunState::Done {
             leftovers.extend(irreversible_changes(&history).into_iter().map(Leftover::from_description));
             leftovers.extend(
                 replacement::describe_with_remedy(&history, end == RunState::Aborted)
                     .map(Leftover::from_description),
             );
+
             if let Some(problems) = history.verification_failure() {
                 let description = format!(
                     "{node} failed its verification, so uncordon it only once this is fixed: {problems}"
@@ -351,6 +366,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
                 );
                 leftovers.push(Leftover::from_description(description));
             }
+
             if view.kind == Kind::Uncordon && history.has_completed(StepKind::Uncordon) {
                 let description =
                     format!("{node} is schedulable: {}", crate::cmd!("kubectl cordon {}", node));
@@ -358,6 +374,7 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
             }
         }
     }
+
     leftovers.extend(patch_outcomes(view, end).into_iter().map(Leftover::from_description));
     leftovers
 }
@@ -395,6 +412,7 @@ fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
     } else if history.drains().any(has_unknown_evictions) {
         descriptions.push(format!("any pods that were evicted from {node} do not move back"));
     }
+
     let deleted: BTreeSet<&PodKey> = history.drains().flat_map(|view| &view.deleted).collect();
     if !deleted.is_empty() {
         descriptions.push(describe_deleted_pods(deleted));

@@ -18,6 +18,7 @@ pub(super) fn wait_step(view: &RunView) -> Option<Step> {
     if trace.is_reboot_requested() {
         return None;
     }
+
     let planned = trace.steps(StepKind::Patch).next()?;
     Some(Step {
         timeout: planned.step.timeout.max(MIN_WAIT + SHORT_TIMEOUT),
@@ -31,7 +32,8 @@ pub(super) fn wait_step(view: &RunView) -> Option<Step> {
     })
 }
 
-/// Returns whether an abort must keep the node cordoned, because its wait for the patch command failed and was not skipped.
+/// Returns whether an abort must keep the node cordoned, because its wait for the patch command failed and
+/// was not skipped.
 pub fn patch_blocks_uncordon(view: &RunView) -> bool {
     let wait = view.steps.iter().rfind(|step| step.is_undo && step.step.kind == StepKind::Patch);
     view.is_patch_in_flight()
@@ -47,7 +49,9 @@ pub fn patch_outcomes(view: &RunView, end: RunState) -> Vec<String> {
     let turns =
         view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|turn| unsettled_run(turn).is_none());
     let patched = turns.filter_map(|turn| Some((&turn.node, turn.patch?)));
-    let (mut lines, mut succeeded) = (Vec::new(), Vec::new());
+
+    let mut lines = Vec::new();
+    let mut succeeded = Vec::new();
     for (node, state) in patched.chain(view.single_node().zip(view.patch_state())) {
         if state == PatchState::Succeeded {
             succeeded.push(node.as_str());
@@ -58,6 +62,7 @@ pub fn patch_outcomes(view: &RunView, end: RunState) -> Vec<String> {
             lines.push(state.describe(node));
         }
     }
+
     if end != RunState::Done && !succeeded.is_empty() {
         let nodes = if succeeded.len() > MAX_NAMES {
             format!("{} nodes", succeeded.len())

@@ -1,4 +1,5 @@
-//! Describes the irreversible steps of a node replacement: removing the etcd member and deleting the Node object.
+//! Describes the irreversible steps of a node replacement: removing the etcd member and deleting the Node
+//! object.
 
 use super::{NodeHistory, may_have_acted};
 use crate::run::plan::StepKind;
@@ -11,6 +12,7 @@ pub(super) fn describe_progress(history: &NodeHistory<'_>) -> Option<String> {
         let step = steps.find(|view| view.request_sent || view.state.is_done())?;
         Some(if step.state.is_done() { done.to_owned() } else { unconfirmed.to_owned() })
     };
+
     let removals = [
         describe_step(StepKind::RemoveMember, "etcd member removed", "etcd member possibly removed"),
         describe_step(StepKind::DeleteNode, "Node deleted", "Node possibly deleted"),
@@ -19,6 +21,7 @@ pub(super) fn describe_progress(history: &NodeHistory<'_>) -> Option<String> {
     if parts.is_empty() || history.has_completed(StepKind::Join) {
         return None;
     }
+
     let requested = "a new machine was requested but has not joined yet";
     let provisioning = describe_step(StepKind::Provision, requested, "a new machine may have been requested");
     parts.push(provisioning.unwrap_or_else(|| "no new machine yet".to_owned()));
@@ -34,6 +37,7 @@ pub(super) fn describe_with_remedy(history: &NodeHistory<'_>, is_final: bool) ->
     } else {
         "create the machine and join it manually"
     };
+
     Some(if is_final {
         format!("{progress}; this cannot be undone: {remedy}")
     } else {

@@ -38,6 +38,7 @@ pub(super) fn plan_roll_undo(roll: &RollView, view: &RunView, plan: &mut UndoPla
         }
         plan.remaining.extend(child_plan.remaining);
     }
+
     for node_run in drained_nodes(roll, view) {
         plan.steps.push(uncordon_step(&node_run.node));
     }
@@ -71,6 +72,7 @@ fn describe_lasting_effect(action: &RollAction, updated: &[&str]) -> Option<Stri
     if updated.is_empty() {
         return None;
     }
+
     let nodes = crate::base::text::pluralize(updated.len(), "node");
     match action {
         RollAction::DrainOnly => None,
@@ -96,7 +98,8 @@ fn describe_lasting_effect(action: &RollAction, updated: &[&str]) -> Option<Stri
 fn half_upgraded_nodes(roll: &RollView) -> Vec<String> {
     let RollAction::Upgrade(upgrade) = &roll.options.action else { return Vec::new() };
     let describe = |node_run: &NodeRunView| {
-        let (node, to) = (&node_run.node, upgrade.to);
+        let node = &node_run.node;
+        let to = upgrade.to;
         let history = NodeHistory { view: node_run.child.as_deref()?, node };
         let verb = if history.has_completed(StepKind::Kubeadm) { "is" } else { "may be" };
         let describe = format!(
@@ -119,6 +122,7 @@ pub(super) fn roll_leftovers(roll: &RollView, view: &RunView, end: RunState) -> 
             leftovers.extend(super::collect_leftovers(child, RunState::Interrupted));
         }
     }
+
     if end != RunState::Done {
         leftovers.extend(half_upgraded_nodes(roll).into_iter().map(Leftover::from_description));
         leftovers.extend(drained_nodes(roll, view).map(|node_run| Leftover {

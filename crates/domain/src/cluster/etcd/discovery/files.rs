@@ -2,8 +2,8 @@
 
 use super::Distribution;
 
-/// Returns the paths, relative to `/`, of a control plane's certificates, keys and configuration, according to each
-/// distribution's documentation.
+/// Returns the paths, relative to `/`, of a control plane's certificates, keys and configuration, according
+/// to each distribution's documentation.
 ///
 /// An unknown distribution is treated like kubeadm.
 pub fn control_plane_paths(distribution: Option<Distribution>) -> &'static [&'static str] {

@@ -28,8 +28,8 @@ pub struct ControlPod {
 }
 
 impl ControlPod {
-    /// Returns the backend quota of the pod's etcd, or `None` if it cannot be determined. Also finds the flag inside a
-    /// shell command line.
+    /// Returns the backend quota of the pod's etcd, or `None` if it cannot be determined. Also finds the flag
+    /// inside a shell command line.
     fn quota(&self) -> Option<u64> {
         let args: Vec<String> =
             self.args.iter().flat_map(|arg| arg.split_whitespace()).map(str::to_owned).collect();
@@ -76,10 +76,11 @@ pub struct EtcdLocation {
     pub nodes: Vec<NodeName>,
     /// The `host:port` of members that match no node's address.
     ///
-    /// They may still run on nodes, because a node does not always list all of its addresses, for example behind NAT.
+    /// They may still run on nodes, because a node does not always list all of its addresses, for example
+    /// behind NAT.
     pub external: Vec<String>,
-    /// The paths of the CA certificate, client certificate and key on a control-plane host. `{node}` is a placeholder
-    /// for the node name.
+    /// The paths of the CA certificate, client certificate and key on a control-plane host. `{node}` is a
+    /// placeholder for the node name.
     pub certs: [String; 3],
     pub data_dir: String,
     /// The backend quota of the members in bytes, if known.
@@ -114,8 +115,8 @@ impl EtcdLocation {
 
     /// Returns a command that runs `etcdctl` from any machine on the first member host that is up.
     ///
-    /// kubeadm installs no client on hosts, so there the command executes in the etcd pod, which has the client and
-    /// certificates but requires a working API server. Otherwise it uses SSH.
+    /// kubeadm installs no client on hosts, so there the command executes in the etcd pod, which has the
+    /// client and certificates but requires a working API server. Otherwise it uses SSH.
     pub fn remote_etcdctl_command(&self, is_up: impl Fn(&NodeName) -> bool) -> Option<String> {
         let host = self.nodes.iter().find(|node| is_up(node))?;
         let client = self.etcdctl_command(host.as_str());
@@ -128,8 +129,8 @@ impl EtcdLocation {
         })
     }
 
-    /// Returns the TLS server name to verify if it differs from the address. etcd-manager issues certificates for its
-    /// own names and `localhost`.
+    /// Returns the TLS server name to verify if it differs from the address. etcd-manager issues certificates
+    /// for its own names and `localhost`.
     pub fn server_name(&self) -> Option<&'static str> {
         (self.distribution == Distribution::Kops).then_some("localhost")
     }
@@ -163,11 +164,13 @@ pub fn discover(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     if !main.is_empty() {
         return Discovery::Found(kops_location(&main, &pods_labeled("k8s-app", "etcd-manager-events")));
     }
+
     let mut openshift = pods_labeled("app", "etcd");
     openshift.retain(|pod| pod.namespace == "openshift-etcd");
     if !openshift.is_empty() {
         return Discovery::Found(location_from_pods(Distribution::OpenShift, &openshift));
     }
+
     let stacked = pods_labeled("component", "etcd");
     if !stacked.is_empty() {
         let is_rke2 = nodes.iter().any(|row| row.version.contains("+rke2"));
@@ -187,12 +190,14 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     };
     let inaccessible = |reason: &str, hint: &str| not_available(reason, hint, false);
     let other_store = |reason: &str, hint: &str| not_available(reason, hint, true);
+
     let found = |distribution, nodes| {
         Some(Discovery::Found(EtcdLocation { nodes, ..default_location(distribution) }))
     };
     let hosts = |predicate: &dyn Fn(&NodeRow) -> bool| -> Vec<NodeName> {
         nodes.iter().filter(|row| predicate(row)).map(|row| row.name.clone()).collect()
     };
+
     if any(&|row| row.platform() == Some(crate::cluster::node::platform::Platform::Talos)) {
         return inaccessible(
             "Talos has no SSH and does not expose etcd certificates",
@@ -200,9 +205,11 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
              (docs/guides/talos.md); for a snapshot alone, use talosctl etcd snapshot",
         );
     }
+
     if has_label("microk8s.io/cluster") {
         return other_store("MicroK8s uses dqlite instead of etcd", "use microk8s dbctl backup");
     }
+
     if has_version("+k3s") || has_version("+rke2") {
         let with_etcd = hosts(&NodeRow::has_etcd_role);
         let (distribution, name) =
@@ -214,6 +221,7 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         }
         return found(distribution, with_etcd);
     }
+
     if has_version("+k0s") {
         let controllers = hosts(&NodeRow::is_control_plane);
         if controllers.is_empty() {
@@ -225,6 +233,7 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         }
         return found(Distribution::K0s, controllers);
     }
+
     let managed = [("-eks-", "EKS"), ("-gke.", "GKE")].into_iter().find(|(marker, _)| has_version(marker));
     let managed =
         managed.map(|(_, name)| name).or(has_label("kubernetes.azure.com/cluster").then_some("AKS"));
@@ -232,6 +241,7 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         let reason = format!("{name} manages the control plane, including etcd");
         return inaccessible(&reason, "the provider is responsible for etcd");
     }
+
     let reason = "no control-plane nodes found; the control plane is managed or runs outside the cluster";
     inaccessible(reason, "if the members are reachable, list them in etcd.endpoints")
         .filter(|_| !nodes.is_empty() && !any(&NodeRow::hosts_control_plane_or_etcd))
@@ -245,6 +255,7 @@ fn discover_from_api_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discover
     let cert = |name: &str| flag_value(&server.args, name).unwrap_or_default().to_owned();
     let certs = [cert("--etcd-cafile"), cert("--etcd-certfile"), cert("--etcd-keyfile")];
     let mut location = location_from_urls(nodes, urls.split(','), &certs);
+
     // Example: `/events#https://10.0.0.1:2383;https://10.0.0.2:2383`
     let overrides = flag_value(&server.args, "--etcd-servers-overrides").unwrap_or_default();
     for (resource, urls) in overrides.split(',').filter_map(|entry| entry.split_once('#')) {
@@ -255,12 +266,14 @@ fn discover_from_api_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discover
     Discovery::Found(location)
 }
 
-/// Locates a cluster from an API server's etcd URLs, which may point to nodes, to loopback or to external hosts.
+/// Locates a cluster from an API server's etcd URLs, which may point to nodes, to loopback or to external
+/// hosts.
 fn location_from_urls(nodes: &[NodeRow], urls: Split<'_, char>, certs: &[String; 3]) -> EtcdLocation {
     let authority =
         |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/').to_owned();
     let authorities: Vec<String> = urls.map(|url| authority(url.trim())).collect();
     let host = |authority: &str| authority.rsplit_once(':').map_or(authority, |(host, _)| host).to_owned();
+
     let port = authorities.first().and_then(|authority| parse_port(authority)).unwrap_or(2379);
     let defaults =
         |distribution| EtcdLocation { certs: certs.clone(), port, ..default_location(distribution) };
@@ -269,13 +282,16 @@ fn location_from_urls(nodes: &[NodeRow], urls: Split<'_, char>, certs: &[String;
         let control_planes = nodes.iter().filter(|row| row.is_control_plane()).map(|row| row.name.clone());
         return EtcdLocation { nodes: control_planes.collect(), ..defaults(Distribution::Service) };
     }
-    let (mut member_nodes, mut external) = (Vec::new(), Vec::new());
+
+    let mut member_nodes = Vec::new();
+    let mut external = Vec::new();
     for authority in authorities {
         match nodes.iter().find(|row| row.matches_host(&host(&authority))) {
             Some(row) => member_nodes.push(row.name.clone()),
             None => external.push(authority),
         }
     }
+
     let distribution = if external.is_empty() { Distribution::Service } else { Distribution::External };
     EtcdLocation { nodes: member_nodes, external, ..defaults(distribution) }
 }
@@ -310,8 +326,8 @@ fn kops_location(main: &[&ControlPod], events: &[&ControlPod]) -> EtcdLocation {
 
 /// Locates a cluster run by etcd-manager.
 ///
-/// Its flags differ from etcd's and are part of one shell command line. Its data is on a dedicated volume, and its
-/// certificates are issued for its own names and `localhost`.
+/// Its flags differ from etcd's and are part of one shell command line. Its data is on a dedicated volume,
+/// and its certificates are issued for its own names and `localhost`.
 fn etcd_manager_location(name: &str, port: u16, pods: &[&ControlPod]) -> EtcdLocation {
     let mut location = with_member_pods(default_location(Distribution::Kops), pods);
     let args = pods.iter().flat_map(|pod| &pod.args).flat_map(|arg| arg.split_whitespace());
@@ -344,6 +360,7 @@ fn parse_port(url: &str) -> Option<u16> {
 /// Returns the default port and paths of a distribution, with no members.
 fn default_location(distribution: Distribution) -> EtcdLocation {
     use Distribution as D;
+
     let data_dir = match distribution {
         D::Kubeadm | D::External | D::Service | D::OpenShift => "/var/lib/etcd",
         D::Rke2 => "/var/lib/rancher/rke2/server/db/etcd",
@@ -351,6 +368,7 @@ fn default_location(distribution: Distribution) -> EtcdLocation {
         D::Kops => "/mnt/master-vol",
         D::K0s => "/var/lib/k0s/etcd",
     };
+
     let (cert_dir, certs) = match distribution {
         D::Kubeadm | D::External | D::Service => {
             ("/etc/kubernetes/pki/etcd", ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"])
@@ -370,6 +388,7 @@ fn default_location(distribution: Distribution) -> EtcdLocation {
             ("/var/lib/k0s/pki", ["etcd/ca.crt", "apiserver-etcd-client.crt", "apiserver-etcd-client.key"])
         }
     };
+
     EtcdLocation {
         distribution,
         port: if distribution == D::Kops { 4001 } else { 2379 },

@@ -55,12 +55,14 @@ fn reads_kubeadm_settings_from_pod_flags() {
         "--quota-backend-bytes",
         "8589934592",
     ];
+
     let pods = ["cp-1", "cp-2", "cp-3"].map(|node_name| pod(("component", "etcd"), node_name, &args));
     let location = expect_location(&control_planes("v1.34.2"), &pods);
     assert_eq!(
         (location.distribution, location.port, location.nodes.len()),
         (Distribution::Kubeadm, 12379, 3)
     );
+
     // kubeadm hosts have no `etcdctl`.
     let client = location.remote_etcdctl_command(|node| node.as_str() != "cp-1").expect("a host that is up");
     let prefix =
@@ -130,6 +132,7 @@ fn detects_kops_main_and_events_clusters() {
     ];
     let location = expect_location(&control_planes("v1.32.0"), &pods);
     assert_eq!((location.distribution, &*location.name, location.port), (Distribution::Kops, "main", 4001));
+
     let [events] = &location.others[..] else { panic!("{location:?}") };
     assert_eq!((&*events.name, events.port, events.nodes.len()), ("events", 4102, 1));
     assert_eq!(events.pods[&NodeName::from("cp-1")].name, "etcd-manager-events-cp-1");
@@ -205,11 +208,13 @@ fn explains_why_etcd_is_unavailable() {
     let mut talos = control_planes("v1.34.2");
     talos[0].os_image = "Talos (v1.9.1)".into();
     assert!(unavailable_reason(&talos, &[]).contains("Talos"));
+
     let mut microk8s = control_planes("v1.34.2");
     microk8s[0].labels.insert("microk8s.io/cluster".into(), "true".into());
     assert!(unavailable_reason(&microk8s, &[]).contains("dqlite"));
     assert!(unavailable_reason(&[node("ip-1", "v1.31.2-eks-7f9249a", "worker")], &[]).starts_with("EKS"));
     assert!(unavailable_reason(&[node("gke-1", "v1.31.2-gke.100", "worker")], &[]).starts_with("GKE"));
+
     let mut aks = node("aks-1", "v1.31.2", "worker");
     aks.labels.insert("kubernetes.azure.com/cluster".into(), "x".into());
     assert!(unavailable_reason(&[aks], &[]).starts_with("AKS"));

@@ -9,11 +9,13 @@ fn digest_of_sixty_pods_is_short_and_leads_with_the_exposed_one() {
         pod.empty_dirs.push("cache".into());
     }
     pods[7].node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
+
     let cluster = cluster(
         &["worker-1", "worker-2"].map(|name| NodeRow { pod_capacity: None, ..node(name) }),
         &pods,
         &[],
     );
+
     let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
     let ingress = crate::cluster::node::load_balancer::BalancedService {
         name: "shop/edge".into(),

@@ -84,12 +84,14 @@ fn follows_api_server_budget_rules() {
             .expectation
             .clone()
     };
+
     let is_refused = |expectation| {
         matches!(
             expectation,
             Expectation::Waits { .. } | Expectation::Blocked { .. } | Expectation::Unclear { .. }
         )
     };
+
     assert!(is_refused(expect(&pod("a", "web"), &exhausted)));
     assert_eq!(
         expect(&PodRow { phase: PodPhase::Pending, ..pod("a", "web") }, &exhausted),
@@ -100,20 +102,24 @@ fn follows_api_server_budget_rules() {
         Expectation::Moves
     );
     assert_eq!(expect(&unready, &exhausted), Expectation::Moves, "the PDB is satisfied");
+
     let unmet = BudgetRow { healthy: 1, ..exhausted.clone() };
     assert!(is_refused(expect(&unready, &unmet)));
     let always = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
     assert_eq!(expect(&unready, &always), Expectation::Moves);
     assert!(is_refused(expect(&pod("a", "web"), &always)));
+
     let idle = budget("web", 0, 0, 0, 1);
     assert!(is_refused(expect(&unready, &idle)), "desiredHealthy 0 does not count as met");
     let stale = BudgetRow { generation: 2, ..budget("web", 1, 3, 2, 3) };
     assert!(is_refused(expect(&pod("a", "web"), &stale)));
+
     let single_replica = budget("web", 0, 1, 1, 1);
     assert!(matches!(
         expect(&pod("a", "web"), &single_replica),
         Expectation::Blocked { budget: Some(_), helps: None, .. }
     ));
+
     let bypass = DrainOptions { disable_eviction: true, ..DrainOptions::default() };
     assert_eq!(
         forecast_for(&[pod("a", "web")], &[single_replica], &bypass)[0].expectation,
@@ -145,6 +151,7 @@ fn reference_evictions(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
     let mut allowed: Vec<i32> = budgets.iter().map(|budget| budget.allowed).collect();
     let mut order: Vec<&PodRow> = pods.iter().collect();
     order.sort_by_key(|pod| pod.key.name.clone());
+
     order
         .into_iter()
         .map(|pod| {
@@ -153,6 +160,7 @@ fn reference_evictions(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
             {
                 return true;
             }
+
             let covering: Vec<usize> = (0..budgets.len())
                 .filter(|i| pod.labels.get("app") == budgets[*i].selector.labels.get("app"))
                 .collect();
@@ -264,6 +272,7 @@ fn unschedulable_replacement_blocks_further_evictions() {
     let nodes = [node_with_cpu("worker-1", 2000), node_with_cpu("worker-2", 500)];
     let result = forecast_worker_1(&nodes, &pods, &[budget("web", 1, 3, 2, 3)]);
     let DrainVerdict::Blocked { by } = &result.verdict else { panic!("{result:?}") };
+
     assert_eq!(by.len(), 2, "{by:?}");
     assert!(
         DrainBlock::lines(by)[0].contains("1 with insufficient CPU")
@@ -273,6 +282,7 @@ fn unschedulable_replacement_blocks_further_evictions() {
     );
     assert!(by[0].helps.is_some(), "a node with capacity would help");
     assert_eq!(count_unschedulable(&result), 1);
+
     let free = forecast_worker_1(&nodes, &pods, &[]);
     assert_eq!(
         (free.verdict, free.pods.len()),
@@ -287,12 +297,14 @@ fn placement_order_can_make_forecast_unclear() {
     let mut pods = with_cpu_requests(replicas_on("a", "worker-1", &["a"]), 300);
     pods.extend(with_cpu_requests(replicas_on("b", "worker-1", &["b"]), 800));
     pods.extend(with_cpu_requests(replicas_on("b", "worker-4", &["b2"]), 100));
+
     let nodes = [
         node_with_cpu("worker-1", 4000),
         node_with_cpu("worker-2", 900),
         node_with_cpu("worker-3", 400),
         node_with_cpu("worker-4", 100),
     ];
+
     let result = forecast_worker_1(&nodes, &pods, &[]);
     assert!(
         matches!(result.pods[1].replacement, Replacement::Unclear { .. } | Replacement::Elsewhere),
@@ -306,16 +318,19 @@ fn stuck_pod_keeps_budget_exhausted() {
     let crash =
         PodRow { ready: false, restarts: 9, waiting: Some("CrashLoopBackOff".into()), ..pod("z", "web") };
     pods.push(PodRow { node: Some("worker-2".into()), ..crash.clone() });
+
     let nodes = [node("worker-1"), node("worker-2")];
     let result = forecast_worker_1(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
     let DrainVerdict::Blocked { by } = &result.verdict else { panic!("{result:?}") };
     let line = &DrainBlock::lines(by)[0];
     assert!(line.contains("1 healthy, 1 required") && line.contains("CrashLoopBackOff"), "{line}");
     assert!(line.contains("waiting helps only if it becomes Ready"), "{line}");
+
     // A pod that is only starting does not block the drain.
     pods[1] = PodRow { ready: false, ..pods[1].clone() };
     pods[1].waiting = Some("ContainerCreating".into());
     pods[1].restarts = 0;
+
     let result = forecast_worker_1(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
     assert!(matches!(result.verdict, DrainVerdict::Waits { .. }), "{result:?}");
     pods[1].restarts = 1;
@@ -331,6 +346,7 @@ fn returning_pods_warn_and_lingering_pods_block() {
         owner.kind = "DaemonSet".into();
         owner.api_version = "apps.kruise.io/v1alpha1".into();
     }
+
     let assert_may_return = |result: NodeForecast| {
         assert_eq!(result.verdict, DrainVerdict::Finishes, "{result:?}");
         assert!(
@@ -342,22 +358,28 @@ fn returning_pods_warn_and_lingering_pods_block() {
         );
     };
     assert_may_return(forecast_worker_1(&nodes, &kruise, &[]));
+
     let mut tolerant = replicas_on("proxy", "worker-1", &["a"]);
     tolerant[0].tolerates_cordon = true;
     assert_may_return(forecast_worker_1(&nodes[..1], &tolerant, &[]));
+
     let mut finalized = replicas_on("web", "worker-1", &["a"]);
     finalized[0].finalizers = vec!["example.net/hold".into()];
     assert!(matches!(forecast_worker_1(&nodes, &finalized, &[]).verdict, DrainVerdict::Unclear { .. }));
+
     finalized[0].deleting = Some(Stamp(NOW.0 - 120_000));
     assert!(forecast_worker_1(&nodes, &finalized, &[]).verdict.is_blocked());
     finalized[0].finalizers = vec!["batch.kubernetes.io/job-tracking".into()];
     finalized[0].deleting = None;
+
     let result = forecast_worker_1(&nodes, &finalized, &[]);
     assert_eq!(result.verdict, DrainVerdict::Finishes);
     assert!(!result.pods[0].warnings.iter().any(|warning| warning.text.contains("finalizer")), "{result:?}");
+
     finalized[0].grace_secs = 6 * 3600;
     let result = forecast_worker_1(&nodes, &finalized, &[]);
     assert!(result.pods[0].warnings[0].text.starts_with("may take up to 6h to terminate"), "{result:?}");
+
     let dead = [NodeRow { readiness: Readiness::Unknown, ..node("worker-1") }, node("worker-2")];
     let result = forecast_worker_1(&dead, &replicas_on("web", "worker-1", &["a"]), &[]);
     assert!(
@@ -370,6 +392,7 @@ fn returning_pods_warn_and_lingering_pods_block() {
 fn volume_affinity_pins_pod_to_node() {
     let mut pods = replicas_on("db", "worker-1", &["db-0"]);
     pods[0].claims = vec!["data-db-0".into()];
+
     let nodes = [node("worker-1"), node("worker-2")];
     let volume = VolumeRow {
         name: "pv".into(),
@@ -384,6 +407,7 @@ fn volume_affinity_pins_pod_to_node() {
         }],
         driver: None,
     };
+
     let forecast_with = |volume: Option<VolumeRow>| {
         let mut cluster = ClusterState::from_rows(nodes.to_vec(), pods.clone(), []);
         if let Some(volume) = volume {
@@ -391,6 +415,7 @@ fn volume_affinity_pins_pod_to_node() {
         }
         single(forecast(&forecast_input(&cluster), &["worker-1".into()], &DrainOptions::default()))
     };
+
     let result = forecast_with(Some(volume));
     assert!(
         matches!(&result.pods[0].replacement, Replacement::Nowhere { tied_to: Some(node), .. } if node.as_str() == "worker-1"),
@@ -411,10 +436,12 @@ fn respects_node_volume_limits() {
         driver: Some("disk.test".into()),
         ..VolumeRow::default()
     };
+
     let pod_on = |node_name: &str, name: &str, claim: &str| PodRow {
         claims: vec![format!("data-{claim}")],
         ..replicas_on("db", node_name, &[name]).remove(0)
     };
+
     let nodes = [node("worker-1"), node("worker-2")];
     let slots =
         |most| SlotRow { node: "worker-2".into(), most: BTreeMap::from([("disk.test".into(), most)]) };
@@ -430,6 +457,7 @@ fn respects_node_volume_limits() {
     };
     let three = [pod_on("worker-1", "a", "a"), pod_on("worker-1", "b", "b"), pod_on("worker-2", "c", "c")];
     assert_eq!(predict(&three, Some(slots(3))), [Replacement::Elsewhere, Replacement::Elsewhere]);
+
     let short = predict(&three, Some(slots(2)));
     let reason = short.iter().find_map(|replacement| match replacement {
         Replacement::Nowhere { why, .. } => Some(why.as_str()),
@@ -437,9 +465,11 @@ fn respects_node_volume_limits() {
     });
     assert_eq!(reason, Some("0/2 nodes available: 1 cordoned, 1 at the volume limit"));
     assert!(short.contains(&Replacement::Elsewhere), "one of the two finds the last slot");
+
     let shared = [pod_on("worker-1", "a", "c"), pod_on("worker-2", "c", "c")];
     assert_eq!(predict(&shared, Some(slots(1))), [Replacement::Elsewhere], "the volume is already attached");
     assert!(matches!(predict(&three, None)[0], Replacement::Unclear { .. }));
+
     let mut claims_device = replicas_on("ai", "worker-1", &["a"]).remove(0);
     let rules = SchedulingRules { devices: vec!["gpu".into()], ..SchedulingRules::default() };
     claims_device.rules = Some(rules.into());
@@ -457,11 +487,14 @@ fn drained_nodes_share_budgets_and_capacity() {
     let predict = |pods: &[PodRow], budget: BudgetRow| {
         forecast(&forecast_input(&cluster(&nodes, pods, &[budget])), &both, &DrainOptions::default())
     };
+
     // Only one of the two pods fits on `worker-3`.
     let two = predict(&[pod_on("worker-1", "a"), pod_on("worker-2", "b")], budget("web", 1, 2, 1, 2));
     assert!(two.iter().all(|node| node.verdict == DrainVerdict::Finishes), "{two:?}");
     assert_eq!((count_unschedulable(&two[0]), count_unschedulable(&two[1])), (0, 1), "{two:?}");
-    // `worker-3` is full, so the first pod moves to `worker-2`, where one of the two then becomes unschedulable.
+
+    // `worker-3` is full, so the first pod moves to `worker-2`, where one of the two then becomes
+    // unschedulable.
     let three = [pod_on("worker-1", "a"), pod_on("worker-2", "b"), pod_on("worker-3", "c")];
     let three = predict(&three, budget("web", 1, 3, 2, 3));
     assert_eq!(three[0].verdict, DrainVerdict::Finishes, "{three:?}");
@@ -483,10 +516,12 @@ fn later_wave_starts_from_earlier_results() {
             options,
         )
     };
+
     // The first node returns and runs its pod again before the second is drained.
     let both = [pod_on("worker-1", "a"), pod_on("worker-2", "b")];
     let back = predict(&both, &DrainOptions::default());
     assert!(back.iter().all(|node| node.verdict == DrainVerdict::Finishes), "{back:?}");
+
     // Evicting a bare pod uses up the allowed disruption permanently.
     let bare = [PodRow { owner: None, ..pod_on("worker-1", "a") }, pod_on("worker-2", "b")];
     let gone = predict(&bare, &DrainOptions { force: true, ..DrainOptions::default() });

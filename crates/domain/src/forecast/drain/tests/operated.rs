@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// The operator's inputs are not observed, so the forecast claims neither that its pods are evicted nor that they stay.
+/// The operator's inputs are not observed, so the forecast claims neither that its pods are evicted nor that
+/// they stay.
 #[test]
 fn operator_controlled_evictions_are_unclear() {
     let labeled_pod = |name: &str, node: &str, labels: &[(&str, &str)]| {
@@ -17,11 +18,13 @@ fn operator_controlled_evictions_are_unclear() {
             labeled_pod("c", "worker-2", labels),
         ]
     };
+
     let kafka = [("strimzi.io/cluster", "kafka")];
     let elastic = [("elasticsearch.k8s.elastic.co/cluster-name", "logs")];
     let with_cleaner =
         [pods_with(&kafka), vec![labeled_pod("cleaner", "worker-2", &[("app", "strimzi-drain-cleaner")])]]
             .concat();
+
     let one_by_one = [budget("data", 1, 3, 2, 3)];
     let nodes = [node("worker-1"), node("worker-2")];
     for (case, pods, budgets, is_predictable) in [
@@ -48,6 +51,7 @@ fn operator_controlled_evictions_are_unclear() {
             "{case}: {:?}",
             result.verdict
         );
+
         let deletes = DrainOptions { disable_eviction: true, ..DrainOptions::default() };
         let result = single(forecast(
             &forecast_input(&cluster(&nodes, &pods, budgets)),

@@ -1,8 +1,8 @@
 //! A scheduling model for forecasts, which tracks where pods run and which nodes can fit another.
 //!
-//! It only approximates scheduling preferences, and ignores unrelated pods that move. To scale to thousands of nodes, it
-//! tracks individual pods only in the relevant namespaces and searches nodes from the emptiest or fullest one instead
-//! of testing all.
+//! It only approximates scheduling preferences, and ignores unrelated pods that move. To scale to thousands
+//! of nodes, it tracks individual pods only in the relevant namespaces and searches nodes from the emptiest
+//! or fullest one instead of testing all.
 
 use super::Obstacle;
 use super::anti_affinity::AntiAffinityIndex;
@@ -66,14 +66,18 @@ impl<'a> SchedulingModel<'a> {
                 model.volumes.entry((namespace, claim)).or_default().push(volume);
             }
         }
+
         let pods: Vec<&PodRow> = pods.into_iter().collect();
         if pods.iter().any(|pod| model.has_limited_volumes(pod)) {
             model.load_volume_limits(cluster);
         }
+
         let open = || model.nodes.iter().enumerate().filter(|(_, node)| node.is_schedulable());
         let by_pods = open().map(|(index, node)| (node.load.pods, index)).collect();
         let by_cpu = open().map(|(index, node)| (node.free_cpu(), index)).collect();
-        (model.by_pods, model.by_cpu) = (by_pods, by_cpu);
+        model.by_pods = by_pods;
+        model.by_cpu = by_cpu;
+
         let mut namespaces: BTreeSet<&Text> = BTreeSet::new();
         let mut is_everywhere = false;
         for pod in pods {
@@ -83,11 +87,13 @@ impl<'a> SchedulingModel<'a> {
                 is_everywhere |= term.everywhere;
             }
         }
+
         cluster
             .pods()
             .with_cross_namespace_anti_affinity()
             .filter(|row| !row.is_finished())
             .for_each(|row| model.track_existing(row));
+
         if is_everywhere {
             namespaces.extend(cluster.pods().all().map(|row| &row.key.namespace));
         }
@@ -235,8 +241,8 @@ impl<'a> SchedulingModel<'a> {
         (0..self.nodes.len()).filter(is_crowded).collect()
     }
 
-    /// Returns a counter that increases whenever capacity is freed. Until it changes, a pod that did not fit still does
-    /// not.
+    /// Returns a counter that increases whenever capacity is freed. Until it changes, a pod that did not fit
+    /// still does not.
     pub fn capacity_generation(&self) -> u64 {
         self.capacity_generation
     }
@@ -263,7 +269,8 @@ impl<'a> SchedulingModel<'a> {
     /// Returns the indexes of the nodes that fit `pod`, and how many nodes each obstacle rules out.
     pub fn feasible_nodes(&self, pod: &PodRow) -> (Vec<usize>, BTreeMap<Obstacle, usize>) {
         let state = self.filter_state(pod);
-        let (mut feasible, mut obstacles) = (Vec::new(), BTreeMap::new());
+        let mut feasible = Vec::new();
+        let mut obstacles = BTreeMap::new();
         // Most nodes are rejected for the same reason as the previous one.
         let mut streak: Option<(Obstacle, usize)> = None;
         for (index, node) in self.nodes.iter().enumerate() {
@@ -280,6 +287,7 @@ impl<'a> SchedulingModel<'a> {
                 }
             }
         }
+
         if let Some((previous, count)) = streak {
             *obstacles.entry(previous).or_default() += count;
         }
@@ -297,6 +305,7 @@ impl<'a> SchedulingModel<'a> {
         let fits = |index: &usize| {
             !excluded.contains(index) && find_obstacle(pod, &self.nodes[*index], &state).is_none()
         };
+
         // A pod that tolerates the cordon may also run on cordoned nodes.
         let cordoned = || {
             let all =
@@ -309,6 +318,7 @@ impl<'a> SchedulingModel<'a> {
                 if preference == Preference::MostFreeCpu { open.rfind(fits) } else { open.find(fits) };
             return found.or_else(|| cordoned().next());
         }
+
         let mut siblings: HashMap<usize, usize> = HashMap::new();
         if let Some(owner) = &pod.owner {
             for (_, other) in self.pods_in(&pod.key.namespace) {
@@ -317,6 +327,7 @@ impl<'a> SchedulingModel<'a> {
                 }
             }
         }
+
         let mut best: Option<(usize, usize)> = None;
         for index in self.by_pods.iter().map(|(_, index)| *index) {
             let sibling_count = siblings.get(&index).copied().unwrap_or(0);
@@ -336,7 +347,8 @@ impl<'a> SchedulingModel<'a> {
         nodes.iter().any(|index| find_obstacle(pod, &self.nodes[*index], &state).is_none())
     }
 
-    /// Returns `true` if the pod's current node is large enough and satisfies its affinity, tolerations and volumes.
+    /// Returns `true` if the pod's current node is large enough and satisfies its affinity, tolerations and
+    /// volumes.
     pub fn can_return_to_node(&self, pod: &PodRow) -> bool {
         let own = pod.node.as_ref().and_then(|node| self.node(self.node_index(node)?));
         let Some(node) = own else { return false };
@@ -403,6 +415,7 @@ impl<'a> SchedulingModel<'a> {
             bound_volumes: self.bound_volumes(pod),
             ..FilterState::default()
         };
+
         let Some(rules) = pod.rules.as_deref() else { return state };
         let values = |terms: &'p [PodTerm], topology: &'p str| {
             let nodes = self.matching_pods(pod, terms).map(|(_, other)| other.node_index);
@@ -411,6 +424,7 @@ impl<'a> SchedulingModel<'a> {
         let excluded =
             |term: &'p PodTerm| (&*term.topology, values(std::slice::from_ref(term), &term.topology));
         state.anti_affinity = rules.apart.iter().map(excluded).collect();
+
         let nearby = rules.near.iter().map(|term| (&*term.topology, values(&rules.near, &term.topology)));
         let nearby: Vec<_> = nearby.collect();
         let is_first = nearby.iter().all(|(_, found)| found.is_empty())
@@ -435,6 +449,7 @@ impl<'a> SchedulingModel<'a> {
                 counted.insert(index);
             }
         }
+
         for (_, placed) in self.pods_in(&pod.key.namespace) {
             if counted.contains(&placed.node_index)
                 && placed.row.deleting.is_none()

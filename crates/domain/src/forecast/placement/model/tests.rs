@@ -53,14 +53,17 @@ fn filters_by_cordon_readiness_taint_and_selector() {
     let same = |_: &mut NodeRow| {};
     assert_eq!(obstacle_on_b(same, &[], &plain), None);
     assert_eq!(obstacle_on_b(|node| node.cordoned = true, &[], &plain), Some(Obstacle::Cordoned));
+
     let tolerant = plain.clone().with_spec(|spec| spec.tolerates_cordon = true);
     assert_eq!(obstacle_on_b(|node| node.cordoned = true, &[], &tolerant), None);
     assert_eq!(
         obstacle_on_b(|node| node.readiness = Readiness::Unknown, &[], &plain),
         Some(Obstacle::NotReady)
     );
+
     let tainted = |node: &mut NodeRow| node.taints = vec!["gpu=yes:NoSchedule".into()];
     assert_eq!(obstacle_on_b(tainted, &[], &plain), Some(Obstacle::Taint("gpu".into())));
+
     let toleration = Toleration { key: "gpu".into(), exists: true, ..Toleration::default() };
     assert_eq!(
         obstacle_on_b(
@@ -70,6 +73,7 @@ fn filters_by_cordon_readiness_taint_and_selector() {
         ),
         None
     );
+
     let soft = |node: &mut NodeRow| node.taints = vec!["gpu=yes:PreferNoSchedule".into()];
     assert_eq!(obstacle_on_b(soft, &[], &plain), None);
     let selecting = plain.with_spec(|spec| spec.node_selector = Labels::from([("zone", "3")]).into());
@@ -92,12 +96,14 @@ fn filters_by_resources_and_host_ports() {
     assert_eq!(first_obstacle(&busy, &requesting(401, 0)), Some(Obstacle::Cpu));
     assert_eq!(first_obstacle(&busy, &requesting(0, 991)), Some(Obstacle::Memory));
     assert_eq!(first_obstacle(&busy, &requesting(0, 0)), None);
+
     let finished = [PodRow { phase: crate::cluster::pod::PodPhase::Succeeded, ..busy[0].clone() }];
     assert_eq!(first_obstacle(&finished, &requesting(1000, 1000)), None, "finished pods use no capacity");
     assert_eq!(
         obstacle_on_b(|node| node.pod_capacity = Some(0), &[], &requesting(0, 0)),
         Some(Obstacle::TooManyPods)
     );
+
     let gpu = ResourceAmounts {
         others: Some(Box::new(BTreeMap::from([("gpu".into(), 1)]))),
         ..ResourceAmounts::default()
@@ -106,9 +112,11 @@ fn filters_by_resources_and_host_ports() {
         first_obstacle(&[], &requesting(0, 0).with_spec(|spec| spec.requests = gpu)),
         Some(Obstacle::Other("gpu".into()))
     );
+
     let ports = pod_with(SchedulingRules { ports: vec!["80/TCP".into()], ..SchedulingRules::default() });
     let taken = [PodRow { key: pod("x", "b", "db").key, node: Some("b".into()), ..ports.clone() }];
     assert_eq!(first_obstacle(&taken, &ports), Some(Obstacle::Port));
+
     let bound_to = |address: &str| {
         pod_with(SchedulingRules { ports: vec![format!("{address}:80/TCP")], ..SchedulingRules::default() })
     };
@@ -117,6 +125,7 @@ fn filters_by_resources_and_host_ports() {
         Some(Obstacle::Port),
         "it is taken on every address"
     );
+
     let taken = [taken[0].clone().with_spec(|spec| spec.rules = bound_to("10.0.0.1").rules.clone())];
     assert_eq!(first_obstacle(&taken, &bound_to("10.0.0.1")), Some(Obstacle::Port));
     assert_eq!(first_obstacle(&taken, &ports), Some(Obstacle::Port));
@@ -133,6 +142,7 @@ fn filters_by_pod_affinity_and_anti_affinity() {
         let nodes = [node("a", "1"), node("b", "1")];
         feasible(&nodes, pods, pod).1
     };
+
     assert_eq!(
         obstacles_for(&existing, &pod_with(apart("kubernetes.io/hostname"))),
         BTreeMap::from([(Obstacle::PodAntiAffinity, 1)])
@@ -141,6 +151,7 @@ fn filters_by_pod_affinity_and_anti_affinity() {
         obstacles_for(&existing, &pod_with(apart("zone"))),
         BTreeMap::from([(Obstacle::PodAntiAffinity, 2)])
     );
+
     // The anti-affinity of an existing pod applies too.
     let exclusive = [pod("x", "b", "db")
         .with_spec(|spec| spec.rules = pod_with(apart("kubernetes.io/hostname")).rules.clone())];
@@ -148,14 +159,17 @@ fn filters_by_pod_affinity_and_anti_affinity() {
         obstacles_for(&exclusive, &pod("new", "", "web")),
         BTreeMap::from([(Obstacle::PodAntiAffinity, 1)])
     );
+
     let near = pod_with(SchedulingRules {
         near: vec![term("kubernetes.io/hostname")],
         ..SchedulingRules::default()
     });
     assert_eq!(obstacles_for(&existing, &near), BTreeMap::from([(Obstacle::PodAffinity, 1)]));
     assert_eq!(obstacles_for(&[], &near), BTreeMap::new(), "the first of its kind may start anywhere");
+
     let other = PodRow { labels: Labels::default().into(), ..near };
     assert_eq!(obstacles_for(&[], &other), BTreeMap::from([(Obstacle::PodAffinity, 2)]));
+
     // With two terms, a single pod must match both.
     let of_db = PodTerm { selector: Selector::default(), namespaces: vec!["data".into()], ..term("zone") };
     let both = pod_with(SchedulingRules {
@@ -174,6 +188,7 @@ fn cordoned_node_counts_for_topology_spread() {
         least_places: 1,
         ..Spread::default()
     };
+
     let nodes = [NodeRow { cordoned: true, ..node("a", "1") }, node("b", "2")];
     let existing = [pod("x", "b", "web")];
     let with_spread =
@@ -183,9 +198,11 @@ fn cordoned_node_counts_for_topology_spread() {
     assert!(found.is_empty() && obstacles.contains_key(&Obstacle::Spread), "{obstacles:?}");
     assert_eq!(schedule(&with_spread(Spread { honors_taints: true, ..spread.clone() })).0, [1]);
     assert_eq!(schedule(&with_spread(Spread { skew: 2, ..spread.clone() })).0, [1]);
+
     // A node that lacks the label of one hard constraint counts for none of them.
     let mut bare = node("c", "1");
     bare.labels.remove("zone");
+
     let nodes = [node("b", "2"), bare];
     let over = |topology: &str| Spread { topology: topology.into(), ..spread.clone() };
     let both = pod_with(SchedulingRules {
@@ -204,23 +221,27 @@ fn affinity_or_volume_pins_pod_to_node() {
         values: values.iter().map(|value| (*value).to_owned()).collect(),
     };
     let term = |values| NodeTerm { expressions: Vec::new(), fields: vec![named(values)] };
+
     let state = cluster(&nodes, &[], &[]);
     let model = SchedulingModel::for_pods(&state, []);
     let rules =
         |values| SchedulingRules { node_terms: Some(vec![term(values)]), ..SchedulingRules::default() };
     assert_eq!(model.pinned_node(&pod_with(rules(&["b"]))).map(NodeName::as_str), Some("b"));
     assert_eq!(model.pinned_node(&pod_with(rules(&["a", "b"]))), None);
+
     let volume = VolumeRow {
         name: "pv".into(),
         claim: Some(("shop".into(), "data".into())),
         terms: vec![term(&["a"])],
         driver: None,
     };
+
     let state = cluster(&nodes, &[], std::slice::from_ref(&volume));
     let model = SchedulingModel::for_pods(&state, []);
     let bound = PodRow { claims: vec!["data".into()], ..pod("new", "", "db") };
     assert_eq!(model.pinned_node(&bound).map(NodeName::as_str), Some("a"));
     assert_eq!(model.feasible_nodes(&bound).1, BTreeMap::from([(Obstacle::Volume, 1)]));
+
     let rules = SchedulingRules { ephemeral: vec!["scratch".into()], ..SchedulingRules::default() };
     let scratch = PodRow { claims: vec!["new-scratch".into()], ..pod_with(rules) };
     let volume = VolumeRow { claim: Some(("shop".into(), "new-scratch".into())), ..volume };

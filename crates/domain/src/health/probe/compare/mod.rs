@@ -13,7 +13,8 @@ pub const MIN_SAMPLES: u64 = 10;
 pub const MIN_FAILED: u64 = 3;
 /// The minimum number of slow or failed samples that can exhaust the latency budget.
 pub const MIN_SLOW: u64 = 5;
-/// The minimum number of samples for comparing percentiles. With 20, the 95th percentile is the second slowest.
+/// The minimum number of samples for comparing percentiles. With 20, the 95th percentile is the second
+/// slowest.
 pub const MIN_PERCENTILE_SAMPLES: u64 = 20;
 /// The percentage of the baseline's p95 that a p95 must exceed to count as slower.
 const SLOWER_PERCENT: u64 = 150;
@@ -68,8 +69,8 @@ impl ProbeVerdict {
 /// A verdict and the message that explains it.
 pub type Evaluation = (ProbeVerdict, String);
 
-/// Returns the latency in microseconds above which a response is slow, or `None` if none is configured and the baseline
-/// has no successful response.
+/// Returns the latency in microseconds above which a response is slow, or `None` if none is configured and
+/// the baseline has no successful response.
 pub fn slow_limit(budget: &Budget, baseline: &Digest) -> Option<u64> {
     let configured = budget.slow_after.map(|span| u64::try_from(span.as_micros()).unwrap_or(u64::MAX));
     configured.or_else(|| baseline.p95_us.map(|p95| (p95 * 3).max(MIN_SLOW_LIMIT_US)))
@@ -77,8 +78,10 @@ pub fn slow_limit(budget: &Budget, baseline: &Digest) -> Option<u64> {
 
 /// Returns `true` if `part / total` exceeds the baseline's ratio by more than `percent` percentage points.
 fn exceeds(part: u64, total: u64, before: (u64, u64), percent: u8) -> bool {
-    let (part_before, total_before) = (u128::from(before.0), u128::from(before.1.max(1)));
-    let (part, total) = (u128::from(part), u128::from(total.max(1)));
+    let part_before = u128::from(before.0);
+    let total_before = u128::from(before.1.max(1));
+    let part = u128::from(part);
+    let total = u128::from(total.max(1));
     // part / total > part_before / total_before + percent / 100
     part * 100 * total_before > (part_before * 100 + u128::from(percent) * total_before) * total
 }
@@ -93,11 +96,13 @@ fn check_budgets(spec: &ProbeSpec, baseline: &Digest, recent: &Digest, span: &st
     if recent.total < MIN_SAMPLES {
         return None;
     }
+
     let failed_before = (baseline.failed, baseline.total);
     if recent.failed >= MIN_FAILED && exceeds(recent.failed, recent.total, failed_before, spec.budget.failed)
     {
         return Some((ProbeVerdict::Spent, describe_failures(baseline, recent, span)));
     }
+
     let bad = recent.failed + recent.slow;
     let bad_before = (baseline.failed + baseline.slow, baseline.total);
     if bad >= MIN_SLOW && exceeds(bad, recent.total, bad_before, spec.budget.slow) {
@@ -130,6 +135,7 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
     if let Some(result) = check_budgets(spec, baseline, recent, &span) {
         return result;
     }
+
     if recent.total < MIN_SAMPLES {
         let responses =
             crate::base::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "response");
@@ -138,6 +144,7 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
             format!("{responses} so far, baseline {}", summarize_baseline(baseline)),
         );
     }
+
     if is_unusable(baseline) && recent.failed > 0 {
         return (ProbeVerdict::FailedBefore, describe_failures(baseline, recent, &span));
     }
@@ -149,7 +156,8 @@ pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> 
 
 /// Compares all samples of a run with the baseline, and returns a verdict and message.
 ///
-/// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is inconclusive.
+/// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is
+/// inconclusive.
 pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> Evaluation {
     let describe =
         |digest: &Digest| format!("{} sent, {}, {}", digest.total, digest.failures(), digest.latencies());
@@ -180,6 +188,7 @@ fn compare_latency(baseline: &Digest, recent: &Digest) -> Evaluation {
     let Some(before) = baseline.p95_us else {
         return (ProbeVerdict::Early, format!("p95 {now}, no successful responses in baseline"));
     };
+
     let is_enough =
         [baseline, recent].iter().all(|digest| digest.total - digest.failed >= MIN_PERCENTILE_SAMPLES);
     let (verdict, message) = match (is_slower(baseline, recent), is_enough) {

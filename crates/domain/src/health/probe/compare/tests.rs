@@ -77,6 +77,7 @@ fn evaluates_whole_run() {
         "matches baseline: 1204 sent, 1 failed (connection refused), p50 41ms, p95 41ms, p99 41ms; \
          baseline 100 sent, 0 failed, p50 38ms, p95 38ms, p99 38ms"
     );
+
     for (now, verdict) in [
         (digest(0, 0, 0, 0), ProbeVerdict::Early),
         (digest(4, 4, 0, 0), ProbeVerdict::Early),

@@ -24,8 +24,8 @@ fn pdb_that_requires_all_pods_is_forecast_and_qualifies_the_estimate() {
     sim.set_budget(3, 3, 0);
     sim.advance(1);
     assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
-    let (block, estimate) =
-        (&sim.rolling_update.expected_blocks()[0], sim.rolling_update.estimate(sim.now).unwrap());
+    let block = &sim.rolling_update.expected_blocks()[0];
+    let estimate = sim.rolling_update.estimate(sim.now).unwrap();
     assert!(block.at.is_some_and(|at| sim.now <= at && at < estimate.ends), "{block:?}");
     assert_eq!(estimate.unless_blocked_by, std::slice::from_ref(&block.budget));
     sim.set_budget(3, 2, 1);
@@ -46,6 +46,7 @@ fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
     })));
     sim.advance(30);
     assert!(blocked_nodes(&sim).is_empty());
+
     let crashing =
         PodRow { ready: false, waiting: Some("CrashLoopBackOff".to_owned()), ..web_pod("worker-1", 0) };
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(crashing.into())]));
@@ -77,6 +78,7 @@ fn overlapping_pdbs_are_forecast_although_each_allows_a_disruption() {
 #[test]
 fn chart_has_a_bar_per_phase_and_the_expected_rest() {
     use crate::observe::chart::{BarKind, RowState};
+
     let mut sim = Simulation::new(0, 5);
     for name in ["worker-1", "worker-2"] {
         sim.reboot(name, "kops");
@@ -84,12 +86,14 @@ fn chart_has_a_bar_per_phase_and_the_expected_rest() {
     }
     sim.cordon("worker-3", "kops");
     sim.advance(5);
+
     let rows = sim.rolling_update.chart(sim.now);
     let states: Vec<RowState> = rows.iter().map(|row| row.state).collect();
     assert_eq!(
         states,
         [RowState::Done, RowState::Done, RowState::Active, RowState::Pending, RowState::Pending]
     );
+
     let kinds = |index: usize| rows[index].bars.iter().map(|bar| bar.kind).collect::<Vec<_>>();
     assert_eq!(kinds(0), [BarKind::Drain, BarKind::Down, BarKind::Verify]);
     assert_eq!(kinds(2), [BarKind::Drain, BarKind::Expected]);

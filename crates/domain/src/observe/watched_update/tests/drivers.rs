@@ -10,21 +10,26 @@ fn tracks_sequential_kured_reboots() {
     sim.reboot("worker-1", "kured");
     assert!(!sim.rolling_update.is_recognized(), "one node's maintenance is no roll yet");
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
+
     sim.advance(20);
     sim.cordon("worker-2", "kured");
     assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.progress(), (1, 3));
+
     sim.uncordon("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Waiting, "it was not drained, and nothing changed");
     assert_eq!(sim.events("worker-2"), [E::Cordoned, E::GivenUp]);
+
     sim.reboot("worker-2", "kured");
     sim.advance(20);
     sim.reboot("worker-3", "kured");
     assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kured"));
+
     let report = sim.rolling_update.final_report().unwrap();
     assert_eq!(report.turn.map(|(median, _)| median.0.as_secs()), Some(50));
     assert_eq!(report.interval.map(|(median, _)| median.0.as_secs()), Some(20));
+
     let phases = &report.nodes[0].phases;
     let secs = |phase: NodePhase| phases.get(&phase).map(|span| span.0.as_secs());
     assert_eq!(secs(NodePhase::Down), Some(30));
@@ -49,13 +54,16 @@ fn tracks_manual_kubeadm_upgrade_without_reboot() {
     sim.drain("cp-1", 10);
     assert_eq!(sim.phase("cp-1"), NodePhase::Draining);
     assert_eq!(sim.status_detail("cp-1"), "drained, waiting for restart");
+
     sim.update_node("cp-1", |row| row.version = NEW_VERSION.into());
     assert_eq!(sim.phase("cp-1"), NodePhase::Ready);
     assert_eq!(sim.status_detail("cp-1"), "still cordoned");
+
     sim.uncordon("cp-1");
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Version(NEW_VERSION.into()));
     assert_eq!(sim.rolling_update.describe_counts(), "control plane 1/1, workers 0/2");
     assert!(!sim.rolling_update.is_recognized(), "one node so far");
+
     sim.cordon("worker-2", "kubectl-cordon");
     assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kubectl-cordon"));
@@ -69,11 +77,13 @@ fn tracks_kops_replacement_with_new_name() {
     }
     assert!(sim.rolling_update.is_recognized(), "the markers alone identify a roll");
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("kops"));
+
     sim.cordon("worker-1", "kops");
     sim.drain("worker-1", 10);
     sim.remove("worker-1");
     assert_eq!(sim.phase("worker-1"), NodePhase::Down);
     assert_eq!(sim.status_detail("worker-1"), "removed; waiting for a replacement");
+
     sim.advance(40);
     sim.add("worker-9");
     assert!(
@@ -81,10 +91,12 @@ fn tracks_kops_replacement_with_new_name() {
         "its update continues under the new name"
     );
     assert_eq!(sim.phase("worker-9"), NodePhase::Back);
+
     sim.advance(10);
     sim.set_ready("worker-9");
     assert_eq!(sim.phase("worker-9"), NodePhase::Done);
     assert_eq!(sim.rolling_update.progress(), (1, 3));
+
     let track = sim.rolling_update.track(&"worker-9".into()).unwrap();
     assert_eq!(track.replaces, Some("worker-1".into()));
     assert_eq!(track.took.map(|span| span.as_secs()), Some(60));
@@ -132,6 +144,7 @@ fn ignores_preexisting_cordons_and_failures() {
         }),
         ..node("worker-2")
     };
+
     let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-3") };
     let mut sim = Simulation::with_nodes(
         vec![node("worker-1"), old, not_ready, node("worker-4")],
@@ -139,11 +152,13 @@ fn ignores_preexisting_cordons_and_failures() {
     );
     sim.advance(60);
     assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
+
     sim.reboot("worker-1", "ann");
     sim.reboot("worker-4", "ann");
     assert_eq!(sim.phase("worker-2"), NodePhase::Waiting);
     assert_eq!(sim.status_detail("worker-2"), "was cordoned before the roll");
     assert_eq!(sim.status_detail("worker-3"), "was not Ready before the roll");
+
     sim.change_boot_id("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Done, "the old cordon stays, the reboot was its update");
     assert_eq!(sim.outcome(), Some(UpdateEnd::Complete), "the broken one is not waited for");
@@ -155,10 +170,12 @@ fn brief_unreachability_is_not_an_update() {
     sim.reboot("worker-1", "ann");
     sim.set_unreachable("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Down);
+
     sim.advance(5);
     sim.set_ready("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Waiting);
     assert_eq!(sim.events("worker-2"), [E::Down, E::Flapped]);
+
     sim.set_unreachable("worker-1");
     sim.advance(2);
     sim.set_ready("worker-1");
@@ -232,8 +249,8 @@ fn compares_pod_counts_before_and_after() {
     sim.cordon("worker-1", "ann");
     sim.drain("worker-1", 3);
     sim.advance(2);
-    let (before, now) =
-        (sim.rolling_update.before.clone().unwrap(), sim.rolling_update.pods.clone().unwrap());
+    let before = sim.rolling_update.before.clone().unwrap();
+    let now = sim.rolling_update.pods.clone().unwrap();
     assert_eq!(before.describe_changes(&now), "Running 6 → 3, Pending 0, restarts 0");
 }
 
@@ -246,6 +263,7 @@ fn prefers_replacement_from_same_zone() {
     };
     let mut sim = Simulation::with_nodes(vec![zone("cp-2"), zone("worker-1")], WatchArgs::default());
     sim.update_node("cp-2", |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
+
     // This node replaces a cp-1 that was removed before the watch started.
     sim.add("cp-1");
     sim.update_node("cp-1", |row| row.labels = zone("cp-1").labels);
@@ -253,6 +271,7 @@ fn prefers_replacement_from_same_zone() {
     sim.cordon("cp-2", "kops");
     sim.remove("cp-2");
     assert_eq!(sim.phase("cp-2"), NodePhase::Down, "the replacement in its zone has not joined yet");
+
     sim.advance(121);
     assert!(sim.rolling_update.track(&"cp-2".into()).is_none(), "nothing came there");
 }
@@ -288,19 +307,25 @@ fn reports_unready_critical_pod_as_delay() {
     let mut sim = Simulation::new(3, 3);
     sim.reboot("worker-1", "kops");
     sim.reboot("worker-2", "kops");
+
     let mut pod = crate::cluster::pod::sample("kube-system", "dns-controller-1");
     pod.priority_class = "system-cluster-critical".into();
-    (pod.ready, pod.node, pod.waiting) = (false, Some("worker-2".into()), Some("CrashLoopBackOff".into()));
+    pod.ready = false;
+    pod.node = Some("worker-2".into());
+    pod.waiting = Some("CrashLoopBackOff".into());
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
     sim.advance(45);
+
     let UpdatePace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
+
     assert!(
         message.contains("may be waiting for kube-system/dns-controller-1 (CrashLoopBackOff)"),
         "{message}"
     );
     assert!(message.starts_with("no progress for"), "{message}");
+
     sim.advance(20);
     let pace = sim.rolling_update.pace(sim.now);
     assert!(matches!(&pace, UpdatePace::Stuck(stall) if stall.why.contains("dns-controller-1")), "{pace:?}");
@@ -316,6 +341,7 @@ fn uncordoned_reboots_are_reported_as_crashes() {
         sim.set_ready(name);
         sim.advance(5);
     }
+
     let message = "2 nodes recently rebooted unexpectedly";
     assert_eq!(sim.rolling_update.headline(sim.now).as_deref(), Some(message));
     assert_eq!(
@@ -323,6 +349,7 @@ fn uncordoned_reboots_are_reported_as_crashes() {
         format!("no rolling update: 6 nodes, all at v1.34.2; {message}")
     );
     assert!(!sim.rolling_update.is_recognized() && sim.rolling_update.timeline.iter().len() == 0);
+
     // The crashed nodes do not count toward a later update.
     sim.reboot("worker-3", "ann");
     assert_eq!(sim.rolling_update.progress(), (1, 3));
@@ -342,6 +369,7 @@ fn does_not_wait_for_skipped_role() {
         sim.set_ready(name);
         sim.advance(30);
     }
+
     assert_eq!(sim.rolling_update.describe_counts(), "workers 3/3");
     assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
 }
@@ -368,11 +396,13 @@ fn node_serviced_without_visible_change_is_done() {
     }
     sim.cordon("cp-1", "ann");
     sim.drain("cp-1", 5);
+
     // kubeadm restarts the node's API server.
     sim.set_unreachable("cp-1");
     sim.advance(5);
     sim.set_ready("cp-1");
     assert_eq!(sim.status_detail("cp-1"), "drained, waiting for restart");
+
     sim.uncordon("cp-1");
     sim.advance(60);
     assert_eq!(sim.status_detail("cp-1"), "schedulable; running the final check");

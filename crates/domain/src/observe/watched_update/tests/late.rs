@@ -47,6 +47,7 @@ fn failing_pod_of_a_tool_is_the_cause_of_the_stall() {
         name: "apply-on-worker-1".into(),
         ..Owner::clone(sample.owner.as_ref().unwrap())
     };
+
     let pod = PodRow {
         node: Some("worker-1".into()),
         owner: Some(owner.into()),
@@ -56,9 +57,11 @@ fn failing_pod_of_a_tool_is_the_cause_of_the_stall() {
         waiting: Some("ImagePullBackOff".to_owned()),
         ..sample
     };
+
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.clone().into())]));
     sim.cluster.actors = vec![upgrade_job()];
     sim.advance(1);
+
     let UpdatePace::Stuck(stall) = sim.rolling_update.pace(sim.now) else { panic!("not stuck") };
     assert_eq!(stall.since, LAST_NIGHT);
     assert!(stall.why.contains("ImagePullBackOff") && stall.why.contains(&pod.key.to_string()), "{stall:?}");

@@ -113,6 +113,7 @@ fn temporary_surge_node_is_neither_a_replacement_nor_a_failure() {
         let names = ["web-1", "web-2", "web-3"];
         let mut sim = cluster_of(label, &names);
         sim.join(pooled(label, "web-9"), NEW_VERSION);
+
         for name in names {
             sim.delete_drained(name);
             sim.advance(30);
@@ -120,9 +121,11 @@ fn temporary_surge_node_is_neither_a_replacement_nor_a_failure() {
             sim.join(pooled(label, name), NEW_VERSION);
             assert_eq!((sim.phase(name), sim.replaced(name)), (NodePhase::Done, None));
         }
+
         sim.cordon("web-9", "provider");
         sim.advance(200);
         assert_eq!(sim.outcome(), None, "the surge node is being removed");
+
         sim.remove("web-9");
         sim.assert_complete(3);
         assert_eq!(sim.rolling_update.samples().len(), 3);
@@ -155,14 +158,17 @@ fn late_removal_of_a_surge_node_starts_no_update() {
 #[test]
 fn eks_taint_lists_the_nodes_and_its_scale_down_is_no_failure() {
     const LABEL: &str = "eks.amazonaws.com/nodegroup";
+
     let names = ["web-1", "web-2", "web-3"];
     let mut sim = cluster_of(LABEL, &names);
     sim.join(pooled(LABEL, "web-10"), NEW_VERSION);
     sim.join(pooled(LABEL, "web-20"), NEW_VERSION);
+
     for name in names {
         sim.update_node(name, |row| row.taints = vec![format!("{LABEL}=unschedulable:NoSchedule")]);
     }
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("EKS"));
+
     for (name, new) in names.into_iter().zip(["web-11", "web-12", "web-13"]) {
         sim.advance(200);
         sim.drain(name, 25);
@@ -170,6 +176,7 @@ fn eks_taint_lists_the_nodes_and_its_scale_down_is_no_failure() {
         sim.remove(name);
         sim.join(pooled(LABEL, new), NEW_VERSION);
     }
+
     sim.delete_drained("web-10");
     sim.delete_drained("web-13");
     sim.assert_complete(3);
@@ -189,6 +196,7 @@ fn scaling_is_no_rolling_update() {
             sim.remove(name);
             assert!(!sim.rolling_update.is_recognized(), "{mark}");
         }
+
         sim.advance(120);
         sim.join(node("new-1"), OLD_VERSION);
         sim.join(node("new-2"), OLD_VERSION);
@@ -241,9 +249,11 @@ fn karpenter_drain_reports_its_blocking_pdb() {
     sim.mark("worker-1", KARPENTER);
     assert!(sim.rolling_update.is_recognized());
     assert_eq!(sim.rolling_update.driver.as_deref(), Some("Karpenter"));
+
     let stalls = sim.rolling_update.stalls(sim.now);
     assert_eq!(stalls[0].why, "worker-1 is draining, blocked by shop/web (requires 3, has 3)");
     assert_eq!(sim.events("worker-1"), [E::Draining, E::Blocked]);
+
     sim.drain("worker-1", 5);
     sim.remove("worker-1");
     sim.advance(62);
@@ -316,6 +326,7 @@ fn cordons_are_reported_as_cordons_until_a_node_is_drained() {
     let mut sim = Simulation::with_nodes(nodes, WatchArgs::default());
     sim.cordon("worker-1", "kubectl");
     sim.cordon("worker-2", "kubectl");
+
     // One application rolls out, and a Job completes.
     let pod = Delta::Remove(web_pod("worker-1", 0).into());
     let finished = (0..3).map(|number| PodRow {
@@ -325,11 +336,13 @@ fn cordons_are_reported_as_cordons_until_a_node_is_drained() {
     sim.cluster
         .observe(Observation::Pods(finished.map(|pod| Delta::Upsert(pod.into())).chain([pod]).collect()));
     sim.advance(600);
+
     let update = &sim.rolling_update;
     assert!(update.has_only_cordons() && update.headline(sim.now).is_none());
     assert!(update.describe_idle().ends_with("; worker-1, worker-2 cordoned"), "{}", update.describe_idle());
     assert_eq!(update.stalls(sim.now), []);
     assert!(update.visible_timeline().all(|entry| entry.node.is_some()));
+
     sim.drain("worker-1", 5);
     assert!(sim.rolling_update.is_recognized());
 }
@@ -394,6 +407,7 @@ fn rollback_ends_the_update_with_no_node_missing() {
         sim.cordon(name, "provider");
     }
     sim.advance(60);
+
     for name in ["worker-1", "worker-2"] {
         sim.uncordon(name);
     }

@@ -49,7 +49,8 @@ pub(super) fn node(name: &str) -> NodeRow {
     }
 }
 
-/// Whether one observation may move a node from `phase` to `next`. Every test checks this on every observation.
+/// Whether one observation may move a node from `phase` to `next`. Every test checks this on every
+/// observation.
 fn may_become(phase: NodePhase, next: NodePhase) -> bool {
     use NodePhase as P;
     match next {
@@ -62,8 +63,8 @@ fn may_become(phase: NodePhase, next: NodePhase) -> bool {
 }
 
 impl Simulation {
-    /// Creates a cluster with the given node counts. Each node runs three `shop/web` pods under a PDB that allows one
-    /// disruption.
+    /// Creates a cluster with the given node counts. Each node runs three `shop/web` pods under a PDB that
+    /// allows one disruption.
     pub(super) fn new(control_planes: usize, workers: usize) -> Self {
         let names = (1..=control_planes)
             .map(|number| format!("cp-{number}"))
@@ -79,6 +80,7 @@ impl Simulation {
             boots: 0,
             desired: None,
         };
+
         for row in &nodes {
             let pods = (0..3)
                 .map(|number| web_pod(row.name.as_str(), number))
@@ -86,6 +88,7 @@ impl Simulation {
                 .collect();
             sim.cluster.observe(Observation::Pods(pods));
         }
+
         sim.cluster.observe(Observation::Nodes(Delta::Reset(nodes)));
         sim.cluster.observe(Observation::Budgets(Delta::Upsert(budget(3, 2, 1))));
         sim.cluster.observe(Observation::Liveness(Liveness::Live(START)));
@@ -98,6 +101,7 @@ impl Simulation {
             update.counted_nodes().map(|track| (track.now.uid.to_string(), track.phase)).collect()
         };
         let before = phases(&self.rolling_update);
+
         // Unless a test sets the size, the application shrinks with every pod that it loses.
         for query in self.rolling_update.take_queries(self.now) {
             let active = self
@@ -113,6 +117,7 @@ impl Simulation {
             let desired = self.desired.or(Some(active));
             self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
         }
+
         self.rolling_update.observe(self.now, &self.cluster);
         for (uid, next) in phases(&self.rolling_update) {
             let Some(phase) = before.get(&uid) else { continue };

@@ -28,6 +28,7 @@ fn outage_does_not_count_toward_node_timeout() {
     disconnect(&mut sim);
     sim.advance(1_200);
     assert_eq!(sim.phase("worker-3"), NodePhase::Down);
+
     reconnect(&mut sim);
     sim.advance(15);
     assert_eq!(sim.phase("worker-3"), NodePhase::Down, "five times the usual 30 s have not been seen yet");
@@ -96,6 +97,7 @@ fn stopped_update_reports_marked_nodes_as_remaining() {
         sim.reboot(name, "ann");
         sim.update_node(name, |row| row.foreign_locks.clear());
     }
+
     sim.advance(1_000);
     assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped), "{:?}", sim.rolling_update.stage);
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);

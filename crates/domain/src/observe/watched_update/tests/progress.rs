@@ -16,13 +16,16 @@ fn permanent_pdb_block_stalls_immediately() {
     sim.set_budget(3, 3, 0);
     sim.cordon("worker-1", "kops");
     assert_eq!(sim.status_detail("worker-1"), "blocked by shop/web (requires 3, has 3)");
+
     let stall = current_stall(&sim).unwrap();
     assert_eq!(stall.why, "worker-1 is cordoned, blocked by shop/web (requires 3, has 3)");
     assert_eq!(stall.budget.map(|key| key.to_string()).as_deref(), Some("shop/web"));
     assert!(sim.events("worker-1").contains(&E::Blocked));
+
     sim.advance(840);
     let stall = current_stall(&sim).unwrap();
     assert!(stall.describe(sim.now).starts_with("stuck for 14m: worker-1"), "{}", stall.describe(sim.now));
+
     sim.set_budget(4, 3, 1);
     assert!(current_stall(&sim).is_none());
     assert_eq!(sim.events("worker-1").last(), Some(&E::Unblocked));
@@ -95,17 +98,21 @@ fn distinguishes_quiet_from_stuck_using_samples() {
     sim.drain("worker-3", 5);
     sim.set_unreachable("worker-3");
     sim.advance(45);
+
     let UpdatePace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
     };
     assert_eq!(message, "no progress observed for 45s: worker-3 has been down for 45s (typically 30s)");
+
     sim.advance(60);
     assert!(current_stall(&sim).is_some(), "three times the slow tenth is late");
     assert_eq!(sim.phase("worker-3"), NodePhase::Down);
+
     sim.advance(60);
     assert_eq!(sim.phase("worker-3"), NodePhase::Failed, "five times is failed");
     let stall = current_stall(&sim).unwrap();
     assert!(stall.why.starts_with("worker-3 failed: not recovered after"), "{}", stall.why);
+
     sim.change_boot_id("worker-3");
     sim.set_ready("worker-3");
     sim.uncordon("worker-3");
@@ -126,6 +133,7 @@ fn ends_as_failed_when_no_node_is_pending() {
         "{}",
         sim.rolling_update.describe_outcome()
     );
+
     sim.change_boot_id("worker-3");
     sim.set_ready("worker-3");
     sim.uncordon("worker-3");
@@ -141,6 +149,7 @@ fn abandoned_update_stops_after_idle_timeout() {
     }
     sim.advance(200);
     assert!(current_stall(&sim).is_some_and(|stall| stall.node.is_none()), "no node is being updated");
+
     sim.advance(100);
     assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
     assert!(
@@ -148,6 +157,7 @@ fn abandoned_update_stops_after_idle_timeout() {
         "{}",
         sim.rolling_update.describe_outcome()
     );
+
     sim.cordon("worker-4", "ann");
     assert!(sim.rolling_update.is_rolling(), "the roll resumed");
     assert_eq!(sim.rolling_update.progress(), (3, 4));
@@ -169,16 +179,19 @@ fn reports_no_stall_during_api_outage() {
     let mut sim = Simulation::new(0, 2);
     sim.set_budget(3, 3, 0);
     sim.cordon("worker-1", "kops");
+
     let failure = crate::base::failure::Failure::new(crate::base::failure::FailureKind::Unreachable, "gone");
     sim.cluster.observe(Observation::Liveness(Liveness::Failing { last: None, report: failure }));
     sim.advance(300);
     assert!(matches!(sim.rolling_update.pace(sim.now), UpdatePace::Blind(_)));
+
     sim.cluster.observe(Observation::Liveness(Liveness::Live(sim.now)));
     sim.advance(1);
     assert!(
         matches!(sim.rolling_update.pace(sim.now), UpdatePace::Blind(_)),
         "the tables are those of before"
     );
+
     sim.advance(10);
     assert!(sim.rolling_update.timeline.iter().any(|entry| entry.event == E::Unwatched));
     assert!(current_stall(&sim).is_some());
@@ -201,10 +214,12 @@ fn estimates_end_from_updates_and_intervals() {
         sim.reboot(name, "ann");
         sim.advance(10);
     }
+
     let estimate = sim.rolling_update.estimate(sim.now).unwrap();
     // Four updates of 50s remain, and the first of the four 10s intervals has elapsed.
     assert_eq!(estimate.ends.since(sim.now).as_secs(), 4 * 50 + 3 * 10);
     assert_eq!(estimate.basis, "based on 2 nodes, 50s each + 10s pause");
+
     sim.cordon("worker-3", "ann");
     sim.advance(20);
     let estimate = sim.rolling_update.estimate(sim.now).unwrap();
@@ -242,6 +257,7 @@ fn estimate_reflects_concurrent_updates() {
         }
         sim.advance(10);
     }
+
     let estimate = sim.rolling_update.estimate(sim.now).unwrap();
     assert_eq!(estimate.ends.since(sim.now).as_secs(), 2 * 60 - 10);
     assert!(estimate.basis.ends_with("2 at a time"), "{}", estimate.basis);
@@ -254,18 +270,22 @@ fn restores_state_after_watcher_restart() {
     sim.reboot("worker-2", "ann");
     sim.cordon("worker-3", "ann");
     let json = serde_json::to_string(&sim.rolling_update).unwrap();
+
     // The watcher is down for five minutes, during which a node comes back.
     sim.rolling_update = WatchedUpdate::default();
     sim.cluster
         .observe(Observation::Nodes(Delta::Upsert(NodeRow { boot_id: "other".into(), ..node("worker-3") })));
     sim.now = sim.now.plus(Duration::from_mins(5));
+
     let saved: WatchedUpdate = serde_json::from_str(&json).unwrap();
     assert!(saved.is_same_cluster(&sim.cluster.nodes));
+
     let next_index = saved.timeline.next_index();
     sim.rolling_update.restore(saved);
     sim.observe();
     assert_eq!(sim.phase("worker-3"), NodePhase::Done);
     assert_eq!(sim.rolling_update.progress(), (3, 4));
+
     let missed: Vec<TimelineEvent> =
         sim.rolling_update.timeline.since(next_index).map(|entry| entry.event).collect();
     assert_eq!(missed, [E::Unwatched, E::Done]);
@@ -284,6 +304,7 @@ fn stopped_update_succeeds_unless_remaining_nodes_are_named() {
         assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
         sim.rolling_update.has_succeeded()
     };
+
     assert!(succeeds(&|_| {}), "nothing names the other nodes");
     assert!(!succeeds(&|sim| sim.rolling_update.args.to_version = Some(NEW_VERSION.into())));
     assert!(!succeeds(&|sim| {

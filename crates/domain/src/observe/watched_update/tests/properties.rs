@@ -1,5 +1,5 @@
-//! Property tests: for any sequence of node changes, phase transitions are valid, counts are consistent and the
-//! timeline only grows.
+//! Property tests: for any sequence of node changes, phase transitions are valid, counts are consistent and
+//! the timeline only grows.
 
 use super::*;
 use proptest::prelude::*;

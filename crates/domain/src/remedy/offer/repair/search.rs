@@ -64,6 +64,7 @@ impl Search<'_> {
         } else {
             return None;
         };
+
         let updated: Vec<&CoveredPod> =
             pods().filter(|pod| pod.row.template_hash() == Some(revision)).collect();
         let is_broken = |pod: &&CoveredPod| {
@@ -72,6 +73,7 @@ impl Search<'_> {
             }
             pod.is_failing() || self.diagnosis.facts.is_overdue(pod)
         };
+
         if updated.is_empty()
             || !updated.iter().all(is_broken)
             || ready().next().is_none()

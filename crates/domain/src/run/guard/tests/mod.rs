@@ -34,7 +34,9 @@ fn evict(node: &NodeName) -> Change {
 fn relax(budget: &BudgetKey) -> Change {
     let spec =
         |count| BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(count)), unhealthy: None };
-    let (budget, uid, why) = (budget.clone(), "u".into(), String::new());
+    let budget = budget.clone();
+    let uid = "u".into();
+    let why = String::new();
     Change::Borrow(TemporaryChange::BudgetChanged { budget, uid, before: spec(2), ours: spec(1), why })
 }
 
@@ -65,6 +67,7 @@ fn member(id: u64, node: &str, is_healthy: bool, learner: bool) -> MemberRow {
         errors: Vec::new(),
         downgrading: false,
     };
+
     MemberRow {
         id,
         name: node.into(),
@@ -114,6 +117,7 @@ fn requires_expected_level_for_each_request() {
     forced.drain.force = true;
     let mut blocked = request(Kind::Drain, &["worker-1"]);
     blocked.blocked = true;
+
     let cases = [
         (request(Kind::Snapshot, &[]), ConfirmLevel::Key),
         (request(Kind::Cordon, &["worker-1"]), ConfirmLevel::Key),
@@ -126,6 +130,7 @@ fn requires_expected_level_for_each_request() {
         (request(Kind::Drain, &["worker-1", "cp-1"]), typed("cp-1")),
         (request(Kind::Reboot, &["cp-2"]), typed("cp-2")),
     ];
+
     for (request, level) in cases {
         assert_eq!(level_on_healthy_cluster(&request), Ok(level), "{request:?}");
     }
@@ -172,6 +177,7 @@ fn denies_control_plane_reboot_during_alarm() {
             downgrading: false,
         });
     }
+
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
     let expected = "rebooting cp-1 is denied: etcd reports alarm NOSPACE on cp-3 (database quota reached";
@@ -273,7 +279,8 @@ fn permit_covers_only_its_nodes_and_changes() {
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
     let drain = grant(&policy(), &request(Kind::Drain, &["worker-1"]), input, Confirmation::Key)
         .expect("a drain permit");
-    let (target, other_node) = (NodeName::from("worker-1"), NodeName::from("cp-1"));
+    let target = NodeName::from("worker-1");
+    let other_node = NodeName::from("cp-1");
     assert!(drain.covers(&Change::Cordon(target.clone())) && drain.covers(&evict(&target)));
     assert!(drain.covers(&Change::Uncordon(target.clone())) && drain.covers(&Change::TakeLock));
     assert!(!drain.covers(&evict(&other_node)) && !drain.covers(&Change::Reboot(target.clone())));
@@ -293,12 +300,14 @@ fn allows_replacing_only_a_lost_node() {
     assert_eq!(replace_level([false, true, true]), Ok(ConfirmLevel::TypeName("cp-1".into())));
     let denied = replace_level([true; 3]).unwrap_err();
     assert_eq!(denied.message, "replacing cp-1 is denied: it is Ready");
+
     let denied = replace_level([false, false, true]).unwrap_err();
     assert_eq!(
         denied.message,
         "replacing cp-1 is denied: etcd has no quorum: 1 of 3 voters responds, 2 required"
     );
     assert!(denied.hint.is_some_and(|hint| hint.contains("pitstop plan restore")));
+
     let (mut nodes, mut etcd) = cluster([false, true, true]);
     let level_for = |nodes: &Table<NodeRow>, etcd: &EtcdView, lock, name: &str| {
         required_level(
@@ -307,10 +316,12 @@ fn allows_replacing_only_a_lost_node() {
             GuardInput { cluster: Some(&cluster_state(nodes, etcd)), lock },
         )
     };
+
     assert!(level_for(&nodes, &etcd, Some("bob@desk"), "cp-1").unwrap_err().message.contains("bob@desk"));
     assert!(level_for(&nodes, &etcd, None, "worker-1").unwrap_err().message.contains("it is Ready"));
     etcd.members[0].health = MemberHealth::Healthy;
     assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("etcd member is healthy"));
+
     etcd.members[0].health = MemberHealth::Unstarted;
     nodes.insert(node("cp-3", true, false));
     assert!(
@@ -340,16 +351,19 @@ fn resumed_replacement_tolerates_missing_node() {
 fn only_replace_permit_covers_removals() {
     let (nodes, etcd) = cluster([false, true, true]);
     let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
-    let (target, other_node) = (NodeName::from("cp-1"), NodeName::from("cp-2"));
+    let target = NodeName::from("cp-1");
+    let other_node = NodeName::from("cp-2");
     let permit = |kind| {
         let given = Confirmation::Typed("cp-1".into());
         grant(&policy(), &request(kind, &["cp-1"]), input, given).expect("a permit")
     };
+
     let changes: [fn(&NodeName) -> Change; 3] = [
         |node| Change::RemoveMember { node: node.clone(), member: 1 },
         |node| Change::DeleteNode(node.clone()),
         |node| Change::Provision { node: node.clone(), program: String::new() },
     ];
+
     for change in changes {
         assert!(
             permit(Kind::Replace).covers(&change(&target))
@@ -460,11 +474,13 @@ fn run_without_lock_requires_typing_unlocked() {
     );
     assert!(grant(&policy, &request, input, Confirmation::Typed("worker-1".into())).is_err());
     assert!(grant(&policy, &request, input, Confirmation::Typed("worker-1 unlocked".into())).is_ok());
+
     let protected = Policy { protected: vec!["prod".into()], context: "prod".into(), ..Policy::default() };
     assert_eq!(
         required_level(&protected, &request, input),
         Ok(ConfirmLevel::TypeContext("prod unlocked".into()))
     );
+
     let flag = |context: &str| Confirmation::Flag { context: Some(context.into()) };
     assert!(grant(&protected, &request, input, flag("prod")).is_ok());
     assert!(grant(&protected, &request, input, flag("lab")).is_err());

@@ -26,6 +26,7 @@ fn remedy_level_depends_on_risk() {
     let level_for =
         |remedy, is_unsure| required_level(&Policy::default(), &remedy_request(remedy, is_unsure), input);
     let typed = |name: &str| Ok(ConfirmLevel::TypeName(name.into()));
+
     for remedy in [Remedy::Wait, Remedy::SkipPod, Remedy::SkipNode, Remedy::Surge, Remedy::Restart] {
         assert_eq!(level_for(remedy, false), Ok(ConfirmLevel::Key), "{remedy}");
     }
@@ -34,14 +35,17 @@ fn remedy_level_depends_on_risk() {
     assert_eq!(level_for(Remedy::AllowUnhealthy, false), typed("web"));
     assert_eq!(level_for(Remedy::DeleteHealthy, false), typed("web-1"));
     assert_eq!(level_for(Remedy::DisableEviction, false), typed("worker-1"));
+
     for remedy in [Remedy::DeleteBudget, Remedy::Narrow, Remedy::ForceDelete] {
         assert!(level_for(remedy, false).is_err(), "{remedy} is explained only");
     }
+
     let read_only = Policy { read_only: true, ..Policy::default() };
     assert!(required_level(&read_only, &remedy_request(Remedy::Relax, false), input).is_err());
     let protected = Policy { protected: vec!["prod*".into()], context: "prod-1".into(), read_only: false };
     let result = required_level(&protected, &remedy_request(Remedy::Relax, false), input);
     assert_eq!(result, Ok(ConfirmLevel::TypeContext("prod-1".into())));
+
     let locked = GuardInput { lock: Some("bob@desk"), ..input };
     assert!(required_level(&Policy::default(), &remedy_request(Remedy::Relax, false), locked).is_err());
     assert!(required_level(&Policy::default(), &remedy_request(Remedy::Wait, false), locked).is_ok());
@@ -55,6 +59,7 @@ fn remedy_permit_covers_only_that_remedy() {
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
     let other = BudgetKey { namespace: "shop".into(), name: "api".into() };
     assert!(permit.covers(&relax(&budget)) && !permit.covers(&relax(&other)));
+
     let owner = ObjectKey {
         api_version: "apps/v1".into(),
         kind: "Deployment".into(),
@@ -62,6 +67,7 @@ fn remedy_permit_covers_only_that_remedy() {
         name: "web".into(),
         uid: "u".into(),
     };
+
     let scaled = TemporaryChange::OwnerScaled { owner, before: 1, ours: 2 };
     assert!(!permit.covers(&Change::Borrow(scaled.clone())));
     assert!(permit.covers(&evict(&"worker-1".into())));

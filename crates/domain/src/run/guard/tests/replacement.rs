@@ -19,6 +19,7 @@ fn three_of_five(leader: u64) -> EtcdView {
         errors: Vec::new(),
         downgrading: false,
     };
+
     let row = |id: u64| MemberRow {
         status: (id <= 3).then(|| status.clone()),
         ..member(id, &format!("cp-{id}"), id <= 3, false)

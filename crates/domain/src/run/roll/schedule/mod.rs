@@ -1,7 +1,8 @@
 //! Decides which node of a roll starts next, or why none can.
 //!
-//! The decision has two stages, so that the cluster is read only if it matters. [`Scheduler::next_group`] applies the order
-//! of the groups, the canary and the pauses. [`Scheduler::select`] then picks a node of that group.
+//! The decision has two stages, so that the cluster is read only if it matters. [`Scheduler::next_group`]
+//! applies the order of the groups, the canary and the pauses. [`Scheduler::select`] then picks a node of
+//! that group.
 
 use super::brakes::{include_command, skew_reason};
 use super::{
@@ -123,6 +124,7 @@ impl<'a> Scheduler<'a> {
         let Some(group) = queued.iter().map(|node_run| node_run.group).min() else {
             return ControlFlow::Break(NextNode::None);
         };
+
         // Only workers run at the same time, and only with each other.
         let is_busy = self.active_nodes().any(|other| group != RollGroup::Workers || other.group != group);
         if is_busy {
@@ -131,6 +133,7 @@ impl<'a> Scheduler<'a> {
         if let Some(until) = self.pauses(PauseRole::ControlPlane).into_values().max() {
             return ControlFlow::Break(NextNode::Wait(Wait::AfterControlPlane(until)));
         }
+
         if group == RollGroup::Workers
             && !self.is_past_canary
             && let Some(decision) = self.after_canary()
@@ -140,12 +143,13 @@ impl<'a> Scheduler<'a> {
         ControlFlow::Continue(group)
     }
 
-    /// Returns what follows the canary: a confirmation, or a timed pause if no user is there. Returns `None` once the other
-    /// workers may start, or if no canary has succeeded.
+    /// Returns what follows the canary: a confirmation, or a timed pause if no user is there. Returns `None`
+    /// once the other workers may start, or if no canary has succeeded.
     fn after_canary(self) -> Option<NextNode> {
         let canary = self.roll.node_runs.iter().find(|node_run| node_run.group == RollGroup::Canary)?;
         let step = self.view.steps.get(canary.step).filter(|step| step.state.is_done())?;
-        let (node, ended) = (canary.node.clone(), canary.ended?);
+        let node = canary.node.clone();
+        let ended = canary.ended?;
         let is_clean = step.warning().is_none() || self.has_recovered;
         if self.who == Attendance::User || !is_clean && !keeps_going(self.view) {
             return Some(NextNode::ConfirmCanary(
@@ -186,9 +190,11 @@ impl<'a> Scheduler<'a> {
         if let ([], [first, ..]) = (&candidates[..], &labeled[..]) {
             return ControlFlow::Break(self.exclude(first, readings.cluster));
         }
+
         let deferred = candidates.iter().filter_map(|it| Some((&it.node, readings.deferrals.get(&it.step)?)));
         let first_due = deferred.min_by_key(|(_, deferral)| deferral.until);
         candidates.retain(|node_run| !readings.deferrals.contains_key(&node_run.step));
+
         if let ([], Some((node, deferral))) = (&candidates[..], first_due) {
             let Deferral { until, blocked_by } = deferral.clone();
             return ControlFlow::Break(NextNode::Wait(Wait::Postponed {
@@ -197,9 +203,11 @@ impl<'a> Scheduler<'a> {
                 blocked_by,
             }));
         }
+
         // Nodes that an earlier process started come before untouched ones.
         prefer(&mut candidates, |node_run| node_run.run.is_some());
         self.pass_postponed(&mut candidates);
+
         // A runner's own node goes last and alone, so that the handover interrupts nothing.
         let is_only_own_node = !prefer(&mut candidates, |node_run| Some(&node_run.node) != readings.own_node);
         if is_only_own_node && !self.active.is_empty() {
@@ -208,7 +216,8 @@ impl<'a> Scheduler<'a> {
         ControlFlow::Continue(candidates)
     }
 
-    /// Skips a labeled node, unless an upgrade of the workers would then leave its API server behind their kubelets.
+    /// Skips a labeled node, unless an upgrade of the workers would then leave its API server behind their
+    /// kubelets.
     fn exclude(self, node_run: &NodeRunView, cluster: &ClusterState) -> NextNode {
         let has_workers = self.roll.node_runs.iter().any(|other| other.group != RollGroup::ControlPlane);
         if node_run.group == RollGroup::ControlPlane
@@ -232,6 +241,7 @@ impl<'a> Scheduler<'a> {
             .chain(pauses.keys().copied())
             .cloned()
             .collect();
+
         let no_slot = |cause: String| {
             NextNode::Wait(match pauses.values().min().copied() {
                 _ if in_progress.is_empty() => Wait::External(cause),
@@ -240,6 +250,7 @@ impl<'a> Scheduler<'a> {
             })
         };
         let foreign_cordon = candidates.iter().find_map(|node_run| self.foreign_cordon(node_run, readings));
+
         let mut candidates = candidates;
         candidates.retain(|node_run| self.foreign_cordon(node_run, readings).is_none());
         if let ([], Some(cause)) = (&candidates[..], foreign_cordon) {
@@ -252,19 +263,21 @@ impl<'a> Scheduler<'a> {
             .iter()
             .map(NodeRunView::to_roll_node)
             .partition(|it| it.group == RollGroup::ControlPlane);
-        // A node whose role is unknown counts as a worker. Otherwise, on a cluster without role labels, a failed read of the
-        // API server addresses would exempt every node from the quota.
+
+        // A node whose role is unknown counts as a worker. Otherwise, on a cluster without role labels, a
+        // failed read of the API server addresses would exempt every node from the quota.
         let is_control_plane = |node: &NodeName| {
             control_plane.iter().any(|other| other.node == *node)
                 || readings.cluster.runs_control_plane(node) == Some(true)
                 || readings.cluster.hosts_etcd(node)
         };
+
         let ignored = self.out_of_service_on_purpose(readings.baseline, &in_progress);
         let unavailable =
             unavailable_workers(&readings.cluster.nodes, is_control_plane, &in_progress, &ignored);
         let queue: Vec<RollNode> = candidates.iter().map(|node_run| node_run.to_roll_node()).collect();
-        let (queue, workers): (Vec<&RollNode>, Vec<&RollNode>) =
-            (queue.iter().collect(), workers.iter().collect());
+        let queue: Vec<&RollNode> = queue.iter().collect();
+        let workers: Vec<&RollNode> = workers.iter().collect();
         match next_worker(&queue, (&unavailable, &in_progress), self.roll.options.max_unavailable, &workers) {
             QuotaDecision::Full(cause) => no_slot(cause),
             // A worker without an etcd member cannot cause an outage.
@@ -282,8 +295,8 @@ impl<'a> Scheduler<'a> {
         Some(format!("not starting {}: {cordon} during this run", node_run.node))
     }
 
-    /// Returns the nodes that do not count against the quota: those that were out of service before the roll, and those
-    /// that a drain-only roll has left cordoned.
+    /// Returns the nodes that do not count against the quota: those that were out of service before the roll,
+    /// and those that a drain-only roll has left cordoned.
     fn out_of_service_on_purpose(
         self,
         baseline: &Baseline,

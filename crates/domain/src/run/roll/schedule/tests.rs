@@ -29,6 +29,7 @@ impl Situation {
             canary_pause: Duration::from_millis(30),
             ..RollOptions::default()
         };
+
         Self {
             view: roll(options, nodes, Vec::new()),
             who: Attendance::Flag,
@@ -63,6 +64,7 @@ impl Situation {
             is_past_canary: false,
             has_recovered: false,
         };
+
         let readings = Readings {
             cluster: &ClusterState::from_nodes(self.rows.clone()),
             etcd_error: Some("refused"),
@@ -71,6 +73,7 @@ impl Situation {
             own_node: self.own_node.as_ref(),
             accepts_outage: false,
         };
+
         match scheduler.next_group() {
             ControlFlow::Continue(group) => scheduler.select(group, readings),
             ControlFlow::Break(decision) => decision,
@@ -84,19 +87,23 @@ fn groups_follow_each_other_with_their_pauses() {
     assert!(matches!(roll.next(), NextNode::Wait(Wait::External(_))), "etcd is unreadable");
     roll.start(0);
     assert_eq!(roll.next(), NextNode::Wait(Wait::Nodes));
+
     roll.end(0, 0, done());
     assert_eq!(roll.next(), NextNode::Wait(Wait::AfterControlPlane(Stamp(20))));
     roll.end(-10, 0, done());
     assert_eq!(roll.next(), NextNode::Start(1));
+
     roll.start(1);
     assert_eq!(roll.next(), NextNode::Wait(Wait::Nodes));
     roll.end(0, 1, done());
     assert_eq!(roll.next(), NextNode::Wait(Wait::AfterCanary { node: "w1".into(), until: Stamp(30) }));
+
     let canary = |is_clean| NextNode::ConfirmCanary(Hold::Canary { node: "w1".into(), is_clean }, 2);
     roll.end(-20, 1, warned());
     assert_eq!(roll.next(), canary(false));
     roll.end(-20, 1, done());
     assert_eq!(roll.next(), NextNode::Start(2));
+
     roll.who = Attendance::User;
     assert_eq!(roll.next(), canary(true));
     roll.end(0, 2, done());
@@ -126,17 +133,20 @@ fn labeled_postponed_cordoned_and_own_nodes_go_last() {
     assert_eq!(roll.next(), NextNode::Start(1));
     roll.rows[1].cordoned = true;
     assert_eq!(roll.next(), NextNode::Start(2));
+
     roll.start(2);
     roll.deferrals.insert(1, Deferral { until: Stamp(50), blocked_by: None });
     assert_eq!(roll.next(), NextNode::Wait(Wait::Nodes));
     roll.end(0, 2, done());
     assert_eq!(roll.next(), NextNode::Start(0));
+
     roll.rows[0].labels =
         [(crate::run::roll::brakes::EXCLUDE_LABEL.to_owned(), "true".to_owned())].into_iter().collect();
     assert_eq!(
         roll.next(),
         NextNode::Wait(Wait::Postponed { node: "w1".into(), until: Stamp(50), blocked_by: None })
     );
+
     roll.end(0, 1, done());
     assert_eq!(roll.next(), NextNode::Exclude(0, "w0".into()));
 }

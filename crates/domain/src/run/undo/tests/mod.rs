@@ -81,6 +81,7 @@ fn reports_partial_replacement_as_irreversible() {
 fn abort_runs_after_command_if_before_command_ran() {
     let mut after = done(StepKind::After);
     after.state = StepState::Pending;
+
     let view =
         run(Kind::Reboot, vec![done(StepKind::Lock), done(StepKind::Before), done(StepKind::Cordon), after]);
     assert_eq!(kinds(&plan_undo(&view)), [StepKind::Uncordon, StepKind::After, StepKind::Unlock]);
@@ -89,10 +90,13 @@ fn abort_runs_after_command_if_before_command_ran() {
             .iter()
             .any(|description| description.contains("has not run"))
     );
+
     let finished = run(Kind::Reboot, vec![done(StepKind::Before), done(StepKind::After)]);
     assert_eq!(plan_undo(&finished), UndoPlan::default());
+
     let mut not_started = done(StepKind::Before);
-    (not_started.state, not_started.attempts) = (StepState::Pending, 0);
+    not_started.state = StepState::Pending;
+    not_started.attempts = 0;
     assert_eq!(plan_undo(&run(Kind::Reboot, vec![not_started, done(StepKind::After)])), UndoPlan::default());
 }
 
@@ -124,14 +128,17 @@ fn unfinished_defrag_does_not_claim_that_etcd_is_still_full() {
             .iter()
             .any(|line| line.contains("did not confirm that etcd accepts writes"))
     );
+
     let mut released = view.clone();
     released.left = vec!["etcd is still full and takes no writes; to go on: pitstop defrag".to_owned()];
     released.open = vec![None];
+
     let changes: Vec<_> = released.leftovers().into_iter().map(|entry| entry.change).collect();
     assert_eq!(changes, [Some(defrag::disarm())], "the stored claim is replaced by one that can be checked");
     assert!(
         leftover_descriptions(&view, RunState::Aborted).iter().any(|line| line.contains("pitstop defrag"))
     );
+
     let not_needed = Step { not_applicable: Some("there is no alarm".into()), ..step(StepKind::Disarm) };
     assert_eq!(plan_undo(&full(not_needed)).remaining, Vec::<String>::new());
 }
@@ -250,12 +257,14 @@ fn reverts_temporary_changes_first_in_reverse_order() {
         name: "web".into(),
         uid: "u".into(),
     };
+
     let scaled = TemporaryChange::OwnerScaled { owner: owner.clone(), before: 1, ours: 2 };
     let autoscaler = ObjectKey { kind: "HorizontalPodAutoscaler".into(), ..owner };
     let raised = TemporaryChange::HpaRaised { autoscaler, before: Some(1), ours: 2 };
     let mut view = run(Kind::Drain, vec![done(StepKind::Cordon)]);
     let change = RunChange::TemporaryChanges { changes: vec![scaled.clone(), raised.clone()] };
     apply_change(&mut view, change);
+
     let plan = plan_undo(&view);
     assert_eq!(kinds(&plan), [StepKind::Restore, StepKind::Restore, StepKind::Uncordon]);
     assert_eq!(plan.steps[0].reverts.as_deref(), Some(&raised));
@@ -270,6 +279,7 @@ fn reverts_temporary_changes_first_in_reverse_order() {
         [scaled.describe_with_command(), raised.describe_with_command()],
         "even a run that is done owes them"
     );
+
     let change = RunChange::TemporaryChanges { changes: Vec::new() };
     apply_change(&mut view, change);
     assert_eq!(leftover_descriptions(&view, RunState::Done), Vec::<String>::new());
@@ -305,14 +315,17 @@ fn apply_change(view: &mut RunView, change: RunChange) {
 
 #[test]
 fn change_needs_undo_from_announcement_until_reverted() {
-    let (mut view, node) = (cordoning_run(), NodeName::from("cp-1"));
+    let mut view = cordoning_run();
+    let node = NodeName::from("cp-1");
     assert_eq!(kinds(&plan_undo(&view)), [StepKind::Unlock], "its step has not sent a request yet");
+
     let cases = [
         (Change::Cordon(node.clone()), false, Some(true)),
         (Change::Cordon(node.clone()), true, Some(false)),
         (Change::Uncordon(node.clone()), false, Some(true)),
         (Change::Uncordon(node.clone()), true, None),
     ];
+
     for (what, is_made, is_unconfirmed) in cases {
         apply_change(&mut view, RunChange::Recorded { step: 1, what, is_made, patch: None });
         let is_undone = kinds(&plan_undo(&view)) == [StepKind::Uncordon, StepKind::Unlock];

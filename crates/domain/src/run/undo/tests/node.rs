@@ -53,6 +53,7 @@ fn every_undo_step_has_a_timeout_and_can_be_skipped() {
     let mut view = started(cordoned(Kind::Reboot, &[S::Kubeadm, S::Patch, S::Unlock]), 1);
     view.record(0, &Change::TakeLock, true);
     view.steps[3].step.command = "release".to_owned();
+
     let owner = crate::cluster::temporary_change::ObjectKey {
         api_version: "apps/v1".into(),
         kind: "Deployment".into(),
@@ -61,6 +62,7 @@ fn every_undo_step_has_a_timeout_and_can_be_skipped() {
         uid: "u".into(),
     };
     view.temporary_changes.push(TemporaryChange::OwnerScaled { owner, before: 1, ours: 2 });
+
     let plan = plan_undo(&patched(view, PatchState::Running));
     let minutes: Vec<_> = plan.steps.iter().map(|step| (step.kind, step.timeout.as_secs() / 60)).collect();
     assert_eq!(
@@ -99,8 +101,10 @@ fn a_node_that_failed_its_verification_stays_cordoned_even_without_a_reboot() {
             "w1 failed its verification, so uncordon it only once this is fixed: it flaps"
         ]
     );
+
     let with_command = ["w1 is cordoned by this run: pitstop uncordon w1"];
     assert_eq!(leftovers(&unfit, RunState::Done), with_command);
+
     for fit in [read(verifying(), Verdict::Passed), unfit.ran(1, done())] {
         assert_eq!(kinds(&plan_undo(&fit)), [S::Uncordon]);
         assert_eq!(leftovers(&fit, RunState::Aborted), with_command);
@@ -122,14 +126,17 @@ fn evictions_are_reported_once_and_also_without_a_count() {
     shared.nodes.push("w2".into());
     shared.steps[0].step.node = None;
     assert_eq!(plan_undo(&shared), UndoPlan::default(), "it had no pods");
+
     shared.steps[0].progress = Some(Progress { done: Some(2), ..Progress::default() });
     assert_eq!(plan_undo(&shared).remaining, ["2 pods evicted from w1, w2 do not move back"]);
     shared.nodes.reverse();
     assert_eq!(plan_undo(&shared).remaining.len(), 1);
+
     shared.nodes.push("w3".into());
     assert_eq!(plan_undo(&shared).remaining.len(), 1);
     let mut cut_off = started(run(Kind::Drain, &[S::Drain]), 0);
     assert_eq!(plan_undo(&cut_off).remaining, ["any pods that were evicted from w1 do not move back"]);
+
     cut_off.steps[0].progress = Some(Progress { done: Some(0), ..Progress::default() });
     assert_eq!(plan_undo(&cut_off), UndoPlan::default());
 }

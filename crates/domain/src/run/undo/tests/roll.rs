@@ -33,6 +33,7 @@ fn only_an_unsettled_node_run_is_undone() {
     let of = |child| with_child(roll(RollAction::Reboot), child);
     let plan = plan_undo(&of(child()));
     let [step] = &plan.steps[..] else { panic!("{plan:?}") };
+
     assert_eq!(
         (step.kind, &step.node, step.timeout, step.may_skip),
         (S::NodeRun, &Some("w1".into()), Duration::from_mins(5), true)
@@ -44,6 +45,7 @@ fn only_an_unsettled_node_run_is_undone() {
         ["w1 is cordoned by this run: pitstop uncordon w1"]
     );
     assert_eq!(kinds(&plan_undo(&of(child().finished(RunState::Failed)))), [S::NodeRun]);
+
     for settled in [
         child().finished(RunState::Done),
         child().finished(RunState::Aborted),
@@ -67,6 +69,7 @@ fn drained_nodes_are_uncordoned_until_their_undo_succeeds() {
             .join(" ")
     };
     assert_eq!(uncordoned(&drained()), "w1 w2");
+
     let undo = |kind, outcome| undoing(drained(), &[kind]).ran(7, outcome);
     assert_eq!(uncordoned(&undo(S::Uncordon, done())), "w2");
     assert_eq!(uncordoned(&undo(S::Uncordon, failed(FailureKind::Timeout))), "w1 w2");
