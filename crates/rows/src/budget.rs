@@ -62,6 +62,7 @@ impl Wire for BudgetWire {
                 && condition.status == "False"
                 && condition.reason == "SyncFailed"
         });
+
         Some(BudgetRow {
             demand: parse_requirement(spec.min_available, spec.max_unavailable),
             selector: parse_selector(spec.selector).into(),
@@ -123,6 +124,7 @@ mod tests {
                        "conditions": [{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed",
                                        "message": "found no controllers"}]},
         }));
+
         assert_eq!(budget.demand, BudgetConstraint::MinAvailable(Amount::Percent(50)));
         assert_eq!((budget.allowed, budget.healthy, budget.desired, budget.expected), (1, 3, 2, 4));
         assert_eq!(budget.unhealthy, UnhealthyPolicy::AlwaysAllow);

@@ -1,5 +1,5 @@
-//! Converts Events to log lines. Most node and PDB events are kept, but pod events only if they are warnings or concern
-//! scheduling and eviction.
+//! Converts Events to log lines. Most node and PDB events are kept, but pod events only if they are warnings
+//! or concern scheduling and eviction.
 
 use crate::{Meta, Wire, nullable, sanitize_owned, time};
 use pitstop_domain::base::log::{Level, LogLine, Origin};
@@ -126,17 +126,21 @@ impl Wire for EventWire {
         if !is_logged || self.source.component == super::FIELD_MANAGER {
             return None;
         }
-        let (at, message) = (self.last_seen()?, self.message_suffix());
+
+        let at = self.last_seen()?;
+        let message = self.message_suffix();
         let object = &self.involved_object;
         let node = match object.kind.as_str() {
             "Node" => Some(object.name.clone()),
             _ => Some(self.source.host).filter(|host| !host.is_empty()),
         };
+
         let name = match (object.kind.as_str(), object.namespace.as_str()) {
             ("Node", _) | (_, "") => object.name.clone(),
             (_, namespace) => format!("{namespace}/{}", object.name),
         };
         let text = sanitize_owned(format!("{} {name}{message}", self.reason));
+
         Some(EventRow {
             name: sanitize_owned(format!("{}/{}", self.metadata.namespace, self.metadata.name)),
             subject: sanitize_owned(format!("{} {name} {}", object.kind, self.reason)),

@@ -98,6 +98,7 @@ impl RuleWire {
                 one.kind == kind && (one.status == status || one.status.is_empty() && status == "True")
             })
         };
+
         // Init containers other than sidecars have already exited with 0, which matches no rule.
         let has_exited = |name: &str| {
             template.init_containers.iter().any(|one| one.name == name && one.restart_policy.is_none())
@@ -124,7 +125,8 @@ impl Wire for JobWire {
     fn into_row(self) -> Option<JobRow> {
         let per_index = self.spec.backoff_limit_per_index;
         let uncounted = u32::try_from(self.status.uncounted_terminated_pods.failed.len()).unwrap_or(u32::MAX);
-        let (rules, template) = (self.spec.pod_failure_policy.rules, self.spec.template.spec);
+        let rules = self.spec.pod_failure_policy.rules;
+        let template = self.spec.template.spec;
         Some(JobRow {
             uid: sanitize_owned(self.metadata.uid),
             // These match the API server's defaults.
@@ -150,12 +152,14 @@ mod tests {
         let plain =
             row(json!({}), json!({"failed": 2, "uncountedTerminatedPods": {"failed": ["a"]}})).unwrap();
         assert_eq!((plain.limit, plain.failed, plain.rules.len()), (6, 3, 0));
+
         let rules = json!([
             {"action": "FailJob", "onPodConditions": [{"type": "Other"}]},
             {"action": "FailJob", "onExitCodes": {"containerName": "setup", "operator": "NotIn", "values": [1]}},
             {"action": "FailJob", "onExitCodes": {"containerName": null, "operator": "NotIn", "values": [42]}},
             {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]},
         ]);
+
         let template = json!({"spec": {"initContainers": [{"name": "setup"}]}});
         let job =
             row(json!({"podFailurePolicy": {"rules": rules}, "template": template}), Value::Null).unwrap();

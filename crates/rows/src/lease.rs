@@ -54,10 +54,12 @@ impl LeaseWire {
         if self.spec.holder_identity.is_empty() {
             return None;
         }
+
         let annotation = |key: &str| -> Option<String> {
             let text: String = sanitize_owned(self.metadata.annotations.get(key)?.clone());
             (!text.is_empty()).then_some(text)
         };
+
         Some(LeaseRow {
             holder: sanitize_owned(self.spec.holder_identity.clone()),
             run: annotation(step::RUN).map(Into::into),
@@ -75,8 +77,8 @@ impl LeaseWire {
         self.metadata.annotations.get(step::WANTED_BY).cloned().map(sanitize_owned)
     }
 
-    /// Returns the time of the last renewal. Uses the API server's clock if `managedFields` records the write, and
-    /// otherwise the holder's.
+    /// Returns the time of the last renewal. Uses the API server's clock if `managedFields` records the
+    /// write, and otherwise the holder's.
     fn renewed_at(&self) -> Option<Stamp> {
         let server_time = self.metadata.spec_writers("f:renewTime").filter_map(|entry| entry.time).max();
         self.spec.renew_time.map(|holder_time| server_time.unwrap_or(holder_time))

@@ -1,7 +1,7 @@
 //! Converts Kubernetes API JSON to rows, parsing only the fields that a row needs.
 //!
-//! Complete objects are never materialized, so 10,000 pods use only as much memory as their rows. This is a separate
-//! crate so that it can be optimized for speed: a large cluster sends hundreds of megabytes.
+//! Complete objects are never materialized, so 10,000 pods use only as much memory as their rows. This is a
+//! separate crate so that it can be optimized for speed: a large cluster sends hundreds of megabytes.
 
 mod attachment;
 mod budget;

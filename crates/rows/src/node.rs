@@ -121,11 +121,13 @@ impl Wire for NodeWire {
         let internal = status.addresses.iter().find(|address| address.kind == "InternalIP");
         let addresses = status.addresses.iter().map(|address| address.address.clone());
         let milli_pods = status.allocatable.get("pods").and_then(parse_milli);
+
         let mut marks = maintenance_markers(&metadata, &spec);
         let is_foreign_cordon = spec.unschedulable && cordon.as_ref().is_none_or(|note| note.run.is_none());
         // Use the time of the kubelet's last report as the current time.
         let clock = ready.and_then(|condition| condition.last_heartbeat_time).filter(|_| !is_foreign_cordon);
         let conditions = extra_conditions(&status.conditions, clock, &mut marks);
+
         Some(NodeRow {
             has_stale_marks: !spec.unschedulable
                 && (has_own_metadata || conditions.iter().any(NodeCondition::is_own)),
@@ -189,8 +191,8 @@ fn maintenance_markers(metadata: &FullMeta, spec: &NodeSpec) -> Vec<NodeMark> {
     markers
 }
 
-/// Returns the conditions that no other field of the row covers, and adds those of other maintenance tools to `marks`.
-/// Without a `clock`, none counts as stale.
+/// Returns the conditions that no other field of the row covers, and adds those of other maintenance tools to
+/// `marks`. Without a `clock`, none counts as stale.
 fn extra_conditions(
     all: &[WireCondition],
     clock: Option<Stamp>,
@@ -210,12 +212,14 @@ fn extra_conditions(
             reason: sanitize_owned(wire.reason.to_string()),
             since: wire.last_transition_time,
         };
+
         let updated = wire.last_heartbeat_time.max(wire.last_transition_time);
         let is_stale =
             clock.zip(updated).is_some_and(|(now, updated)| now.since(updated) > STALE_CONDITION_AGE);
         marks.extend(NodeMark::from_condition(&condition, is_stale));
         conditions.push(condition);
     }
+
     conditions.shrink_to_fit();
     conditions
 }
@@ -236,14 +240,15 @@ impl NodeWire {
         self.metadata.labels.get(key)
     }
 
-    /// Returns who cordoned the node, from pitstop's annotations if they are still current and otherwise from the field
-    /// manager.
+    /// Returns who cordoned the node, from pitstop's annotations if they are still current and otherwise from
+    /// the field manager.
     fn cordon_note(&self) -> Option<CordonNote> {
         let get_annotation = |key: &str| self.metadata.annotations.get(key).cloned().map(sanitize_owned);
         let cordon_manager = self.cordon_manager();
         let prior_cordoned = get_annotation(annotation::PRIOR).map(|prior| prior == "cordoned");
         let is_ours =
             get_annotation(annotation::RUN).is_some() || get_annotation(annotation::HOLDER).is_some();
+
         // If the node was uncordoned and cordoned again since, our annotations describe the earlier cordon.
         let is_overwritten = prior_cordoned == Some(false)
             && cordon_manager.as_ref().is_some_and(|(manager, _)| manager != FIELD_MANAGER);
@@ -256,6 +261,7 @@ impl NodeWire {
                 prior_cordoned,
             });
         }
+
         let (holder, since) = cordon_manager?;
         Some(CordonNote { run: None, holder, since, reason: None, prior_cordoned: None })
     }
@@ -285,8 +291,8 @@ impl Taint {
     }
 }
 
-/// Labels that identify control-plane nodes in distributions that set no role label (MicroK8s, Typhoon, Lokomotive and
-/// k0s). An empty value matches any value.
+/// Labels that identify control-plane nodes in distributions that set no role label (MicroK8s, Typhoon,
+/// Lokomotive and k0s). An empty value matches any value.
 const CONTROL_PLANE_LABELS: [(&str, &str); 4] = [
     ("node.kubernetes.io/microk8s-controlplane", ""),
     ("node.kubernetes.io/controller", ""),
@@ -294,8 +300,8 @@ const CONTROL_PLANE_LABELS: [(&str, &str); 4] = [
     ("node.k0sproject.io/role", "control-plane"),
 ];
 
-/// Derives a node's roles from its labels. On k3s and RKE2, the `EtcdIsVoter` condition also identifies an etcd host,
-/// whether voter or learner, even if its label was removed.
+/// Derives a node's roles from its labels. On k3s and RKE2, the `EtcdIsVoter` condition also identifies an
+/// etcd host, whether voter or learner, even if its label was removed.
 fn roles(labels: &Labels, conditions: &[WireCondition]) -> Vec<String> {
     let labeled = labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"));
     let legacy = labels.get("kubernetes.io/role");
@@ -376,6 +382,7 @@ mod tests {
                              "bootID": "b", "machineID": "m"}
             }
         }));
+
         assert_eq!(node.roles, ["control-plane", "etcd"]);
         assert_eq!(node.readiness, Readiness::Unknown);
         assert_eq!(node.pressure, ["Memory", "Network"]);

@@ -15,7 +15,8 @@ struct ListPage<W: Wire> {
     items: Option<PageRows<W>>,
 }
 
-/// The rows of a page. Each object is converted before the next is parsed, so only one is in memory at a time.
+/// The rows of a page. Each object is converted before the next is parsed, so only one is in memory at a
+/// time.
 struct PageRows<W: Wire>(Vec<W::Row>);
 
 impl<'de, W: Wire> Deserialize<'de> for PageRows<W> {
@@ -52,8 +53,8 @@ pub struct PageMeta {
 }
 
 impl PageMeta {
-    /// Parses the metadata that precedes a page's items, so that the next page can be requested while this one is
-    /// parsed. Returns `None` if the metadata does not come first.
+    /// Parses the metadata that precedes a page's items, so that the next page can be requested while this
+    /// one is parsed. Returns `None` if the metadata does not come first.
     pub fn peek(page: &[u8]) -> Option<Self> {
         let head = &page[..page.len().min(4096)];
         let find = |needle: &[u8]| head.windows(needle.len()).position(|window| window == needle);

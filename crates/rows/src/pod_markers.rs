@@ -37,7 +37,8 @@ impl PodAnnotations {
     }
 }
 
-/// Builds a waiting reason from the message of a `Ready` condition, in which the kubelet quotes each unmet gate.
+/// Builds a waiting reason from the message of a `Ready` condition, in which the kubelet quotes each unmet
+/// gate.
 pub(crate) fn describe_readiness_gates(message: &str) -> String {
     let gates = message.split("readiness gate \"").skip(1).filter_map(|rest| rest.split('"').next());
     let gates = gates.collect::<Vec<_>>().join(", ");
@@ -75,8 +76,9 @@ mod tests {
             pod["spec"]["restartPolicy"] = json!("OnFailure");
             parse_row(pod)
         };
-        let (karpenter, autoscaler) =
-            ("karpenter.sh/do-not-disrupt", "cluster-autoscaler.kubernetes.io/safe-to-evict");
+
+        let karpenter = "karpenter.sh/do-not-disrupt";
+        let autoscaler = "cluster-autoscaler.kubernetes.io/safe-to-evict";
         for (key, value, is_marked) in [
             (karpenter, "true", true),
             (karpenter, "false", false),
@@ -85,6 +87,7 @@ mod tests {
         ] {
             assert_eq!(annotated(key, value).do_not_disrupt.is_some(), is_marked, "{key}={value}");
         }
+
         let indexed = annotated("batch.kubernetes.io/job-index-failure-count", "2");
         assert_eq!(indexed.index_failures, Some(2));
         assert!(indexed.runs_to_completion() && !parse_row(json!({})).runs_to_completion());

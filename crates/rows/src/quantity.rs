@@ -12,12 +12,13 @@ pub(crate) fn parse_milli(value: &Value) -> Option<u64> {
     u64::try_from(parse_exact_milli(value)?).ok()
 }
 
-/// Parses a quantity such as `100m`, `1.5`, `128974848`, `129M`, `123Mi` or `1e3` into thousandths, rounding up.
-/// Returns `None` if it is invalid or out of range.
+/// Parses a quantity such as `100m`, `1.5`, `128974848`, `129M`, `123Mi` or `1e3` into thousandths, rounding
+/// up. Returns `None` if it is invalid or out of range.
 pub fn parse_exact_milli(value: &Value) -> Option<u128> {
     if let Some(number) = value.as_u64() {
         return Some(u128::from(number) * 1000);
     }
+
     let number = value.as_f64().map(|number| number.to_string());
     let text = number.as_deref().or_else(|| value.as_str())?.trim();
     let digits = text.find(|ch: char| !ch.is_ascii_digit() && ch != '.').unwrap_or(text.len());
@@ -26,6 +27,7 @@ pub fn parse_exact_milli(value: &Value) -> Option<u128> {
     if whole.len() + fraction.len() == 0 || whole.len() + fraction.len() > 24 {
         return None;
     }
+
     let mut digit_chars = whole.chars().chain(fraction.chars());
     let number = digit_chars.try_fold(0, |sum, digit| Some(sum * 10 + u128::from(digit.to_digit(10)?)))?;
     let (factor, divisor) = parse_suffix(suffix)?;
@@ -39,6 +41,7 @@ fn parse_suffix(suffix: &str) -> Option<(u128, u128)> {
     const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     const DECIMAL: [&str; 6] = ["k", "M", "G", "T", "P", "E"];
     const SMALL: [&str; 3] = ["m", "u", "n"];
+
     let position = |list: &[&str]| list.iter().position(|candidate| *candidate == suffix);
     let power = |base: u128, position: usize| base.checked_pow(u32::try_from(position + 1).ok()?);
     if suffix.is_empty() {
@@ -47,12 +50,14 @@ fn parse_suffix(suffix: &str) -> Option<(u128, u128)> {
     if let Some(position) = position(&BINARY) {
         return Some((power(1024, position)?, 1));
     }
+
     if let Some(position) = position(&DECIMAL) {
         return Some((power(1000, position)?, 1));
     }
     if let Some(position) = position(&SMALL) {
         return Some((1, power(1000, position)?));
     }
+
     let exponent: i32 = suffix.strip_prefix(['e', 'E'])?.parse().ok()?;
     let power = 10_u128.checked_pow(exponent.unsigned_abs())?;
     Some(if exponent < 0 { (1, power) } else { (power, 1) })
@@ -64,7 +69,8 @@ fn parse_units(value: &Value) -> u64 {
     i64::try_from(units).unwrap_or(i64::MAX).unsigned_abs()
 }
 
-/// Converts a resource list to amounts, omitting zero values and `pods`, which is a count rather than a request.
+/// Converts a resource list to amounts, omitting zero values and `pods`, which is a count rather than a
+/// request.
 pub(crate) fn parse_amounts(list: &Quantities) -> ResourceAmounts {
     let mut amounts = ResourceAmounts::default();
     let mut others = BTreeMap::new();
@@ -81,6 +87,7 @@ pub(crate) fn parse_amounts(list: &Quantities) -> ResourceAmounts {
             }
         }
     }
+
     amounts.others = (!others.is_empty()).then(|| Box::new(others));
     amounts
 }

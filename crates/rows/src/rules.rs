@@ -1,4 +1,5 @@
-//! Parses the tolerations, affinities and topology spread constraints of pods, and the node affinity of volumes.
+//! Parses the tolerations, affinities and topology spread constraints of pods, and the node affinity of
+//! volumes.
 
 use crate::selector::{RequirementWire, SelectorWire, parse_selector};
 use crate::{nullable, sanitize_labels, sanitize_owned};
@@ -104,8 +105,8 @@ pub(crate) struct SpreadWire {
     match_label_keys: Vec<String>,
 }
 
-/// Adds a pod's tolerations, affinities and spread constraints to `base`, omitting the default tolerations. Returns
-/// `None` if the pod has no scheduling rules.
+/// Adds a pod's tolerations, affinities and spread constraints to `base`, omitting the default tolerations.
+/// Returns `None` if the pod has no scheduling rules.
 pub(crate) fn scheduling_rules(
     tolerations: Vec<TolerationWire>,
     affinity: AffinityWire,
@@ -120,6 +121,7 @@ pub(crate) fn scheduling_rules(
         tolerations.into_iter().filter_map(TolerationWire::into_toleration).collect();
     // `collect` reuses the allocation of the larger wire type, so release the excess.
     tolerations.shrink_to_fit();
+
     let rules = SchedulingRules {
         tolerations,
         node_terms: affinity.node_affinity.required.map(TermsWire::into_terms),
@@ -146,8 +148,8 @@ pub fn daemon_placement(
     DaemonPlacement { node_selector: sanitize_labels(node_selector), rules }
 }
 
-/// Returns how long the pod stays on an unreachable node, which is the shortest matching toleration. Returns `None` if
-/// no toleration matches.
+/// Returns how long the pod stays on an unreachable node, which is the shortest matching toleration. Returns
+/// `None` if no toleration matches.
 fn unreachable_toleration(tolerations: &[TolerationWire]) -> Option<UnreachableToleration> {
     let tolerates = |wire: &&TolerationWire| {
         let key = wire.key.as_deref().unwrap_or_default();
@@ -303,6 +305,7 @@ mod tests {
         )
         .expect("rules");
         assert_eq!(rules.tolerations[0].key, "gpu");
+
         let terms = rules.node_terms.as_ref().expect("terms");
         assert_eq!(terms[0].expressions[0].operator, SelectorOperator::Gt);
         assert_eq!(terms[1], NodeTerm::default(), "what cannot be read holds for no node");

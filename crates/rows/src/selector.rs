@@ -26,8 +26,8 @@ pub struct RequirementWire {
 }
 
 impl RequirementWire {
-    /// Converts the requirement, or returns `None` for an unknown operator, which the API server cannot evaluate
-    /// either.
+    /// Converts the requirement, or returns `None` for an unknown operator, which the API server cannot
+    /// evaluate either.
     pub fn into_requirement(self) -> Option<Requirement> {
         let operator = match self.operator.as_str() {
             "In" => SelectorOperator::In,

@@ -1,5 +1,5 @@
-//! Converts PersistentVolumes to rows, keeping only those with a node affinity or with a driver that may limit
-//! attachments per node.
+//! Converts PersistentVolumes to rows, keeping only those with a node affinity or with a driver that may
+//! limit attachments per node.
 
 use crate::rules::TermsWire;
 use crate::{Meta, Wire, nullable, sanitize_owned};
@@ -37,8 +37,8 @@ struct Csi {
 }
 
 impl VolumeSpec {
-    /// Returns the CSI driver that attaches the volume. In-tree volume types map to the driver that they were migrated
-    /// to.
+    /// Returns the CSI driver that attaches the volume. In-tree volume types map to the driver that they were
+    /// migrated to.
     fn driver(&self) -> Option<String> {
         let in_tree = [
             (&self.aws_elastic_block_store, "ebs.csi.aws.com"),
@@ -95,13 +95,16 @@ mod tests {
             serde_json::from_value::<VolumeWire>(object).unwrap().into_row()
         };
         assert!(row(json!({"claimRef": {"namespace": "a", "name": "d"}})).is_none());
+
         let pinned = row(json!({"claimRef": {"namespace": "a", "name": "d"}, "nodeAffinity": {"required": {
             "nodeSelectorTerms": [{"matchExpressions": [
                 {"key": "kubernetes.io/hostname", "operator": "In", "values": ["w1"]}]}]}}}))
         .expect("a row");
         assert_eq!(pinned.claim, Some(("a".into(), "d".into())));
+
         let labels = [("kubernetes.io/hostname", "w1")].into();
         assert!(pinned.terms[0].matches("w1", &labels));
+
         let driver = |spec| row(spec).and_then(|volume| volume.driver);
         assert_eq!(driver(json!({"csi": {"driver": "ebs.csi.aws.com"}})).as_deref(), Some("ebs.csi.aws.com"));
         assert_eq!(

@@ -196,16 +196,20 @@ impl Wire for PodWire {
         let Self { metadata, mut spec, status } = self;
         let requests = spec.effective_requests(&status);
         let tolerates_cordon = spec.tolerations.iter().any(TolerationWire::tolerates_cordon);
+
         // DaemonSet and static pods belong to their node, so their host paths are not treated as data.
         let is_node_agent =
             metadata.owner_references.iter().any(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"));
         let base_rules = spec.rules(is_node_agent);
+
         // The node affinity of a DaemonSet pod only names its node. Without it, the replicas share one spec.
         let is_bound = spec.node_name.as_ref().is_some_and(|node| !node.is_empty());
         if is_bound && metadata.owner_references.iter().any(|owner| owner.kind == "DaemonSet") {
             spec.affinity.clear_node_affinity();
         }
-        let (tolerations, spread) = (spec.tolerations, spec.topology_spread_constraints);
+
+        let tolerations = spec.tolerations;
+        let spread = spec.topology_spread_constraints;
         let rules = scheduling_rules(tolerations, spec.affinity, spread, base_rules, &metadata.labels);
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let scheduled = status.conditions.iter().find(|it| it.kind == "PodScheduled" && it.status == "True");
@@ -213,6 +217,7 @@ impl Wire for PodWire {
         let unscheduled = scheduled.zip(metadata.creation_timestamp).map(|(at, created)| at.since(created));
         let unscheduled_secs = unscheduled.map(|span| u16::try_from(span.as_secs()).unwrap_or(u16::MAX));
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
+
         let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
         let empty_dirs = spec.volumes.iter().filter(|volume| volume.empty_dir.is_some());
         Some(PodRow {
@@ -298,8 +303,9 @@ impl Wire for SharedPodWire {
 impl RunningPodSpec {
     /// Computes the pod's requests as the scheduler does (`component-helpers/resource/helpers.go`).
     ///
-    /// This is the sum over all containers or the peak during initialization, whichever is greater, with sidecars
-    /// counted in both. Pod-level requests take precedence, and the runtime overhead is added on top.
+    /// This is the sum over all containers or the peak during initialization, whichever is greater, with
+    /// sidecars counted in both. Pod-level requests take precedence, and the runtime overhead is added on
+    /// top.
     fn effective_requests(&self, status: &PodWireStatus) -> ResourceAmounts {
         let mut sidecars = ResourceAmounts::default();
         let mut init_peak = ResourceAmounts::default();
@@ -312,10 +318,12 @@ impl RunningPodSpec {
             current.add(&sidecars);
             init_peak = max_amounts(init_peak, current);
         }
+
         let mut total = sidecars;
         for container in &self.containers {
             total.add(&status.requests_of(container));
         }
+
         let mut total = max_amounts(total, init_peak);
         let pod_level = parse_amounts(&self.resources.requests);
         if self.resources.requests.contains_key("cpu") {
@@ -324,6 +332,7 @@ impl RunningPodSpec {
         if self.resources.requests.contains_key("memory") {
             total.memory = pod_level.memory;
         }
+
         let others = pod_level.others.into_iter().flat_map(|others| *others);
         for (name, amount) in others.filter(|(name, _)| name.starts_with("hugepages-")) {
             total.others.get_or_insert_default().insert(name, amount);
@@ -383,8 +392,8 @@ impl PodWireStatus {
         self.init_container_statuses.iter().chain(&self.container_statuses)
     }
 
-    /// Returns a container's requests. During a resize, the greater of the desired and the actual ones count, or only the
-    /// actual ones if the resize is infeasible.
+    /// Returns a container's requests. During a resize, the greater of the desired and the actual ones count,
+    /// or only the actual ones if the resize is infeasible.
     fn requests_of(&self, container: &ContainerSpec) -> ResourceAmounts {
         let desired = &container.resources.requests;
         let status = self.containers().find(|status| status.name == container.name);

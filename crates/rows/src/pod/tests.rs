@@ -81,16 +81,20 @@ fn computes_requests_like_scheduler() {
     let mut pod = typical_pod();
     pod["spec"]["containers"] = json!([requesting("100m"), requesting("200m")]);
     assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 300);
+
     let mut sidecar = requesting("50m");
     sidecar["restartPolicy"] = json!("Always");
     pod["spec"]["initContainers"] = json!([sidecar, requesting("250m")]);
     assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs alongside both");
+
     pod["spec"]["initContainers"] = json!([requesting("1"), sidecar]);
     assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "an init container may request the most");
+
     pod["spec"]["overhead"] = json!({"cpu": "10m"});
     pod["spec"]["resources"] = json!({"requests": {"cpu": "2"}});
     pod["spec"]["containers"][0]["ports"] =
         json!([{"containerPort": 80, "hostPort": 8080}, {"containerPort": 1}]);
+
     let pod = parse_row(pod);
     assert_eq!((pod.requests.cpu_milli, pod.requests.memory), (2010, 3 << 20));
     assert_eq!(pod.rules.as_ref().map(|rules| rules.ports.clone()), Some(vec!["8080/TCP".to_owned()]));
@@ -105,19 +109,22 @@ fn counts_sidecar_ports_resizes_and_pod_level_huge_pages() {
     pod["spec"]["resources"] = json!({"requests": {"hugepages-2Mi": "4"}});
     pod["status"]["containerStatuses"] =
         json!([{"name": "web", "resources": {"requests": {"cpu": "1", "memory": "2"}}}]);
+
     let row = parse_row(pod.clone());
     assert_eq!(
         (row.requests.cpu_milli, row.requests.memory, row.requests.other("hugepages-2Mi")),
         (8000, 2, 4)
     );
     assert_eq!(row.rules.as_ref().expect("a port").ports, ["81/TCP"]);
+
     pod["status"]["conditions"] = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
     assert_eq!(parse_row(pod).requests.cpu_milli, 1000);
 }
 
 #[test]
 fn pods_with_same_owner_share_data() {
-    let (first, mut second) = (parse_row(typical_pod()), parse_row(typical_pod()));
+    let first = parse_row(typical_pod());
+    let mut second = parse_row(typical_pod());
     assert!(!Shared::ptr_eq(&first.labels, &second.labels));
     second.share_with(&first);
     assert!(Shared::ptr_eq(&first.labels, &second.labels));
