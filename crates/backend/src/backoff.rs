@@ -9,7 +9,8 @@ pub struct Backoff {
     pub initial: Duration,
     /// The longest nominal delay.
     pub max: Duration,
-    /// The shortest actual delay, as a fraction of the nominal one. The longest is 1.25 times the nominal one.
+    /// The shortest actual delay, as a fraction of the nominal one. The longest is 1.25 times the nominal
+    /// one.
     pub min_factor: f64,
 }
 

@@ -17,8 +17,8 @@ static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();
 
 /// Returns the current time in milliseconds since the Unix epoch.
 ///
-/// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced, the
-/// difference is added so that timestamps move with the timers.
+/// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced,
+/// the difference is added so that timestamps move with the timers.
 pub fn now() -> Stamp {
     if let Some(time) = crate::entropy::seeded_time() {
         return time;

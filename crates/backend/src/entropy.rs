@@ -1,4 +1,5 @@
-//! The sources of nondeterminism that a simulation replaces: random numbers, the wall clock and blocking threads.
+//! The sources of nondeterminism that a simulation replaces: random numbers, the wall clock and blocking
+//! threads.
 
 use pitstop_domain::Stamp;
 use rand::distr::{Distribution, StandardUniform};
@@ -18,8 +19,8 @@ thread_local! {
     static SEEDED: RefCell<Option<Seeded>> = const { RefCell::new(None) };
 }
 
-/// Makes this thread repeatable: random numbers follow from `seed`, the wall clock starts at `epoch` and follows tokio's
-/// clock, and blocking work runs inline. Call it inside a current-thread runtime.
+/// Makes this thread repeatable: random numbers follow from `seed`, the wall clock starts at `epoch` and
+/// follows tokio's clock, and blocking work runs inline. Call it inside a current-thread runtime.
 pub fn seed_thread(seed: u64, epoch: Stamp) {
     SEEDED.set(Some(Seeded { rng: StdRng::seed_from_u64(seed), epoch, started: Instant::now() }));
 }

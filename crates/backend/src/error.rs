@@ -102,8 +102,8 @@ impl Error {
 
     /// Merges several errors into one, or returns `None` if there are none.
     ///
-    /// Errors that differ only in their target are reported once with all targets. Any others become causes of the
-    /// first.
+    /// Errors that differ only in their target are reported once with all targets. Any others become causes
+    /// of the first.
     pub fn merge(errors: impl IntoIterator<Item = Self>) -> Option<Self> {
         let mut groups: Vec<Self> = Vec::new();
         for error in errors {
@@ -117,6 +117,7 @@ impl Error {
                 None => groups.push(error),
             }
         }
+
         let others = groups.split_off(1.min(groups.len()));
         let first = groups.pop()?;
         Some(others.iter().fold(first, Self::because))
@@ -190,7 +191,8 @@ pub(crate) async fn cancellable<T>(
     result.unwrap_or_else(|| Err(Error::new(FailureKind::Cancelled, op, target, "cancelled")))
 }
 
-/// Formats an optional part of a message: `text` between `prefix` and `suffix`, or nothing if `text` is empty.
+/// Formats an optional part of a message: `text` between `prefix` and `suffix`, or nothing if `text` is
+/// empty.
 pub(crate) fn affix(prefix: &str, text: &str, suffix: &str) -> String {
     if text.is_empty() { String::new() } else { format!("{prefix}{text}{suffix}") }
 }
@@ -241,6 +243,7 @@ mod tests {
         let text = Error::merge(all).map(|error| error.to_string());
         assert_eq!(text.as_deref(), Some("could not connect to a, b: refused: could not query c: late"));
         assert_eq!(Error::merge([]), None);
+
         let unknown = |target: &str| {
             Error::new(FailureKind::Identity, "trust", target, "unknown host key").hint("log in once")
         };

@@ -31,7 +31,8 @@ pub fn read_cluster(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn read_rest(file: BufReader<File>, Limit { kind, mebibytes }: Limit) -> io::Result<Vec<u8>> {
-    let (limit, mut bytes) = (mebibytes << 20, Vec::new());
+    let limit = mebibytes << 20;
+    let mut bytes = Vec::new();
     // A pipe or a device has no size, so the read is limited too.
     if file.get_ref().metadata()?.len() > limit
         || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit

@@ -1,4 +1,5 @@
-//! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
+//! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they
+//! closed.
 
 use crate::local::{LocalCommand, PreparedCommand};
 use crate::{Error, Result, Stream, process};
@@ -21,7 +22,8 @@ const MAX_LINE_BYTES: u64 = 1024;
 /// A future that resolves to the transport's reason for closing, if it gave one.
 type CloseReason = BoxFuture<'static, Option<String>>;
 
-/// A stream that returns its transport's close reason as the error of the read or write that encounters the end.
+/// A stream that returns its transport's close reason as the error of the read or write that encounters the
+/// end.
 pub(crate) struct ExplainedStream<S> {
     inner: S,
     close_reason: Option<CloseReason>,
@@ -82,14 +84,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 
 /// Spawns a command without a shell and returns its stdin and stdout as a stream.
 ///
-/// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
-/// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
+/// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from
+/// the terminal. A read that reaches the end of the stream fails with the last line written to stderr.
 pub(crate) fn spawn_stream(local: &LocalCommand) -> Result<Stream> {
     let program = &local.program();
     let PreparedCommand { mut command, kubeconfig } = local.build()?;
     let (child, input, output, stderr) = process::spawn_piped(command.process_group(0))
         .map_err(|error| Error::local("run", program, error))?;
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
+
     let last_line = Arc::new(Mutex::new(String::new()));
     let stderr_task = tokio::spawn(track_last_line(stderr, Arc::clone(&last_line)));
     let reason = async move {
@@ -148,11 +151,13 @@ mod tests {
         let mut line = String::new();
         BufReader::new(&mut stream).read_line(&mut line).await.expect("its id");
         drop(stream);
+
         let stat = format!("/proc/{}/stat", line.trim());
         let is_gone = || match std::fs::read_to_string(&stat) {
             Ok(text) => text.contains(") Z"),
             Err(_) => true,
         };
+
         for _ in 0..200 {
             if is_gone() {
                 return;

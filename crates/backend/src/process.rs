@@ -1,7 +1,8 @@
 //! Starts local programs. Every subprocess of the backend is built by [`command`].
 //!
-//! Arguments go to the program unchanged, without a shell. Other users can read them, so pass secrets in the environment or on
-//! standard input. Output is returned raw: the caller must sanitize it and remove secrets before showing it.
+//! Arguments go to the program unchanged, without a shell. Other users can read them, so pass secrets in the
+//! environment or on standard input. Output is returned raw: the caller must sanitize it and remove secrets
+//! before showing it.
 
 use crate::Result;
 use std::ffi::OsStr;
@@ -18,7 +19,8 @@ pub(crate) enum ProcessError {
     Timeout,
 }
 
-/// Builds a command with empty standard input and captured output. The program is killed when its handle is dropped.
+/// Builds a command with empty standard input and captured output. The program is killed when its handle is
+/// dropped.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);

@@ -12,8 +12,9 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
 
 /// Creates or replaces a file atomically, with mode 0600. Its directory must exist.
 ///
-/// `write` fills a temporary file, `PATH.PID`, which is synced to disk and then renamed. On an error the temporary file is removed
-/// and `path` is unchanged. Two threads must not write the same path at the same time.
+/// `write` fills a temporary file, `PATH.PID`, which is synced to disk and then renamed. On an error the
+/// temporary file is removed and `path` is unchanged. Two threads must not write the same path at the same
+/// time.
 pub fn write_atomic(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
     let temporary = with_suffix(path, &format!(".{}", std::process::id()));
     // a killed process with the same ID may have left one; `create_new` then refuses to follow a symlink

@@ -50,6 +50,7 @@ impl Webhook {
         if !matches!(url.scheme_str(), Some("http" | "https")) {
             return Err(invalid_url());
         }
+
         let tls = client_config(None)
             .map_err(|error| Failure::new(FailureKind::Local, format!("{NO_SYSTEM_ROOTS}: {error}")))?;
         Ok(Self {
@@ -99,11 +100,13 @@ impl Webhook {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, USER_AGENT)
             .body(body.into());
+
         let failed = |kind, message: String| FailedPost {
             failure: Failure::new(kind, format!("the webhook at {} {message}", self.host)),
             retry_after: Duration::ZERO,
         };
         let request = request.map_err(|_| failed(FailureKind::Local, "has an invalid URL".to_owned()))?;
+
         match tokio::time::timeout(self.timeout, self.client.send(request)).await {
             Err(_) => {
                 let message = format!("did not respond within {}s", self.timeout.as_secs());
@@ -202,6 +205,7 @@ mod tests {
             assert_eq!(failure.to_line(), format!("the webhook at 127.0.0.1 {expected}"));
             assert!(!format!("{webhook:?}").contains("topsecret"));
         }
+
         for invalid in ["", "ftp://host/topsecret", "not an address topsecret", "https://"] {
             let failure = Webhook::new(invalid).unwrap_err();
             assert!(!failure.to_line().contains("topsecret"), "{failure}");

@@ -83,7 +83,8 @@ impl EtcdRoute {
 impl Etcd {
     /// Sends a request to one member with a timeout.
     ///
-    /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be idempotent.
+    /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be
+    /// idempotent.
     pub(super) async fn call_with_reconnect<T, F: Future<Output = Result<T, Status>>>(
         &self,
         slot: &Arc<MemberSlot>,
@@ -146,14 +147,15 @@ impl Etcd {
 
     /// Returns the connection attempt in progress, or starts one.
     ///
-    /// The attempt continues in the background if all callers stop waiting, so that a slow host is connected in time
-    /// for the next request.
+    /// The attempt continues in the background if all callers stop waiting, so that a slow host is connected
+    /// in time for the next request.
     fn pending_connection(&self, slot: &Arc<MemberSlot>) -> PendingConnection {
         let mut cached = slot.pending.lock();
         if let Some(pending) = cached.as_ref().filter(|pending| pending.peek().is_none()) {
             return pending.clone();
         }
-        let (etcd, task_slot) = (self.clone(), Arc::clone(slot));
+        let etcd = self.clone();
+        let task_slot = Arc::clone(slot);
         let task = tokio::spawn(async move { etcd.connect_and_cache(&task_slot).await });
         let label = slot.label.clone();
         let attempt =
@@ -171,8 +173,8 @@ impl Etcd {
         Ok(connection)
     }
 
-    /// Tries the member's endpoints in order, starting them a second apart, and returns the first connection that
-    /// succeeds. Records the failed attempts in the slot.
+    /// Tries the member's endpoints in order, starting them a second apart, and returns the first connection
+    /// that succeeds. Records the failed attempts in the slot.
     async fn connect_any(
         &self,
         slot: &MemberSlot,
@@ -183,6 +185,7 @@ impl Etcd {
             let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
             (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
         }));
+
         let mut failed = Vec::new();
         let mut opened = None;
         while let Some((route, result)) = attempts.next().await {
@@ -197,6 +200,7 @@ impl Etcd {
                 Err(error) => failed.push((route, error)),
             }
         }
+
         failed.sort_by_key(|(route, _)| slot.endpoints.iter().position(|endpoint| endpoint.route == *route));
         let messages = failed.iter().map(|(route, error)| format!("{}: {error}", route.label())).collect();
         *slot.failed_attempts.lock() = messages;
@@ -220,6 +224,7 @@ impl Etcd {
                 }
             },
         };
+
         Ok(MemberConnection {
             channel: grpc_channel(stream, &slot.label).await?,
             route: endpoint.route,
@@ -293,14 +298,16 @@ impl Etcd {
 
     /// Determines why a new connection failed on first use.
     ///
-    /// With TLS 1.3, a member rejects a client certificate only after the handshake, and the alert is often lost. A
-    /// connection that sends nothing can receive it.
+    /// With TLS 1.3, a member rejects a client certificate only after the handshake, and the alert is often
+    /// lost. A connection that sends nothing can receive it.
     async fn diagnose_early_failure(&self, slot: &MemberSlot, route: EtcdRoute, error: Error) -> Error {
         let probe = async {
             let endpoint =
                 slot.endpoints.iter().find(|endpoint| endpoint.route == route && !endpoint.is_plaintext());
             let Some(endpoint) = endpoint else { return Ok(()) };
-            let (tls, name) = (self.tls_config().await?, self.server_name(endpoint));
+
+            let tls = self.tls_config().await?;
+            let name = self.server_name(endpoint);
             let stream = self.open_stream(slot, route, endpoint.authority()).await?;
             let mut stream = tls_handshake(stream, &tls, &name, &slot.label).await?;
             match timeout(TLS_ALERT_TIMEOUT, stream.read_u8()).await {
@@ -310,6 +317,7 @@ impl Etcd {
                 _ => Ok(()),
             }
         };
+
         let diagnosis = match timeout(TUNNEL_CONNECT_TIMEOUT, probe).await {
             Ok(Err(diagnosis)) => diagnosis,
             _ => error,
@@ -345,7 +353,8 @@ pub(super) fn pending_error(slot: &MemberSlot, waited: Duration) -> Error {
     }
 }
 
-/// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.
+/// Combines the errors of all routes into one with the kind of the first. A single error is returned
+/// unchanged.
 fn all_routes_failed(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
     // The member's own host has found the port closed, so the errors of the other routes only distract.
     if failed.iter().any(|(route, error)| *route == EtcdRoute::Ssh && error.is_port_closed) {
@@ -382,7 +391,8 @@ async fn tls_handshake(
     connector.connect(server_name, stream).await.map_err(|error| fault::from_tls_error(label, name, &error))
 }
 
-/// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream breaks.
+/// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream
+/// breaks.
 async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel> {
     let mut unused_stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {

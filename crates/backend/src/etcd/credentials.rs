@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Known locations of the etcd CA, client certificate and key on control-plane hosts, tried in order. `{node}` is
-/// replaced with the node's name.
+/// Known locations of the etcd CA, client certificate and key on control-plane hosts, tried in order.
+/// `{node}` is replaced with the node's name.
 const KNOWN_CERT_PATHS: [[&str; 3]; 11] = [
     // kubeadm
     [
@@ -153,10 +153,12 @@ impl Credentials {
                 .filter(|certs| !certs.is_empty())
                 .ok_or_else(|| credentials_error(target, "contains no PEM certificate"))
         };
+
         let mut roots = RootCertStore::empty();
         for cert in certs(&self.ca, "etcd.ca")? {
             roots.add(cert).map_err(|error| credentials_error("etcd.ca", error.to_string()))?;
         }
+
         let key = PrivateKeyDer::from_pem_slice(&self.key)
             .map_err(|_| credentials_error("etcd.key", "contains no unencrypted PEM private key"))?;
         let client_certs = certs(&self.cert, "etcd.cert")?;

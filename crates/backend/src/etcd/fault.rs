@@ -8,7 +8,8 @@ use std::error::Error as _;
 use std::io;
 use tonic::{Code, Status};
 
-/// Returns whether `status` was generated locally by a connection failure instead of being sent by the member.
+/// Returns whether `status` was generated locally by a connection failure instead of being sent by the
+/// member.
 pub(super) fn is_transport_error(status: &Status) -> bool {
     status.source().is_some()
 }
@@ -18,6 +19,7 @@ pub(super) fn from_grpc_status(op: &'static str, label: &str, status: &Status) -
     if is_transport_error(status) {
         return Error::unreachable(op, label, "connection lost").because(root_cause(status));
     }
+
     let kind = match status.code() {
         Code::Unavailable | Code::Aborted => FailureKind::Unreachable,
         Code::DeadlineExceeded => FailureKind::Timeout,
@@ -33,8 +35,8 @@ pub(super) fn from_grpc_status(op: &'static str, label: &str, status: &Status) -
     Error::new(kind, op, label, status.message())
 }
 
-/// Converts an I/O error from a TLS handshake, or from the first read after it, into an error with a hint where
-/// possible.
+/// Converts an I/O error from a TLS handshake, or from the first read after it, into an error with a hint
+/// where possible.
 pub(super) fn from_tls_error(label: &str, server_name: &str, error: &io::Error) -> Error {
     let fail = |kind, message: String| Error::new(kind, "connect to", label, message);
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());

@@ -1,8 +1,8 @@
 //! Reads etcd members without a client certificate, through the plaintext health port on each host's loopback
 //! interface.
 //!
-//! The port exposes only one member's metrics and health. The member list, Raft terms and hashes are unavailable, so
-//! anything derived from them stays unknown.
+//! The port exposes only one member's metrics and health. The member list, Raft terms and hashes are
+//! unavailable, so anything derived from them stays unknown.
 
 use super::health_view::HealthResponse;
 use super::metrics::MemberMetrics;
@@ -41,6 +41,7 @@ impl Etcd {
             let reason = "etcd has no health port that works without a certificate";
             return Err(no_certificate.clone().because(reason));
         };
+
         let slots = self.slots();
         let replies = query_all(&slots, |slot| self.read_health_port(slot, port)).await;
         if replies.iter().all(|reply| reply.response.is_err()) {
@@ -55,7 +56,8 @@ impl Etcd {
         Ok(self.lock_cache().build_health_view(&replies, no_certificate, clock::now()))
     }
 
-    /// Reads the quota that a member enforces from its metrics, on the client port or else on the health port.
+    /// Reads the quota that a member enforces from its metrics, on the client port or else on the health
+    /// port.
     pub(super) async fn enforced_quota(&self, slot: &Arc<MemberSlot>) -> Option<u64> {
         let (link, _) = self.connection(slot).await.ok()?;
         let endpoint = slot.endpoints.iter().find(|endpoint| endpoint.route == link.route)?;
@@ -66,6 +68,7 @@ impl Etcd {
         if let Ok(Some(quota)) = timeout(ROUTE_TIMEOUT, client_port).await {
             return Some(quota);
         }
+
         let port = self.location()?.health_port.filter(|_| endpoint.route != EtcdRoute::Direct)?;
         let address = with_port(&endpoint.address, port);
         let health_port = self.get_health_path(slot, endpoint.route, &address, "/metrics");
@@ -93,6 +96,7 @@ impl Etcd {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
+
         let reason = "it listens only on the host's loopback interface";
         Err(first_error.unwrap_or_else(|| Error::local(OP, &slot.label, reason)))
     }
@@ -107,12 +111,14 @@ impl Etcd {
         if status != 200 {
             return Err(Error::unexpected(OP, &slot.label, format!("it returned HTTP {status}")));
         }
+
         let mut metrics = MemberMetrics::parse(&text);
         // Without quorum, etcd 3.5 and later block a readiness request for six seconds.
         let (health, ready) = futures::join!(
             timeout(PROBE_TIMEOUT, self.get_health_path(slot, route, address, "/health")),
             timeout(PROBE_TIMEOUT, self.get_health_path(slot, route, address, "/readyz?verbose")),
         );
+
         match health.ok().transpose()? {
             Some((status, text)) => metrics.parse_health_response(status, &text),
             None => metrics.record_probe_timeout("health"),
@@ -124,8 +130,8 @@ impl Etcd {
         Ok(metrics)
     }
 
-    /// Sends a GET request to the health port and returns the status and body. Falls back to `curl` on hosts that
-    /// forbid SSH forwarding.
+    /// Sends a GET request to the health port and returns the status and body. Falls back to `curl` on hosts
+    /// that forbid SSH forwarding.
     async fn get_health_path(
         &self,
         slot: &MemberSlot,

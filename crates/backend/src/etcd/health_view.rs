@@ -1,5 +1,5 @@
-//! Builds a view of etcd from health port responses, without I/O. The view is marked as partial because it has no
-//! member list.
+//! Builds a view of etcd from health port responses, without I/O. The view is marked as partial because it
+//! has no member list.
 
 use super::metrics::MemberMetrics;
 use super::options::EtcdRoute;
@@ -19,8 +19,8 @@ pub(super) struct HealthResponse {
 impl MemberCache {
     /// Builds the view for one round of health port responses.
     ///
-    /// Members that responded earlier stay in the view as unreachable, and so do members that appear only in their
-    /// peers' metrics.
+    /// Members that responded earlier stay in the view as unreachable, and so do members that appear only in
+    /// their peers' metrics.
     pub(super) fn build_health_view(
         &mut self,
         replies: &[MemberReply<HealthResponse>],
@@ -43,6 +43,7 @@ impl MemberCache {
                 conflicts.push(format!("{other} and {node} resolve to the same member {id:x}"));
             }
         }
+
         let mut tried = Vec::new();
         for reply in replies {
             let Err(error) = &reply.response else { continue };
@@ -54,11 +55,13 @@ impl MemberCache {
                 None => tried.push(format!("{}: {error}", reply.node)),
             }
         }
+
         for id in response().flat_map(|(_, response)| &response.metrics.peers) {
             let failure = Failure::new(FailureKind::NotFound, "seen only in other members' metrics");
             let row = self.member_row(*id, MemberHealth::Silent(failure), false);
             rows.entry(*id).or_insert(row);
         }
+
         let latest_index =
             response().map(|(_, response)| response.metrics.to_status(now, response.latency).index).max();
         let mut members: Vec<MemberRow> = rows.into_values().collect();
@@ -68,6 +71,7 @@ impl MemberCache {
                 latest_index.zip(applied).map(|(latest_index, applied)| latest_index.saturating_sub(applied));
         }
         members.sort_by(|a, b| (&a.node, a.id).cmp(&(&b.node, b.id)));
+
         let routes: BTreeSet<&str> = response().map(|(_, response)| response.route.label()).collect();
         EtcdView {
             at: now,

@@ -1,5 +1,5 @@
-//! Remembers recent status samples and requested leader transfers, so that a check can compare two samples without waiting
-//! for the second.
+//! Remembers recent status samples and requested leader transfers, so that a check can compare two samples
+//! without waiting for the second.
 
 use super::Etcd;
 use pitstop_domain::cluster::etcd::peers::HealthySince;
@@ -58,7 +58,8 @@ impl Etcd {
         history.cutoff = Some(Instant::now());
     }
 
-    /// Returns the name of each cluster whose leadership this client transferred, with the term that the transfer ended.
+    /// Returns the name of each cluster whose leadership this client transferred, with the term that the
+    /// transfer ended.
     pub fn transferred_terms(&self) -> Vec<(String, u64)> {
         let transfer = |cluster: &Self| {
             let term = cluster.inner.history.lock().transferred_term?;

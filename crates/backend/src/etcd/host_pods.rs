@@ -54,7 +54,8 @@ impl Etcd {
         false
     }
 
-    /// Reads the certificates from a host now. They stay in memory, so etcd remains reachable when that host is not.
+    /// Reads the certificates from a host now. They stay in memory, so etcd remains reachable when that host
+    /// is not.
     pub async fn load_credentials(&self) -> Result<()> {
         for cluster in self.all_clusters() {
             {
@@ -69,7 +70,8 @@ impl Etcd {
         Ok(())
     }
 
-    /// Returns the nodes whose member does not run in a pod, as on k3s, so that a port-forward needs a host pod.
+    /// Returns the nodes whose member does not run in a pod, as on k3s, so that a port-forward needs a host
+    /// pod.
     pub fn nodes_without_etcd_pod(&self) -> Vec<NodeRow> {
         let slots = self.slots().into_iter().filter(|slot| {
             slot.pod.is_none()

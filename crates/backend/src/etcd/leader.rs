@@ -36,7 +36,8 @@ pub(super) fn successors<'a>(view: &'a EtcdView, node: &'a NodeName) -> impl Ite
 }
 
 impl Etcd {
-    /// Transfers leadership off a node in every etcd cluster that it leads. Returns the names of the resulting leaders.
+    /// Transfers leadership off a node in every etcd cluster that it leads. Returns the names of the
+    /// resulting leaders.
     pub async fn move_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String> {
         let mut leaders = Vec::new();
         for cluster in self.all_clusters() {
@@ -46,8 +47,8 @@ impl Etcd {
         Ok(leaders.join(", "))
     }
 
-    /// Transfers leadership of this cluster off a node and returns the name of the resulting leader. Sends no request
-    /// if another member already leads.
+    /// Transfers leadership of this cluster off a node and returns the name of the resulting leader. Sends no
+    /// request if another member already leads.
     async fn move_cluster_leader(&self, from_node: &NodeName, permit: &Permit) -> Result<String> {
         permit.check(&Change::MoveLeader(from_node.clone()))?;
         let view = self.fetch_full_view("transfer leadership of").await?;
@@ -72,9 +73,11 @@ impl Etcd {
         if leader.node.as_ref() != Some(from_node) {
             return Ok(leader.label());
         }
+
         let Some(target) = target else {
             return Err(fail(FailureKind::Denied, "no other healthy voting member is available"));
         };
+
         let slot = self.slot_for_member(leader).ok_or_else(|| {
             fail(FailureKind::NotFound, &format!("leader {} is not on a known node", leader.label()))
         })?;
@@ -82,6 +85,7 @@ impl Etcd {
         let request = MoveLeaderRequest { target_id: target.id };
         let transfer = async move { connection.maintenance().move_leader(request).await };
         let response = self.try_call(&slot, op, MOVE_LEADER_TIMEOUT, transfer).await;
+
         // What the members report is authoritative, whatever the response was.
         match (self.confirm_leader(view, target.id).await, response) {
             (true, _) => {
@@ -121,11 +125,13 @@ impl Etcd {
         join_all(self.all_clusters().iter().map(Self::hash_kv)).await.into_iter().collect()
     }
 
-    /// Hashes the keyspace on every responding voter of this cluster, at the lowest revision that they all have.
+    /// Hashes the keyspace on every responding voter of this cluster, at the lowest revision that they all
+    /// have.
     ///
     /// This reads the whole keyspace, so use it to verify a change, not for regular polling.
     pub async fn hash_kv(&self) -> Result<KeyspaceHash> {
         const OP: &str = "hash the keyspace of";
+
         let view = self.fetch_full_view(OP).await?;
         let voters = || view.members.iter().filter(|member| !member.learner && member.is_responsive());
         let revision = voters().filter_map(|member| Some(member.status.as_ref()?.revision)).min();
@@ -148,7 +154,8 @@ impl Etcd {
 
     /// Performs a linearizable read in every cluster and returns the highest latency.
     ///
-    /// When reading through the node's own members, clusters without one are skipped, but at least one must exist.
+    /// When reading through the node's own members, clusters without one are skipped, but at least one must
+    /// exist.
     pub async fn linearizable_read(&self, node: &NodeName, via: ReadVia) -> Result<Duration> {
         let clusters = self.all_clusters();
         let latencies = join_all(clusters.iter().map(|etcd| etcd.read_from_cluster(node, via))).await;
@@ -176,6 +183,7 @@ impl Etcd {
             let reason = format!("no healthy voting member other than {node}");
             return Err(Error::unreachable("read from", "etcd", reason));
         };
+
         self.call_with_reconnect(&slot, "read from", REQUEST_TIMEOUT, |connection| async move {
             let started = Instant::now();
             let request = RangeRequest { key: b"health".to_vec(), limit: 1, ..RangeRequest::default() };

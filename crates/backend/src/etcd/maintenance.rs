@@ -30,8 +30,9 @@ pub struct DatabaseSize {
 }
 
 impl Etcd {
-    /// Defragments this cluster's member on `node`, which blocks the member meanwhile. A leader first transfers
-    /// leadership if another voter can take it. Fails without a change if the quorum cannot spare the member.
+    /// Defragments this cluster's member on `node`, which blocks the member meanwhile. A leader first
+    /// transfers leadership if another voter can take it. Fails without a change if the quorum cannot spare
+    /// the member.
     ///
     /// `before_send` is awaited immediately before the request.
     pub async fn defragment(
@@ -44,15 +45,18 @@ impl Etcd {
         let fail = |kind, reason: &str| Error::new(kind, OP, node, reason);
         let mut view = self.fetch_full_view(OP).await?;
         if view.leader().is_some_and(|leader| leader.node.as_ref() == Some(node)) {
-            // Members are defragmented in name order. Prefer one that is done, else the last, to move leadership least.
+            // Members are defragmented in name order. Prefer one that is done, else the last, to move
+            // leadership least.
             let order = |member: &&MemberRow| (member.node.as_ref() < Some(node), member.node.clone());
             if let Some(target) = successors(&view, node).max_by_key(order) {
                 self.transfer_leadership(node, &view, Some(target)).await?;
                 view = self.fetch_full_view(OP).await?;
             }
         }
+
         let member = view.member_on(node).ok_or_else(|| fail(FailureKind::NotFound, "no such member"))?;
         view.check_can_block(member).map_err(|reason| fail(FailureKind::Denied, &reason))?;
+
         let slot = self.slot_for_member(member);
         let slot = slot.ok_or_else(|| fail(FailureKind::NotFound, "not on a known node"))?;
         let size = |view: &EtcdView| Some(view.member_on(node)?.status.as_ref()?.db_size);
@@ -62,6 +66,7 @@ impl Etcd {
         };
         before_send.await?.redeem(node)?;
         self.call_once(&slot, OP, DEFRAGMENT_TIMEOUT, call).await?;
+
         let deadline = Instant::now() + RECOVERY_TIMING.0;
         loop {
             let view = self.fetch_full_view(OP).await?;
@@ -97,6 +102,7 @@ impl Etcd {
     /// Disarms this cluster's NOSPACE alarms and returns their number.
     pub async fn disarm(&self, permit: &Permit) -> Result<usize> {
         const OP: &str = "disarm the alarms of";
+
         permit.check(&disarm())?;
         let (view, slot) = self.find_leader(OP).await?;
         let mut disarmed = 0;
@@ -114,8 +120,9 @@ impl Etcd {
         Ok(disarmed)
     }
 
-    /// Tests that this cluster accepts writes by granting a lease that expires after five seconds. Every member
-    /// stores the lease and checks its quota, as for a key. A rejected write fails with [`FailureKind::Denied`].
+    /// Tests that this cluster accepts writes by granting a lease that expires after five seconds. Every
+    /// member stores the lease and checks its quota, as for a key. A rejected write fails with
+    /// [`FailureKind::Denied`].
     pub async fn test_write(&self, permit: &Permit) -> Result<()> {
         permit.check(&Change::Defragment("test a write to etcd".to_owned()))?;
         let (_, slot) = self.find_leader("write to").await?;

@@ -86,7 +86,8 @@ impl MemberMetrics {
         });
     }
 
-    /// Records the failed checks in a `/readyz?verbose` response. A 404 from a server without that endpoint is ignored.
+    /// Records the failed checks in a `/readyz?verbose` response. A 404 from a server without that endpoint
+    /// is ignored.
     pub(super) fn parse_readyz_response(&mut self, status: u16, body: &str) {
         if matches!(status, 200 | 404) {
             return;
@@ -102,8 +103,8 @@ impl MemberMetrics {
         self.problems.push(format!("timed out on its {probe} probe"));
     }
 
-    /// Converts the metrics into a member status. The term is always 0, and so is the leader ID unless this member
-    /// leads.
+    /// Converts the metrics into a member status. The term is always 0, and so is the leader ID unless this
+    /// member leads.
     pub(super) fn to_status(&self, at: Stamp, latency: Duration) -> MemberStatus {
         MemberStatus {
             at,

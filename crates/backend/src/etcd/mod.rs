@@ -1,8 +1,9 @@
 //! A gRPC client for etcd: member status, leadership, snapshots and maintenance.
 //!
-//! Each member has its own connection, so every response comes from a known member. Advertised endpoints are never
-//! dialed. A member is reached through its node, directly or over a tunnel, and is identified by the ID in its
-//! responses. If a distribution runs several etcd clusters, the main client owns one client for each of the others.
+//! Each member has its own connection, so every response comes from a known member. Advertised endpoints are
+//! never dialed. A member is reached through its node, directly or over a tunnel, and is identified by the ID
+//! in its responses. If a distribution runs several etcd clusters, the main client owns one client for each
+//! of the others.
 
 mod connect;
 mod credentials;
@@ -102,7 +103,8 @@ impl MemberSlot {
 }
 
 impl Etcd {
-    /// Creates a client without connecting. Only the configured endpoints are known until `set_nodes` is called.
+    /// Creates a client without connecting. Only the configured endpoints are known until `set_nodes` is
+    /// called.
     pub fn new(options: EtcdOptions, dialer: Dialer, hosts: Option<Hosts>) -> Self {
         let inner = EtcdInner {
             options,
@@ -117,6 +119,7 @@ impl Etcd {
             is_location_stale: AtomicBool::default(),
             extra_clusters: Mutex::default(),
         };
+
         let etcd = Self { inner: Arc::new(inner) };
         etcd.set_nodes(&[]);
         etcd
@@ -152,8 +155,8 @@ impl Etcd {
         self.inner.is_location_stale.store(false, Ordering::Release);
     }
 
-    /// Creates a client for an additional cluster on the same nodes, with the same credentials and routes but another
-    /// port.
+    /// Creates a client for an additional cluster on the same nodes, with the same credentials and routes but
+    /// another port.
     fn new_extra_cluster(&self, location: &EtcdLocation) -> Self {
         let EtcdInner { options, dialer, hosts, kube, .. } = &*self.inner;
         let mut options = options.clone();
@@ -202,8 +205,8 @@ impl Etcd {
         is_unavailable && options.access == Access::Auto && !is_configured
     }
 
-    /// If the cluster uses another datastore instead of etcd, returns an explanation and a hint. Returns `None` if it
-    /// uses etcd or that is unknown.
+    /// If the cluster uses another datastore instead of etcd, returns an explanation and a hint. Returns
+    /// `None` if it uses etcd or that is unknown.
     pub fn other_datastore(&self) -> Option<(String, String)> {
         match self.discovery().filter(|_| self.is_absent())? {
             Discovery::NotAvailable { reason, hint, is_other_store: true } => Some((reason, hint)),
@@ -211,8 +214,8 @@ impl Etcd {
         }
     }
 
-    /// Returns whether a member is expected on `node`, based on its role, discovery or the configuration. Sends no
-    /// request.
+    /// Returns whether a member is expected on `node`, based on its role, discovery or the configuration.
+    /// Sends no request.
     pub fn may_host(&self, node: &NodeName) -> bool {
         self.inner.slots.lock().contains_key(node)
     }
@@ -237,16 +240,18 @@ impl Etcd {
 
     /// Updates the set of nodes, keeping the connections whose endpoints did not change.
     ///
-    /// Members are expected on nodes with a control-plane or etcd role, on discovered nodes and at the configured
-    /// endpoints.
+    /// Members are expected on nodes with a control-plane or etcd role, on discovered nodes and at the
+    /// configured endpoints.
     pub fn set_nodes(&self, nodes: &[NodeRow]) {
         for other in self.extra_clusters() {
             other.set_nodes(nodes);
         }
+
         let Ok(routes) = self.routes() else { return };
         let location = self.location();
         let specs = slots::slot_specs(&self.inner.options, &routes, location.as_ref(), nodes);
         let cluster_label = location.map_or_else(|| "etcd".to_owned(), |location| location.label());
+
         let mut slots = self.inner.slots.lock();
         let old = std::mem::take(&mut *slots);
         for slots::SlotSpec { name, row, endpoints, pod } in specs {
@@ -281,6 +286,7 @@ impl Etcd {
             let reason = format!("not available: {reason}");
             return Err(Error::local("connect to etcd", "", reason).hint(hint));
         }
+
         let ssh = self.inner.hosts.is_some() && self.host_pods().is_none();
         let mut routes =
             self.inner.options.routes(Transports { ssh, port_forward: self.inner.kube.get().is_some() })?;

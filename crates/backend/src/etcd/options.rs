@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 pub enum Access {
     /// Uses the command if one is configured, or a direct connection if endpoints and certificates are.
     ///
-    /// Otherwise each member uses the first route that works: SSH (which survives an API outage), a port-forward (which
-    /// needs no host access), or a direct connection to the node's address.
+    /// Otherwise each member uses the first route that works: SSH (which survives an API outage), a
+    /// port-forward (which needs no host access), or a direct connection to the node's address.
     #[default]
     Auto,
     Direct,
@@ -150,6 +150,7 @@ mod tests {
     #[test]
     fn auto_tries_available_routes_in_order() {
         use EtcdRoute::{Command, Direct, PortForward, Ssh};
+
         let routes = |files, endpoints, ssh, port_forward| {
             options(Access::Auto, files, endpoints)
                 .routes(Transports { ssh, port_forward })
@@ -161,6 +162,7 @@ mod tests {
         assert_eq!(routes(true, false, false, false), [Direct]);
         assert_eq!(routes(false, true, true, false), [Ssh]);
         assert_eq!(routes(false, false, false, false), []);
+
         let with_command = EtcdOptions { command: vec!["nc".into()], ..options(Access::Auto, true, true) };
         assert_eq!(with_command.routes(Transports { ssh: true, port_forward: true }).unwrap(), [Command]);
     }

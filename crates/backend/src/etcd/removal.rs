@@ -22,8 +22,8 @@ impl Etcd {
     /// Removes the member `id`, which must be on the node `lost` and must not respond. Nothing is sent until
     /// `before_send` succeeds.
     ///
-    /// Returns the name of the member that confirmed the removal, or `None` if the member was already gone and no
-    /// request was sent.
+    /// Returns the name of the member that confirmed the removal, or `None` if the member was already gone
+    /// and no request was sent.
     pub async fn remove_member(
         &self,
         lost: &NodeName,
@@ -39,6 +39,7 @@ impl Etcd {
             let host = member.node.as_ref().map_or("an unknown node", NodeName::as_str);
             return Err(fail(FailureKind::Identity, format!("member {id:x} is on {host}")));
         }
+
         if member.is_responsive() {
             return Err(fail(FailureKind::Denied, format!("member {id:x} is responding, so it is not lost")));
         }
@@ -46,6 +47,7 @@ impl Etcd {
             let reason = format!("member {id:x} is the leader, so it is not lost");
             return Err(fail(FailureKind::Denied, reason));
         }
+
         if !view.quorum().is_some_and(|quorum| quorum.can_remove(member)) {
             let summary = view.quorum().map(|quorum| quorum.describe_removal(member));
             let summary = summary.unwrap_or_else(|| "quorum status is unknown".to_owned());
@@ -54,16 +56,19 @@ impl Etcd {
                 format!("the remaining members would have no quorum: {summary}"),
             ));
         }
+
         let can_serve = |row: &&MemberRow| row.id != id && !row.learner && row.health.is_healthy();
         let mut others =
             view.members.iter().filter(can_serve).filter_map(|row| Some((row, self.slot_for_member(row)?)));
         let Some((first, slot)) = others.next() else {
             return Err(Error::unreachable(OP, lost, "no other healthy voting member is reachable"));
         };
+
         // Prefer to confirm the removal with a member other than the one that handled it.
         let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));
         let (connection, _) = self.connection(&slot).await?;
         before_send.await?.redeem(lost)?;
+
         let removal = async move { connection.cluster().member_remove(MemberRemoveRequest { id }).await };
         let response = self.try_call(&slot, OP, REMOVE_TIMEOUT, removal).await;
         match (self.confirm_removed(&other, id).await, response) {

@@ -74,7 +74,8 @@ impl Etcd {
         );
 
         let mut history = self.inner.history.lock();
-        // Each time is converted once. Otherwise, it would vary by a second, and never age if it is in the future.
+        // Each time is converted once. Otherwise, it would vary by a second, and never age if it is in the
+        // future.
         let mut to_local = |time: Stamp, remote_now: Stamp| {
             let local =
                 history.local_times.entry((member, time)).or_insert(clock::ago(remote_now.since(time)));
@@ -99,7 +100,8 @@ impl Etcd {
         }
     }
 
-    /// Returns the start time and the present time. Both come from the host's clock, so its offset has no effect.
+    /// Returns the start time and the present time. Both come from the host's clock, so its offset has no
+    /// effect.
     async fn fetch_process_start(&self, slot: &Arc<MemberSlot>) -> Option<(Stamp, Stamp)> {
         let route = slot.connection.lock().as_ref()?.route;
         let endpoint = slot.endpoints.iter().find(|endpoint| endpoint.route == route)?;

@@ -48,6 +48,7 @@ pub(super) fn slot_specs<'a>(
     let mut names: BTreeMap<NodeName, Option<&NodeRow>> = BTreeMap::new();
     let row = |name: &NodeName| nodes.iter().find(|row| row.name == *name);
     let external = location.map_or(&[][..], |location| &location.external);
+
     for name in options.endpoints.keys().chain(location.iter().flat_map(|location| &location.nodes)) {
         names.insert(name.clone(), row(name));
     }
@@ -56,6 +57,7 @@ pub(super) fn slot_specs<'a>(
             names.insert(row.name.clone(), Some(row));
         }
     }
+
     let port = location.map_or(2379, |location| location.port);
     let mut specs = Vec::new();
     for (name, row) in names {
@@ -70,8 +72,9 @@ pub(super) fn slot_specs<'a>(
             specs.push(SlotSpec { name, row, endpoints, pod });
         }
     }
-    // External members are reached through a control-plane node, which can reach them itself. They have no pod to
-    // forward to.
+
+    // External members are reached through a control-plane node, which can reach them itself. They have no
+    // pod to forward to.
     let control_planes: Vec<&NodeRow> = nodes.iter().filter(|row| row.is_control_plane()).collect();
     for (index, address) in external.iter().enumerate().filter(|_| options.endpoints.is_empty()) {
         let row = control_planes.get(index % control_planes.len().max(1)).copied();
@@ -132,6 +135,7 @@ mod tests {
         };
         let nodes = [row("cp-1", "10.0.0.1")];
         let Discovery::Found(location) = discover(&nodes, &[pod]) else { panic!("found") };
+
         let routes = [EtcdRoute::Ssh, EtcdRoute::PortForward];
         let specs = slot_specs(&EtcdOptions::default(), &routes, Some(&location), &nodes);
         let actual: Vec<_> = specs

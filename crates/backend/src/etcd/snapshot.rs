@@ -1,5 +1,5 @@
-//! Takes etcd snapshots. A snapshot is streamed from one member, synced, read back and verified before it gets its
-//! final name.
+//! Takes etcd snapshots. A snapshot is streamed from one member, synced, read back and verified before it
+//! gets its final name.
 
 use super::{Etcd, MemberSlot, fault};
 use crate::clock;
@@ -24,12 +24,12 @@ const OP: &str = "take a snapshot from";
 impl Etcd {
     /// Takes a snapshot of this cluster only and stores it in `dir`.
     ///
-    /// It is read from a healthy voter, preferably a follower, and not from the member on `not_from` unless that is the
-    /// only voter. The file gets its name (`etcd-CLUSTER-TIME.db`) and its `.db.json` sidecar only after it has been
-    /// read back from disk with the announced size and the member's digest.
+    /// It is read from a healthy voter, preferably a follower, and not from the member on `not_from` unless
+    /// that is the only voter. The file gets its name (`etcd-CLUSTER-TIME.db`) and its `.db.json` sidecar
+    /// only after it has been read back from disk with the announced size and the member's digest.
     ///
-    /// A failure or cancellation leaves nothing behind, and existing files are never overwritten. `progress` receives
-    /// the transferred and total byte counts.
+    /// A failure or cancellation leaves nothing behind, and existing files are never overwritten. `progress`
+    /// receives the transferred and total byte counts.
     pub async fn snapshot(
         &self,
         not_from: Option<&NodeName>,
@@ -61,11 +61,13 @@ impl Etcd {
         else {
             return Err(Error::new(FailureKind::NotFound, OP, member.label(), "not on a known node"));
         };
+
         let taken = clock::now();
         let name = format!("etcd-{cluster_id:016x}-{}.db", format_file_timestamp(taken));
         let mut part =
             PartFile::create_with_verifier(dir, &name, Box::new(SnapshotVerifier::default())).await?;
         receive_snapshot(self.open_snapshot(&slot).await?, &slot, &mut part, progress).await?;
+
         let written = part.close().await?;
         let sha256 = written.verdict.clone().map_err(|reason| {
             Error::unexpected(OP, &slot.label, format!("received an invalid snapshot: {reason}"))
@@ -105,7 +107,8 @@ fn to_member_meta(member: &MemberRow, slot: Option<&MemberSlot>) -> MemberMeta {
 
 /// Streams a snapshot into `part` and checks its length.
 ///
-/// The digest is verified later, when the file is read back, so a single pass covers both the network and the disk.
+/// The digest is verified later, when the file is read back, so a single pass covers both the network and the
+/// disk.
 async fn receive_snapshot(
     mut stream: Streaming<SnapshotResponse>,
     slot: &MemberSlot,
@@ -122,6 +125,7 @@ async fn receive_snapshot(
         part.write(&message.blob).await?;
         progress(part.size().min(total), total);
     }
+
     let expected = announced.unwrap_or(0).saturating_add(TRAILER_LEN as u64);
     if part.size() == expected {
         return Ok(());

@@ -34,8 +34,8 @@ pub struct LiveData {
 impl Etcd {
     /// Reads every etcd cluster, the main one first.
     ///
-    /// Quotas come from the members' metrics if possible. The flags of an etcd pod can be outdated, because the kubelet
-    /// cannot update a mirror pod while etcd is full.
+    /// Quotas come from the members' metrics if possible. The flags of an etcd pod can be outdated, because
+    /// the kubelet cannot update a mirror pod while etcd is full.
     pub async fn clusters(&self) -> Result<Vec<EtcdCluster>> {
         let mut clusters = Vec::new();
         for client in self.all_clusters() {
@@ -56,7 +56,8 @@ impl Etcd {
 }
 
 impl EtcdCluster {
-    /// Adds up the keys and values on `member`. Stops at `enough` bytes, after five seconds or at the first error.
+    /// Adds up the keys and values on `member`. Stops at `enough` bytes, after five seconds or at the first
+    /// error.
     pub async fn live_data(&self, member: &MemberRow, enough: u64) -> LiveData {
         let mut live = LiveData::default();
         let Some(slot) = self.client.slot_for_member(member) else { return live };
@@ -75,6 +76,7 @@ impl EtcdCluster {
             }
             Some(())
         };
+
         // A partial count is still a valid lower bound.
         let _ = timeout(MEASURE, count).await;
         live

@@ -27,11 +27,12 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
 impl Etcd {
     /// Fetches `Status` and the member list from every member concurrently, with a 2s timeout per request.
     ///
-    /// Neither request needs a quorum or adds a log entry, since alarms are taken from `Status`. A member that does not
-    /// respond stays in the view with its last known status. Fails only if no member has ever responded or there is no
-    /// route to etcd.
+    /// Neither request needs a quorum or adds a log entry, since alarms are taken from `Status`. A member
+    /// that does not respond stays in the view with its last known status. Fails only if no member has ever
+    /// responded or there is no route to etcd.
     pub async fn fetch_status(&self) -> Result<EtcdView> {
-        let (requested, others) = (Instant::now(), self.extra_clusters());
+        let requested = Instant::now();
+        let others = self.extra_clusters();
         let others =
             others.iter().map(|other| async move { other.named_view(other.fetch_cluster_view().await) });
         let (own, others) = futures::join!(self.fetch_cluster_view(), futures::future::join_all(others));
@@ -43,7 +44,8 @@ impl Etcd {
         Ok(view)
     }
 
-    /// Labels the view of an additional cluster with its name. An error becomes an empty view that records the reason.
+    /// Labels the view of an additional cluster with its name. An error becomes an empty view that records
+    /// the reason.
     fn named_view(&self, view: Result<EtcdView>) -> EtcdView {
         let empty_view = |error: Error| EtcdView {
             at: clock::now(),
@@ -58,7 +60,8 @@ impl Etcd {
         self.location().map(|location| location.name).unwrap_or_default()
     }
 
-    /// Fetches the view of this cluster only, falling back to the health ports if no certificate is available.
+    /// Fetches the view of this cluster only, falling back to the health ports if no certificate is
+    /// available.
     pub(super) async fn fetch_cluster_view(&self) -> Result<EtcdView> {
         let routes = self.routes()?;
         let slots = self.slots();
@@ -67,6 +70,7 @@ impl Etcd {
             return Err(Error::new(FailureKind::NotFound, "find etcd members", "", reason)
                 .hint("list the members in etcd.endpoints if they are not on control-plane nodes"));
         }
+
         // An open connection no longer needs the certificate.
         let is_closed = |slot: &Arc<MemberSlot>| slot.connection.lock().is_none();
         if slots.iter().all(is_closed)
@@ -81,10 +85,12 @@ impl Etcd {
                 _ => self.fetch_from_health_ports(&error).await,
             };
         }
+
         let replies = query_all(&slots, |slot| self.query_member(slot)).await;
         let (access, tried) = describe_routes(&routes, &slots);
         let mut view = self.lock_cache().build_view(&replies, &access, clock::now())?;
         view.tried = tried;
+
         if let Some(location) = self.location() {
             let statuses = view.members.iter_mut().filter_map(|member| member.status.as_mut());
             statuses.for_each(|status| status.quota = status.quota.or(location.quota));
@@ -92,8 +98,8 @@ impl Etcd {
         Ok(view)
     }
 
-    /// Fetches the view of this cluster, failing if it is only partial. For operations that need gRPC access to the
-    /// members.
+    /// Fetches the view of this cluster, failing if it is only partial. For operations that need gRPC access
+    /// to the members.
     pub(super) async fn fetch_full_view(&self, op: &'static str) -> Result<EtcdView> {
         let view = self.fetch_cluster_view().await?;
         match view.unseen {
@@ -126,10 +132,12 @@ impl Etcd {
                 Ok((response, started.elapsed()))
             })
             .await?;
+
         let Some(header) = &response.header else {
             let reason = "the response has no header";
             return Err(Error::unexpected("get the status of", &slot.label, reason));
         };
+
         Ok(MemberResponse {
             cluster_id: header.cluster_id,
             member_id: header.member_id,
@@ -142,7 +150,8 @@ impl Etcd {
 
 /// Runs `query` on all slots concurrently and returns the replies in slot order.
 ///
-/// After the first success, the rest get `STRAGGLER_TIMEOUT` so that a host that is down does not hold up the others.
+/// After the first success, the rest get `STRAGGLER_TIMEOUT` so that a host that is down does not hold up the
+/// others.
 pub(super) async fn query_all<'a, T, F: Future<Output = Result<T>>>(
     slots: &'a [Arc<MemberSlot>],
     query: impl Fn(&'a Arc<MemberSlot>) -> F,
@@ -173,7 +182,8 @@ pub(super) async fn query_all<'a, T, F: Future<Output = Result<T>>>(
 
 /// Returns the routes in use and the failed connection attempts, for display.
 fn describe_routes(routes: &[EtcdRoute], slots: &[Arc<MemberSlot>]) -> (String, Vec<String>) {
-    let (mut used, mut tried) = (BTreeSet::new(), Vec::new());
+    let mut used = BTreeSet::new();
+    let mut tried = Vec::new();
     for slot in slots {
         let Some(route) = slot.connection.lock().as_ref().map(|connection| connection.route) else {
             continue;
@@ -215,14 +225,17 @@ fn reliable_quota(version: &str, reported: u64) -> Option<u64> {
 
 /// Polls etcd in a background task until cancelled or the receiver is dropped.
 ///
-/// Sends the view after each successful poll, the liveness after every poll, and the member hosts whenever they change.
+/// Sends the view after each successful poll, the liveness after every poll, and the member hosts whenever
+/// they change.
 pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> mpsc::Receiver<EtcdUpdate> {
     let (sender, receiver) = mpsc::channel(4);
     tokio::spawn(async move {
         let polling = async {
             let mut ticks = interval(period.max(Duration::from_millis(100)));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let (mut last_seen, mut hosts) = (None, BTreeSet::new());
+
+            let mut last_seen = None;
+            let mut hosts = BTreeSet::new();
             loop {
                 ticks.tick().await;
                 let result = etcd.fetch_status().await;
@@ -239,6 +252,7 @@ pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> 
                 }
             }
         };
+
         tokio::select! {
             () = polling => {}
             () = cancel.cancelled() => {}

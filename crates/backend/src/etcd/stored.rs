@@ -1,5 +1,5 @@
-//! Reads the member list from each member's own database, by streaming a snapshot until the list has arrived. Nothing
-//! is written to disk.
+//! Reads the member list from each member's own database, by streaming a snapshot until the list has arrived.
+//! Nothing is written to disk.
 
 use super::snapshot::with_idle_timeout;
 use super::{Etcd, MemberSlot};

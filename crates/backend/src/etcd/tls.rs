@@ -1,5 +1,5 @@
-//! Builds and caches the TLS client configuration for all members, from local files or from the first host that
-//! provides credentials. They are kept only in memory.
+//! Builds and caches the TLS client configuration for all members, from local files or from the first host
+//! that provides credentials. They are kept only in memory.
 
 use super::Etcd;
 use super::connect::staggered;
@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Timeout for reading credentials from the hosts, which takes a login through any jump hosts and a few commands.
+/// Timeout for reading credentials from the hosts, which takes a login through any jump hosts and a few
+/// commands.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait before retrying hosts that refused, since every attempt appears in their logs.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(30);
@@ -50,6 +51,7 @@ impl Etcd {
             }
             TlsState::Refused(..) | TlsState::NotLoaded => {}
         }
+
         let credentials = match (self.inner.options.cert_files(), &self.inner.hosts) {
             (Some(files), _) => Credentials::from_files(files),
             (None, Some(hosts)) => self.fetch_credentials(hosts).await,
@@ -72,8 +74,8 @@ impl Etcd {
         }
     }
 
-    /// Reads credentials from the hosts, starting them a second apart, and returns the first success. A host that is
-    /// down does not block the others.
+    /// Reads credentials from the hosts, starting them a second apart, and returns the first success. A host
+    /// that is down does not block the others.
     async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials> {
         let location = self.location();
         let mut rows: Vec<NodeRow> = self.member_nodes();
@@ -86,6 +88,7 @@ impl Etcd {
                 ));
             }
         }
+
         let mut attempts =
             staggered(rows.iter().map(|row| Credentials::from_host(hosts, row, location.as_ref())));
         let mut failed = Vec::new();
@@ -98,14 +101,17 @@ impl Etcd {
             }
             None
         };
+
         if let Ok(Some(credentials)) = timeout(READ_TIMEOUT, first_success).await {
             return Ok(credentials);
         }
+
         // Prefer errors from hosts that responded.
         let has_responded = |error: &Error| error.code.is_some();
         let any_responded = failed.iter().any(has_responded);
         let first = failed.iter().find(|error| has_responded(error) == any_responded).cloned();
         let Some(first) = first else { return Err(no_certificates_error()) };
+
         let similar = failed.into_iter().filter(|error| error.message == first.message);
         let mut error = Error::merge(similar).unwrap_or(first);
         if error.no_login.is_some() {

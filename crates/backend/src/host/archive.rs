@@ -1,5 +1,5 @@
-//! Downloads files from a host as a local tar archive, typically `/etc/kubernetes` and its keys before the host is
-//! changed.
+//! Downloads files from a host as a local tar archive, typically `/etc/kubernetes` and its keys before the
+//! host is changed.
 
 use super::tar::{self, TarValidator};
 use super::transport::OutputChunk;
@@ -25,8 +25,8 @@ const EXCLUDE_KUBEADM_BACKUPS: &str = "--exclude=etc/kubernetes/tmp";
 /// The contents of an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ArchiveContents {
-    /// Files and directories on the host, relative to `/`, such as `etc/kubernetes`. Missing paths are skipped, but at
-    /// least one must exist.
+    /// Files and directories on the host, relative to `/`, such as `etc/kubernetes`. Missing paths are
+    /// skipped, but at least one must exist.
     pub paths: Vec<String>,
     /// Extra entries written before the host's files, as name and contents.
     pub objects: Vec<(String, String)>,
@@ -40,10 +40,11 @@ impl ArchiveContents {
 }
 
 impl Hosts {
-    /// Stores files from the host as a tar archive in `dir`, readable only by its owner because it contains private
-    /// keys.
+    /// Stores files from the host as a tar archive in `dir`, readable only by its owner because it contains
+    /// private keys.
     ///
-    /// `progress` receives the number of bytes written so far. A failure or cancellation leaves nothing behind.
+    /// `progress` receives the number of bytes written so far. A failure or cancellation leaves nothing
+    /// behind.
     pub async fn archive(
         &self,
         node: &NodeRow,
@@ -57,8 +58,8 @@ impl Hosts {
         cancellable(cancel, OP, &node.name, self.download_archive(node, contents, dir, progress)).await
     }
 
-    /// Returns the size in bytes of kubeadm's old backups, which archives exclude. Returns `None` if there are none or
-    /// they cannot be read.
+    /// Returns the size in bytes of kubeadm's old backups, which archives exclude. Returns `None` if there
+    /// are none or they cannot be read.
     pub async fn kubeadm_backups_size(&self, node: &NodeRow) -> Option<u64> {
         let target = self.target(node);
         let argv = self.as_root(&target, &["du", "-sk", KUBEADM_BACKUP_DIR]).await.ok()?;
@@ -79,7 +80,9 @@ impl Hosts {
         let boot_id = self.read_boot_id(&target).await?;
         let paths = self.existing_paths(&target, &contents.paths).await?;
         let subject = sanitize_file_name(&paths.first().copied().unwrap_or("files").replace('/', "-"));
-        let (host, stamp) = (sanitize_file_name(node.name.as_str()), format_file_timestamp(taken));
+
+        let host = sanitize_file_name(node.name.as_str());
+        let stamp = format_file_timestamp(taken);
         let name = format!("{host}-{subject}-{stamp}.tar");
         let mut part = PartFile::create(dir, &name).await?;
         let mut check = TarValidator::default();
@@ -89,6 +92,7 @@ impl Hosts {
             part.write(&entry).await?;
         }
         self.stream_tar(&target, &paths, (&mut part, &mut check), progress).await?;
+
         let fail = |reason: String| Error::unexpected(OP, target.label(), reason);
         let (entries, files) = check.finish().map_err(fail)?;
         let objects = contents.objects.iter().map(|(name, _)| name.clone());
@@ -143,6 +147,7 @@ impl Hosts {
                 let reason = format!("no data received for {}s", IDLE_TIMEOUT.as_secs());
                 return Err(Error::new(FailureKind::Timeout, OP, target.label(), reason));
             };
+
             match chunk {
                 Some(OutputChunk::Stdout(data)) => {
                     check.update(&data);
@@ -156,10 +161,12 @@ impl Hosts {
                 None => break,
             }
         }
+
         let status = running.end().status;
         if status == Some(0) {
             return Ok(());
         }
+
         let stderr = String::from_utf8_lossy(&errors).into_owned();
         let output = CommandOutput { stdout: String::new(), stderr, status, signal: None };
         Err(output.to_error(&argv, target))

@@ -1,4 +1,5 @@
-//! SSH authentication with public keys and certificates, from an agent or from files. Passwords are not supported.
+//! SSH authentication with public keys and certificates, from an agent or from files. Passwords are not
+//! supported.
 
 use super::keys::{self, KeyFile, KeyUnavailable, fingerprint, is_same_key};
 use super::prompts::PromptState;
@@ -39,15 +40,18 @@ pub(super) async fn authenticate(
         is_finished: false,
         needs_second_factor: false,
     };
+
     let files = keys::load_key_files(&hop.identity_files, &hop.certificates, prompts, &mut login.notes);
     if files.is_empty() {
         login.notes.push("no key files".to_owned());
     }
+
     let mut agent = connect_agent(hop, &mut login.notes).await;
     let identities = match &mut agent {
         Some(agent) => list_identities(agent, &mut login.notes).await,
         None => Vec::new(),
     };
+
     let is_configured = |identity: &_| files.iter().any(|file| matches_key_file(identity, file));
     let (configured, others): (Vec<_>, Vec<_>) = identities.into_iter().partition(is_configured);
     if let Some(agent) = &mut agent
@@ -55,6 +59,7 @@ pub(super) async fn authenticate(
     {
         return Ok(());
     }
+
     let is_in_agent = |file: &KeyFile| configured.iter().any(|identity| matches_key_file(identity, file));
     for file in &files {
         // A key held by the agent was already tried, but its certificate files were not.
@@ -65,12 +70,14 @@ pub(super) async fn authenticate(
             return Ok(());
         }
     }
+
     if let Some(agent) = &mut agent
         && !hop.identities_only
         && login.try_agent_keys(agent, &others).await
     {
         return Ok(());
     }
+
     let is_locked = |file: &&KeyFile| matches!(file.private, Err(KeyUnavailable::Encrypted));
     for file in files.iter().filter(is_locked).filter(|file| !is_in_agent(file)) {
         prompts.add(SshPrompt::Passphrase(file.path.display().to_string()));
@@ -118,8 +125,9 @@ impl SshLogin<'_> {
         self.notes.push(format!("{key_label}: {reason}"));
     }
 
-    /// Counts an attempt and returns its signature hash: SHA-2 for RSA and none for other keys. The outer `None` means
-    /// that the key cannot be offered, because the host supports only SHA-1 or no more attempts are allowed.
+    /// Counts an attempt and returns its signature hash: SHA-2 for RSA and none for other keys. The outer
+    /// `None` means that the key cannot be offered, because the host supports only SHA-1 or no more attempts
+    /// are allowed.
     async fn begin_attempt(&mut self, algorithm: &Algorithm, key_label: &str) -> Option<Option<HashAlg>> {
         let mut hash = None;
         if matches!(algorithm, Algorithm::Rsa { .. }) {
@@ -131,10 +139,12 @@ impl SshLogin<'_> {
                 return None;
             }
         }
+
         if self.is_finished || self.attempts >= MAX_ATTEMPTS {
             self.note(key_label, &format!("not offered, {} keys were already rejected", self.attempts));
             return None;
         }
+
         self.attempts += 1;
         Some(hash)
     }
@@ -144,6 +154,7 @@ impl SshLogin<'_> {
             let public = identity.public_key();
             let key_label = format!("agent key {}", fingerprint(&public));
             let Some(hash) = self.begin_attempt(&public.algorithm(), &key_label).await else { continue };
+
             let result = match identity {
                 AgentIdentity::PublicKey { key, .. } => {
                     self.handle.authenticate_publickey_with(self.user, key.clone(), hash, agent).await
@@ -153,6 +164,7 @@ impl SshLogin<'_> {
                     self.handle.authenticate_certificate_with(self.user, certificate, hash, agent).await
                 }
             };
+
             if self.record_result(&key_label, result.map_err(|error| error.to_string())) {
                 return true;
             }
@@ -167,6 +179,7 @@ impl SshLogin<'_> {
             (Err(_), Some(agent)) => CertificateSigner::Agent(agent, Box::new(public.clone().into())),
             (Err(_), None) => return false,
         };
+
         for certificate in &file.certificates {
             let key_label = format!("{} with certificate {:?}", file.path.display(), certificate.key_id());
             if u64::try_from(now().0 / 1000).is_ok_and(|now| now >= certificate.valid_before()) {
@@ -174,6 +187,7 @@ impl SshLogin<'_> {
                 continue;
             }
             let Some(hash) = self.begin_attempt(&public.algorithm(), &key_label).await else { continue };
+
             let result = self
                 .handle
                 .authenticate_certificate_with(self.user, certificate.clone(), hash, &mut signer)
@@ -199,6 +213,7 @@ impl SshLogin<'_> {
                 return false;
             }
         };
+
         let Some(hash) = self.begin_attempt(&key.algorithm(), &key_label).await else { return false };
         let result =
             self.handle.authenticate_publickey(self.user, PrivateKeyWithHashAlg::new(key, hash)).await;
@@ -211,7 +226,8 @@ impl SshLogin<'_> {
             Ok(AuthResult::Success) => return true,
             Ok(AuthResult::Failure { partial_success: true, .. }) => {
                 self.note(key_label, "accepted, but the host requires further authentication");
-                (self.is_finished, self.needs_second_factor) = (true, true);
+                self.is_finished = true;
+                self.needs_second_factor = true;
             }
             Ok(AuthResult::Failure { .. }) => self.notes.push(format!("{key_label}: rejected")),
             Err(reason) => {
@@ -253,14 +269,17 @@ impl Signer for CertificateSigner<'_> {
                 return signed.map_err(|_| SigningError("the agent failed to sign"));
             }
         };
+
         let signature: Result<Signature, _> = match key.key_data() {
             // An RSA key signs with the negotiated hash.
             KeypairData::Rsa(key) => (key, hash).try_sign(&to_sign),
             _ => key.try_sign(&to_sign),
         };
         let signature = signature.map_err(|_| SigningError("signing with the key failed"))?;
-        // The signature is an RFC 4251 string that contains two strings: the algorithm name and the signature bytes.
-        let (name, value) = (signature.algorithm().to_string(), signature.as_bytes().to_vec());
+        // The signature is an RFC 4251 string that contains two strings: the algorithm name and the signature
+        // bytes.
+        let name = signature.algorithm().to_string();
+        let value = signature.as_bytes().to_vec();
         let inner = [encode_ssh_string(name.as_bytes()), encode_ssh_string(&value)].concat();
         to_sign.extend_from_slice(&encode_ssh_string(&inner));
         Ok(to_sign)

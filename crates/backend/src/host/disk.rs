@@ -6,7 +6,8 @@ use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{FailureKind, NodeRow};
 
 impl Hosts {
-    /// Returns the free bytes on the file system of the absolute `path`. Uses sudo only if the SSH user lacks access.
+    /// Returns the free bytes on the file system of the absolute `path`. Uses sudo only if the SSH user lacks
+    /// access.
     pub(crate) async fn free_space(&self, node: &NodeRow, path: &str) -> Result<u64> {
         let target = self.target(node);
         let df = ["df", "-Pk", path];

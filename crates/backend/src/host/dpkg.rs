@@ -1,7 +1,8 @@
-//! Detects packages that dpkg has not finished installing or removing. If one is a kernel or boot loader, the host may not boot.
+//! Detects packages that dpkg has not finished installing or removing. If one is a kernel or boot loader, the
+//! host may not boot.
 //!
-//! `dpkg-query` provides the package states that `dpkg --audit` reports, but needs no privileges and omits harmless findings such
-//! as missing checksum files.
+//! `dpkg-query` provides the package states that `dpkg --audit` reports, but needs no privileges and omits
+//! harmless findings such as missing checksum files.
 
 use super::readiness::blocker;
 use super::{HostTarget, Hosts};
@@ -11,7 +12,8 @@ use pitstop_domain::base::text::sanitize;
 
 const CHECK: &str = "package-state";
 const QUERY: [&str; 4] = ["dpkg-query", "-W", "-f", r"${Package} ${Version} ${db:Status-Abbrev}\n"];
-/// Half-installed, unpacked, half-configured, awaiting triggers, triggers pending, and reinstallation required.
+/// Half-installed, unpacked, half-configured, awaiting triggers, triggers pending, and reinstallation
+/// required.
 const UNFINISHED: [char; 6] = ['H', 'U', 'F', 'W', 't', 'R'];
 const MAX_NAMES: usize = 5;
 
@@ -36,15 +38,18 @@ impl Hosts {
 fn unfinished(listing: &str) -> Option<HostFinding> {
     let name = |line: &str| {
         let mut fields = line.split_whitespace();
-        let (name, state) = (fields.next()?, fields.next_back()?);
+        let name = fields.next()?;
+        let state = fields.next_back()?;
         // the first letter is the desired state
         state.get(1..)?.contains(UNFINISHED).then(|| sanitize(name))
     };
+
     let mut names: Vec<String> = listing.lines().filter_map(name).collect();
     if names.len() > MAX_NAMES {
         let more = names.split_off(MAX_NAMES).len();
         names.push(format!("and {more} more"));
     }
+
     let remedy = "run sudo dpkg --configure -a on the host, and sudo apt-get -f install if that fails";
     let text = format!("half-configured packages: {}; {remedy}", names.join(", "));
     (!names.is_empty()).then(|| blocker(CHECK, text))

@@ -12,9 +12,11 @@ use tokio::time::timeout;
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of bytes kept of stdout and of stderr.
 const MAX_OUTPUT_BYTES: usize = 1024 * 1024;
-/// Reads all output of a command, up to the size limit. The flag is set if the server refused to run the command.
+/// Reads all output of a command, up to the size limit. The flag is set if the server refused to run the
+/// command.
 pub(super) async fn collect(mut running: Box<dyn RunningCommand>) -> (CommandOutput, bool) {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     while let Some(chunk) = running.next().await {
         let (buffer, data) = match &chunk {
             OutputChunk::Stdout(data) => (&mut stdout, data),
@@ -36,7 +38,8 @@ impl Hosts {
         self.run_on(&self.target(node), argv).await
     }
 
-    /// Runs a command on `target`, like `run`. The future is boxed to keep callers that run many commands small.
+    /// Runs a command on `target`, like `run`. The future is boxed to keep callers that run many commands
+    /// small.
     pub(super) fn run_on<'a>(
         &'a self,
         target: &'a HostTarget,
@@ -85,7 +88,9 @@ impl Hosts {
             let message = "the SSH server does not allow this user to run commands";
             return Err(Error::new(FailureKind::Forbidden, "run a command on", target.label(), message));
         }
-        // A pod's stream also breaks when the kubelet or an API server restarts, so partial output means nothing.
+
+        // A pod's stream also breaks when the kubelet or an API server restarts, so partial output means
+        // nothing.
         if output.status.is_none() && self.pods().is_some() {
             return Err(Error::unreachable("run a command on", target.label(), output.failure_reason()));
         }
@@ -103,7 +108,8 @@ impl Hosts {
 
     /// Runs a command that prints one line and returns it, sanitized.
     ///
-    /// Fails on additional lines, which come from the shell's startup files and would corrupt every command's output.
+    /// Fails on additional lines, which come from the shell's startup files and would corrupt every command's
+    /// output.
     pub(super) async fn read_single_line(&self, target: &HostTarget, argv: &[&str]) -> Result<String> {
         let text = self.read_stdout(target, argv).await?;
         let Some((noise, _)) = text.trim().split_once('\n') else { return Ok(sanitize(text.trim())) };

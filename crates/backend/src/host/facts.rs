@@ -29,8 +29,8 @@ impl Hosts {
         Ok(id)
     }
 
-    /// Reads the host's identity and uptime. Fields other than the boot ID and uptime are left empty if they cannot be
-    /// read.
+    /// Reads the host's identity and uptime. Fields other than the boot ID and uptime are left empty if they
+    /// cannot be read.
     pub async fn fetch_facts(&self, node: &NodeRow) -> Result<HostFacts> {
         let target = self.target(node);
         let boot_id = self.read_boot_id(&target).await?;
@@ -40,11 +40,13 @@ impl Hosts {
             self.read_stdout(&target, &["uname", "-r"]),
             self.read_stdout(&target, &["cat", "/etc/os-release"]),
         );
+
         let uptime = uptime?;
         let Some(uptime) = parse_uptime(&uptime) else {
             let message = format!("unexpected /proc/uptime content {uptime:?}");
             return Err(Error::unexpected("read the uptime of", target.label(), message));
         };
+
         Ok(HostFacts {
             at: clock::now(),
             boot_id,

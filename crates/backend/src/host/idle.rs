@@ -1,4 +1,5 @@
-//! Closes idle SSH connections, which would otherwise accumulate as the console displays the hosts of a large cluster.
+//! Closes idle SSH connections, which would otherwise accumulate as the console displays the hosts of a large
+//! cluster.
 
 use super::session::HostSession;
 use super::ssh::SshClient;
@@ -13,10 +14,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 const MAX_DISPLAYED_SESSIONS: usize = 8;
 
 impl SshClient {
-    /// Spawns a task that closes the node's connection once it is idle. It is reopened on demand, and stays open while
-    /// it carries tunnels.
+    /// Spawns a task that closes the node's connection once it is idle. It is reopened on demand, and stays
+    /// open while it carries tunnels.
     pub(super) fn close_when_idle(&self, node: String, session: &Arc<HostSession>) {
-        let (inner, session) = (Arc::downgrade(&self.inner), Arc::downgrade(session));
+        let inner = Arc::downgrade(&self.inner);
+        let session = Arc::downgrade(session);
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(IDLE_TIMEOUT).await;
@@ -28,8 +30,8 @@ impl SshClient {
         });
     }
 
-    /// Records that a host was queried only for display. Its connection is closed once enough other hosts have been
-    /// displayed, unless it is used in the meantime.
+    /// Records that a host was queried only for display. Its connection is closed once enough other hosts
+    /// have been displayed, unless it is used in the meantime.
     pub(super) fn mark_displayed(&self, node: &NodeName) {
         if let Ok(slot) = self.slot(node.as_str()).try_lock()
             && let Some(session) = &*slot
@@ -37,12 +39,14 @@ impl SshClient {
             // Reset the flag so that only later use counts.
             session.take_used();
         }
+
         let oldest = {
             let mut displayed = self.inner.displayed.lock();
             displayed.retain(|other| other != node);
             displayed.push_back(node.clone());
             if displayed.len() > MAX_DISPLAYED_SESSIONS { displayed.pop_front() } else { None }
         };
+
         if let Some(oldest) = oldest {
             self.close_if_unused(oldest.as_str());
         }
@@ -55,8 +59,8 @@ impl SshClient {
         }
     }
 
-    /// Closes the connection if it has not been used since the previous call. Returns `false` if it was used or is in
-    /// use.
+    /// Closes the connection if it has not been used since the previous call. Returns `false` if it was used
+    /// or is in use.
     fn close_if_unused(&self, node: &str) -> bool {
         let slot = self.slot(node);
         // The slot is locked while a connection is being opened.

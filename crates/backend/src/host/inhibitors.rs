@@ -20,8 +20,8 @@ const LOCK_TYPES: [&str; 8] = [
     "handle-reboot-key",
 ];
 
-/// Returns a finding for each inhibitor that blocks shutdown. If `systemd-inhibit` failed, reports the state as
-/// unknown.
+/// Returns a finding for each inhibitor that blocks shutdown. If `systemd-inhibit` failed, reports the state
+/// as unknown.
 pub(super) fn evaluate(output: &CommandOutput) -> Result<Vec<HostFinding>> {
     let blocking = shutdown_inhibitors(successful_stdout(output)?.unwrap_or_default(), "block");
     let mut findings: Vec<HostFinding> =
@@ -41,7 +41,8 @@ pub(super) fn delay_inhibitors(list: &str) -> Vec<String> {
 /// Returns the shutdown inhibitors in `list` that have the given mode.
 fn shutdown_inhibitors(list: &str, mode: &str) -> Vec<String> {
     let is_shutdown = |what: &str| what.split(':').any(|part| part == "shutdown");
-    let (mut inhibitors, mut paragraph) = (Vec::new(), Paragraph::default());
+    let mut inhibitors = Vec::new();
+    let mut paragraph = Paragraph::default();
     for line in list.lines().map(str::trim) {
         match line.split_once(": ") {
             Some(("Who", who)) => paragraph = Paragraph { who, ..Paragraph::default() },
@@ -69,8 +70,8 @@ struct Paragraph<'a> {
     why: &'a str,
 }
 
-/// Returns the WHAT column of a table row: the first list of lock types after the free-text WHO column and UID, USER,
-/// PID and COMM.
+/// Returns the WHAT column of a table row: the first list of lock types after the free-text WHO column and
+/// UID, USER, PID and COMM.
 fn what_column<'a>(fields: &[&'a str]) -> Option<&'a str> {
     let is_number = |field: &str| field.chars().all(|c| c.is_ascii_digit());
     let ids = fields.windows(3).position(|ids| is_number(ids[0]) && is_number(ids[2]))?;
@@ -91,6 +92,7 @@ mod tests {
         let row = "Unattended Upgrades Shutdown 0 root 512 unattended-upgr shutdown:sleep Stop ongoing upgrades block";
         assert_eq!(blocking(row), [row]);
         assert_eq!(blocking(&row.replace("block", "delay")), Vec::<String>::new());
+
         for other in [
             "UPower 0 root 812 upowerd sleep Pause device polling block",
             "Backup 0 root 812 backup sleep Wait for the shutdown of tapes block",

@@ -1,4 +1,5 @@
-//! Loads SSH private keys and their certificates from files. Errors describe the problem without quoting file contents.
+//! Loads SSH private keys and their certificates from files. Errors describe the problem without quoting file
+//! contents.
 
 use super::prompts::PromptState;
 use crate::state_file::with_suffix;
@@ -27,8 +28,8 @@ pub(super) struct KeyFile {
     pub(super) certificates: Vec<Certificate>,
 }
 
-/// Loads the identity files and attaches the certificates that match each key. Unreadable certificates are reported in
-/// `notes`.
+/// Loads the identity files and attaches the certificates that match each key. Unreadable certificates are
+/// reported in `notes`.
 pub(super) fn load_key_files(
     paths: &[PathBuf],
     certificates: &[PathBuf],
@@ -42,6 +43,7 @@ pub(super) fn load_key_files(
             Err(_) => notes.push(format!("{}: not a readable certificate", path.display())),
         }
     }
+
     let load = |path: &PathBuf| {
         let mut file = load_key_file(path, prompts);
         let adjacent = Certificate::read_file(&with_suffix(path, "-cert.pub")).ok();
@@ -64,6 +66,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
         private: Err(reason),
         certificates: Vec::new(),
     };
+
     let invalid = |reason: String| fail(None, KeyUnavailable::Invalid(reason));
     let text = match std::fs::read_to_string(path) {
         Ok(text) => zeroize::Zeroizing::new(text),
@@ -72,6 +75,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
         }
         Err(error) => return invalid(error.to_string()),
     };
+
     if let Ok(public) = PublicKey::from_openssh(text.trim()) {
         return fail(Some(public), KeyUnavailable::PublicOnly);
     }
@@ -79,7 +83,9 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
         let public = PublicKey::new(certificate.public_key().clone(), "");
         return KeyFile { certificates: vec![certificate], ..fail(Some(public), KeyUnavailable::PublicOnly) };
     }
-    // Like ssh, check only the user's own files. A key from a mounted Secret belongs to root and is readable by a group.
+
+    // Like ssh, check only the user's own files. A key from a mounted Secret belongs to root and is readable
+    // by a group.
     let user = rustix::process::getuid().as_raw();
     let is_insecure =
         path.metadata().is_ok_and(|meta| meta.uid() == user && meta.permissions().mode() & 0o077 != 0);
@@ -88,12 +94,14 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
             "permissions are too open (ssh also rejects this key); run chmod 600 on it".to_owned(),
         );
     }
+
     let usable = |key: Arc<PrivateKey>| KeyFile {
         path: path.to_owned(),
         public: Some(key.public_key().clone()),
         private: Ok(key),
         certificates: Vec::new(),
     };
+
     let parsed = PrivateKey::from_openssh(text.as_str()).ok();
     let is_encrypted = parsed.as_ref().is_some_and(PrivateKey::is_encrypted)
         || text.contains("BEGIN ENCRYPTED PRIVATE KEY")
@@ -108,6 +116,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
             _ => fail(public, KeyUnavailable::Encrypted),
         };
     }
+
     match decode(&text, None) {
         Some(key) => usable(Arc::new(key)),
         None => fail(public, KeyUnavailable::Invalid("not a private key in a supported format".to_owned())),
@@ -182,6 +191,7 @@ mod tests {
         };
         assert!(write("open", "SECRET", 0o644).contains("chmod 600"));
         assert!(!write("junk", "SECRET", 0o600).contains("SECRET"));
+
         let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIIB\n-----END ENCRYPTED PRIVATE KEY-----\n";
         assert_eq!(write("pkcs8", encrypted, 0o600), "Encrypted");
         let missing = load_key_file(&dir.path().join("none"), &prompts).private.expect_err("missing");

@@ -12,8 +12,8 @@ use std::time::Duration;
 pub(super) const OPTION_NAME: &str = "KnownHostsCommand";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the command for a host and returns its output. Called once before the host's key is known and again with the
-/// presented key.
+/// Runs the command for a host and returns its output. Called once before the host's key is known and again
+/// with the presented key.
 pub(super) async fn run(
     (command, tokens): &(String, SshTokens),
     names: &HostNames,
@@ -27,6 +27,7 @@ pub(super) async fn run(
         ('f', presented.map_or_else(none, fingerprint)),
         ('K', presented.and_then(key_base64).unwrap_or_else(none)),
     ]);
+
     let mut argv = shell::split(command)?.into_iter();
     let program = argv.next().filter(|program| program.starts_with('/')).ok_or("not an absolute path")?;
     let arguments = argv.map(|arg| tokens.expand(&arg)).collect::<Result<Vec<_>, _>>()?;

@@ -17,6 +17,7 @@ impl SshClient {
             return Err(Error::new(FailureKind::Denied, "log in to", target.label(), args)
                 .hint("set its address in ssh.addresses"));
         }
+
         let options = &self.inner.options;
         let mut args = vec!["ssh".to_owned()];
         match &options.openssh {
@@ -27,6 +28,7 @@ impl SshClient {
             }
             None => args.extend(["-F".to_owned(), "none".to_owned()]),
         }
+
         let port = if target.port == 0 { options.port } else { Some(target.port) };
         let mut set = |name: &str, value: &str| args.extend(["-o".to_owned(), format!("{name}={value}")]);
         if let Some(user) = &options.user {
@@ -35,12 +37,14 @@ impl SshClient {
         if let Some(port) = port {
             set("Port", &port.to_string());
         }
+
         for file in &options.identity_files {
             set("IdentityFile", &quote_path(file));
         }
         for file in &options.certificates {
             set("CertificateFile", &quote_path(file));
         }
+
         match (&options.agent_socket, options.use_agent) {
             (_, false) => set("IdentityAgent", "none"),
             (Some(socket), true) => set("IdentityAgent", &quote_path(socket)),
@@ -50,6 +54,7 @@ impl SshClient {
             let files: Vec<String> = options.known_hosts.iter().map(|file| quote_path(file)).collect();
             set("UserKnownHostsFile", &files.join(" "));
         }
+
         // Also trust host keys that the user accepted in the console.
         if let Some(record) = options.accepted_keys_file.as_ref().filter(|file| file.exists()) {
             let default_files = "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2";
@@ -60,6 +65,7 @@ impl SshClient {
             Some(jump) => set("ProxyJump", &jump.join(",")),
             None => {}
         }
+
         // Reuse the route of the cached session, if there is one.
         let cached = self.slot(node.name.as_str()).try_lock().ok().and_then(|slot| slot.clone());
         let (destination, host) = match cached {
@@ -81,7 +87,8 @@ fn quote_path(file: &Path) -> String {
 
 /// Returns the destination and the address that a new connection would try first.
 ///
-/// The console is suspended for the shell, so this may block. It needs a thread because the caller is inside a runtime.
+/// The console is suspended for the shell, so this may block. It needs a thread because the caller is inside
+/// a runtime.
 fn first_route(options: &super::SshOptions, target: &super::HostTarget) -> Result<(String, String)> {
     let fail = |reason: String| Error::local("resolve the SSH route to", target.label(), reason);
     let resolve = || {

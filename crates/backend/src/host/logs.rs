@@ -1,4 +1,5 @@
-//! Reads the logs of systemd units and containers from a host, which works while its kubelet or the API is down.
+//! Reads the logs of systemd units and containers from a host, which works while its kubelet or the API is
+//! down.
 
 use super::startup::KUBELET_UNITS;
 use super::{HostTarget, Hosts};
@@ -44,6 +45,7 @@ impl Hosts {
             }
             HostLog::Container { previous, .. } => *previous,
         };
+
         let target = self.target(node);
         let files = self.list_log_files(&target, log).await?;
         let Some(file) = files.get(usize::from(previous)) else {
@@ -54,6 +56,7 @@ impl Hosts {
                 format!("{POD_LOGS} has no log of {}", log.name()),
             ));
         };
+
         let text = self.read_protected(&target, &["tail", "-n", LINE_COUNT, &file.path]).await?;
         Ok(TimedLog::from_container(log.name(), &text, clock))
     }
@@ -82,6 +85,7 @@ impl Hosts {
                 &["find", "-H", POD_LOGS, "-ignore_readdir_race", "-path", &pattern, "-printf", "%T@ %p\\n"],
             )
             .await?;
+
         let parse = |line: &str| {
             let (modified, path) = line.split_once(' ').filter(|(_, path)| path.starts_with(POD_LOGS))?;
             Some(LogFile { modified: modified.parse().ok()?, path: path.to_owned() })
@@ -98,17 +102,20 @@ impl Hosts {
         if output.status == Some(0) {
             return Ok(output.stdout);
         }
+
         let reason = output.failure_reason();
         if as_root.len() == argv.len()
             || !(reason.contains("sudo") || reason.contains("is not allowed to execute"))
         {
             return Err(output.to_error(argv, target));
         }
+
         let own = self.run_on(target, argv).await?;
         // journalctl succeeds without output for a user who may not read the system's journal.
         if own.status == Some(0) && !own.stdout.trim().is_empty() {
             return Ok(own.stdout);
         }
+
         let hint = "add the sudoers rule USER ALL=(root) NOPASSWD: ALL; for the logs of units, the group systemd-journal is enough";
         Err(Error::new(FailureKind::Forbidden, "read a log on", target.label(), sanitize(&reason)).hint(hint))
     }

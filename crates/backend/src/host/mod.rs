@@ -1,7 +1,7 @@
 //! Access to node hosts: identity checks, commands, reboots, file transfer and tunnels.
 //!
-//! The operations on [`Hosts`] are argument lists, quoted for a POSIX shell. They run over either transport: SSH (`ssh`)
-//! or a privileged pod on the node (`pod`).
+//! The operations on [`Hosts`] are argument lists, quoted for a POSIX shell. They run over either transport:
+//! SSH (`ssh`) or a privileged pod on the node (`pod`).
 
 mod archive;
 mod auth;
@@ -71,38 +71,39 @@ use std::time::Duration;
 pub struct SshOptions {
     /// The SSH user for nodes. Defaults to the user that `ssh` would choose, then to the local user.
     ///
-    /// A jump host without a user in `jump` uses the user that `ssh` would choose, or this one if `ssh` is not
-    /// consulted.
+    /// A jump host without a user in `jump` uses the user that `ssh` would choose, or this one if `ssh` is
+    /// not consulted.
     pub user: Option<String>,
     /// The port for addresses that do not specify one. Defaults to the port that `ssh` would use, then to 22.
     pub port: Option<u16>,
-    /// Private key files. If empty, defaults to the files that `ssh` would use, then to whichever of `id_ed25519`,
-    /// `id_ecdsa` and `id_rsa` exist in `~/.ssh`.
+    /// Private key files. If empty, defaults to the files that `ssh` would use, then to whichever of
+    /// `id_ed25519`, `id_ecdsa` and `id_rsa` exist in `~/.ssh`.
     pub identity_files: Vec<PathBuf>,
     /// User certificates. The certificate next to each key (`KEY-cert.pub`) is found automatically.
     pub certificates: Vec<PathBuf>,
     /// Known hosts files. If empty, defaults to the files that `ssh` would use, then to `~/.ssh/known_hosts`,
     /// `~/.ssh/known_hosts2` and their counterparts in `/etc/ssh`.
     pub known_hosts: Vec<PathBuf>,
-    /// The file that stores host keys accepted by the user, read in addition to `known_hosts`. If `None`, no keys are
-    /// stored.
+    /// The file that stores host keys accepted by the user, read in addition to `known_hosts`. If `None`, no
+    /// keys are stored.
     pub accepted_keys_file: Option<PathBuf>,
     /// Whether to authenticate with the SSH agent.
     pub use_agent: bool,
     /// The agent's socket. Defaults to the socket that `ssh` would use, then to `$SSH_AUTH_SOCK`.
     pub agent_socket: Option<PathBuf>,
-    /// The jump hosts (`[user@]host[:port]`) for every node, outermost first. An empty list disables jump hosts, and
-    /// `None` defers to the OpenSSH configuration.
+    /// The jump hosts (`[user@]host[:port]`) for every node, outermost first. An empty list disables jump
+    /// hosts, and `None` defers to the OpenSSH configuration.
     pub jump_hosts: Option<Vec<String>>,
-    /// The `ssh` program that resolves the user's OpenSSH configuration. If `None`, that configuration is ignored.
+    /// The `ssh` program that resolves the user's OpenSSH configuration. If `None`, that configuration is
+    /// ignored.
     pub openssh: Option<OpenSsh>,
     /// Whether to check automatically if a host needs a reboot when it first responds.
     pub auto_check_reboot: bool,
-    /// The timeout for a host to accept a connection, not including authentication. Defaults to the timeout that `ssh`
-    /// would use, then to 10 seconds.
+    /// The timeout for a host to accept a connection, not including authentication. Defaults to the timeout
+    /// that `ssh` would use, then to 10 seconds.
     pub connect_timeout: Option<Duration>,
-    /// Address overrides (`host` or `host:port`) by node. Other nodes are reached by their name or the addresses in
-    /// their status.
+    /// Address overrides (`host` or `host:port`) by node. Other nodes are reached by their name or the
+    /// addresses in their status.
     pub addresses: BTreeMap<NodeName, String>,
 }
 
@@ -157,7 +158,8 @@ impl HostTarget {
         Self { node, host, port, alternatives: Vec::new(), machine_id: String::new() }
     }
 
-    /// Formats the target as `host:port`, with brackets around an IPv6 host. An unresolved port (0) is omitted.
+    /// Formats the target as `host:port`, with brackets around an IPv6 host. An unresolved port (0) is
+    /// omitted.
     fn address(&self) -> String {
         if self.port == 0 { self.host.clone() } else { joined(&self.host, self.port) }
     }

@@ -13,7 +13,8 @@ pub(super) fn display_line(raw: &str) -> String {
 /// Splits periodically polled output into lines, without holding back a prompt that has no line break.
 #[derive(Debug, Default)]
 pub struct PolledOutput {
-    /// The unfinished last line. It is kept after being shown, so that secrets are always matched against the whole line.
+    /// The unfinished last line. It is kept after being shown, so that secrets are always matched against the
+    /// whole line.
     pending: String,
     /// How `pending` was last shown.
     shown: Option<String>,
@@ -22,7 +23,8 @@ pub struct PolledOutput {
 impl PolledOutput {
     /// Adds the output of one poll and returns the lines to log.
     ///
-    /// An unfinished line is returned once it has survived a poll, again whenever it stalls, and if `is_final` is set.
+    /// An unfinished line is returned once it has survived a poll, again whenever it stalls, and if
+    /// `is_final` is set.
     pub fn push(&mut self, text: &str, is_final: bool) -> Vec<String> {
         let is_overdue = !self.pending.is_empty() && self.shown.is_none() && !text.contains('\n');
         let mut lines = Vec::new();

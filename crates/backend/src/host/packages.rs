@@ -1,11 +1,11 @@
 //! Detects package and OS image updates in progress. Rebooting during one can break the host.
 //!
-//! Detection uses the locks held by dpkg, RPM and ostree, running package managers, and the status of rpm-ostree and
-//! Flatcar's update engine. Idle daemons and read-only commands are ignored. kubeadm is detected too, because a kubeadm
-//! process started by a killed run can outlive that run's lock.
+//! Detection uses the locks held by dpkg, RPM and ostree, running package managers, and the status of
+//! rpm-ostree and Flatcar's update engine. Idle daemons and read-only commands are ignored. kubeadm is
+//! detected too, because a kubeadm process started by a killed run can outlive that run's lock.
 //!
-//! Sources: `proc_locks(5)`, dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1), Flatcar's
-//! `update_engine_client`.
+//! Sources: `proc_locks(5)`, dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1),
+//! Flatcar's `update_engine_client`.
 
 use super::readiness::{blocker, successful_stdout, warning};
 use super::{CommandOutput, HostTarget, Hosts};
@@ -14,11 +14,12 @@ use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{HostFinding, NodeRow};
 
-/// Programs that modify packages, excluding daemons. Names are truncated to the kernel's limit of 15 characters.
+/// Programs that modify packages, excluding daemons. Names are truncated to the kernel's limit of 15
+/// characters.
 const PACKAGE_MANAGERS: &str = "apt|apt-get|aptitude|dpkg|unattended-upgr|do-release-upgr|dnf|dnf-3|dnf5|dnf-automatic|microdnf|tdnf|yum|\
                         yum-cron|rpm|leapp|zypper|transactional-u|tukit|bootc|rpm-ostree";
-/// An idle process that always runs on Ubuntu, waiting for shutdown. It has the same truncated name as the real
-/// upgrade.
+/// An idle process that always runs on Ubuntu, waiting for shutdown. It has the same truncated name as the
+/// real upgrade.
 const UPGRADE_WATCHER: &str = "unattended-upgrade-shutdown";
 /// Subcommands that only read or refresh package lists. Agents and timers may run these at any time.
 const READ_ONLY_SUBCOMMANDS: &str = "advisory check check-update info list list-patches list-updates lp lu makecache needs-rebooting \
@@ -61,7 +62,10 @@ impl Hosts {
             self.run_in_c_locale(target, &files),
             self.check_update_engine(target, as_root),
         );
-        let (programs, proc_locks, files) = (programs?, proc_locks?, files?);
+
+        let programs = programs?;
+        let proc_locks = proc_locks?;
+        let files = files?;
         let programs = successful_stdout(&programs)?.unwrap_or_default();
         let (kubeadms, others): (Vec<&str>, Vec<&str>) =
             programs.lines().partition(|line| kubeadm_args(line).is_some());
@@ -71,12 +75,14 @@ impl Hosts {
             findings
                 .extend(find_write_lock(successful_stdout(&proc_locks)?.unwrap_or_default(), &files.stdout));
         }
+
         // Any query starts the rpm-ostree daemon and it lingers, so check for an actual transaction.
         if findings.is_empty() && programs.contains("rpm-ostree") {
             findings.extend(parse_rpm_ostree_status(
                 &self.run_in_c_locale(target, &["rpm-ostree", "status"]).await?,
             ));
         }
+
         findings.extend(image?);
         findings.extend(kubeadms.into_iter().filter_map(kubeadm_finding));
         Ok(findings)
@@ -114,8 +120,8 @@ fn kubeadm_args(line: &str) -> Option<Vec<&str>> {
     (args.next()?.rsplit('/').next()? == "kubeadm").then(|| args.collect())
 }
 
-/// Reports a kubeadm process that is modifying the host. Only the subcommand is included, because the arguments of
-/// `join` contain secrets.
+/// Reports a kubeadm process that is modifying the host. Only the subcommand is included, because the
+/// arguments of `join` contain secrets.
 fn kubeadm_finding(line: &str) -> Option<HostFinding> {
     let args = kubeadm_args(line).filter(|args| !args.contains(&"--dry-run"))?;
     let args = format!(" {} ", args.join(" "));
@@ -129,6 +135,7 @@ fn is_modifying_packages(line: &str) -> bool {
     if line.contains(UPGRADE_WATCHER) || line.contains("rpm-ostree") {
         return false;
     }
+
     let name = |arg: &str| arg.rsplit('/').next().unwrap_or(arg).chars().take(15).collect::<String>();
     let is_program = |arg: &str| PACKAGE_MANAGERS.split('|').any(|program| program == name(arg));
     let mut args = line.split_whitespace().skip_while(|arg| !is_program(arg));
@@ -137,6 +144,7 @@ fn is_modifying_packages(line: &str) -> bool {
         let first = args.next().unwrap_or_default();
         return !READ_ONLY_FLAGS.iter().any(|option| first.starts_with(option));
     }
+
     match args.find(|arg| !arg.starts_with('-')) {
         Some("update") => !program.starts_with("apt"),
         Some(subcommand) => !READ_ONLY_SUBCOMMANDS.split(' ').any(|read_only| read_only == subcommand),
@@ -146,8 +154,8 @@ fn is_modifying_packages(line: &str) -> bool {
 
 /// Reports the first file in `files` that has a write lock.
 ///
-/// `proc_locks` is the content of `/proc/locks`. Each line of `files` has a hexadecimal device number, an inode number
-/// and a path.
+/// `proc_locks` is the content of `/proc/locks`. Each line of `files` has a hexadecimal device number, an
+/// inode number and a path.
 fn find_write_lock(proc_locks: &str, files: &str) -> Option<HostFinding> {
     let proc_locks: Vec<(&str, Inode)> = proc_locks.lines().filter_map(parse_write_lock).collect();
     files.lines().find_map(|line| {
@@ -172,8 +180,8 @@ struct Inode {
 }
 
 impl Inode {
-    /// Returns whether both identify the same file. The minor number is ignored on anonymous devices, because a file
-    /// system such as btrfs reports several.
+    /// Returns whether both identify the same file. The minor number is ignored on anonymous devices, because
+    /// a file system such as btrfs reports several.
     fn is_same_file(&self, other: &Self) -> bool {
         self.number == other.number
             && self.major == other.major
@@ -181,13 +189,15 @@ impl Inode {
     }
 }
 
-/// Parses the PID and inode of a held write lock, such as `1: POSIX  ADVISORY  WRITE 4121 08:02:131090 0 EOF`.
+/// Parses the PID and inode of a held write lock, such as
+/// `1: POSIX  ADVISORY  WRITE 4121 08:02:131090 0 EOF`.
 fn parse_write_lock(line: &str) -> Option<(&str, Inode)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [_, _, _, "WRITE", pid, file, ..] = fields[..] else { return None };
     let mut parts = file.split(':');
     let mut hex = || u64::from_str_radix(parts.next()?, 16).ok();
-    let (major, minor) = (hex()?, hex()?);
+    let major = hex()?;
+    let minor = hex()?;
     Some((pid, Inode { major, minor, number: parts.next()?.parse().ok()? }))
 }
 
@@ -248,6 +258,7 @@ mod tests {
         ] {
             assert!(is_modifying_packages(line), "{line}");
         }
+
         for line in [
             "612 /usr/bin/python3 /usr/share/unattended-upgrades/unattended-upgrade-shutdown --wait-for-signal",
             "4121 /usr/bin/rpm-ostree start-daemon",
@@ -281,6 +292,7 @@ mod tests {
         ));
         // An anonymous device matches regardless of its minor number.
         assert!(is_held("1: OFDLCK ADVISORY  WRITE -1 00:1c:99 0 EOF", "/ostree/lock is locked"));
+
         for proc_locks in [
             "1: POSIX  ADVISORY  READ 4121 fe:00:382079 0 EOF",
             "1: -> POSIX  ADVISORY  WRITE 4121 fe:00:382079 0 EOF",
@@ -308,12 +320,14 @@ mod tests {
         );
         assert_eq!(blocks(parse_rpm_ostree_status(&command_output(0, "State: busy\n"))), Some(true));
         assert_eq!(blocks(parse_rpm_ostree_status(&command_output(1, ""))), Some(false));
+
         let engine = |state: &str| {
             parse_update_engine_status(&command_output(
                 0,
                 &format!("LAST_CHECKED_TIME=1\nPROGRESS=0.2\nCURRENT_OP={state}\nNEW_VERSION=0\n"),
             ))
         };
+
         for (state, is_written) in [
             ("UPDATE_STATUS_IDLE", None),
             ("UPDATE_STATUS_CHECKING_FOR_UPDATE", None),
@@ -323,6 +337,7 @@ mod tests {
         ] {
             assert_eq!(blocks(engine(state)), is_written, "{state}");
         }
+
         assert_eq!(blocks(parse_update_engine_status(&command_output(127, ""))), None);
         assert_eq!(blocks(parse_update_engine_status(&command_output(1, ""))), Some(false));
     }

@@ -1,8 +1,9 @@
 //! Starts a patch command so that it survives the SSH connection, and reads its progress.
 //!
-//! The command runs as the SSH user, with that user's environment and with stdin closed. It runs in a transient systemd unit if
-//! the user may start one, and otherwise in a session of its own. Either way its state is in a directory under `/var/tmp`: unlike
-//! a unit's state and journal, that needs no privileges, survives a reboot and includes unfinished lines.
+//! The command runs as the SSH user, with that user's environment and with stdin closed. It runs in a
+//! transient systemd unit if the user may start one, and otherwise in a session of its own. Either way its
+//! state is in a directory under `/var/tmp`: unlike a unit's state and journal, that needs no privileges,
+//! survives a reboot and includes unfinished lines.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -10,8 +11,8 @@
 //! | `status` | the exit code |
 //! | `log` | stdout and stderr, readable only by the SSH user |
 //!
-//! The first three are symbolic links, because creating one is atomic, fails if it exists and needs no data block on a full disk.
-//! The scripts are single lines so that any login shell can pass them on.
+//! The first three are symbolic links, because creating one is atomic, fails if it exists and needs no data
+//! block on a full disk. The scripts are single lines so that any login shell can pass them on.
 
 use super::{CommandOutput, HostTarget, Hosts, quote, unit};
 use crate::Clearance;
@@ -33,13 +34,14 @@ const START: &str = "d=$1; run=$2; command=$3; shift 3; \
 /// The part of [`START`] that starts the command without systemd.
 const DETACH: &str = "setsid /bin/sh \"$d/run\" </dev/null >/dev/null 2>&1 & ";
 
-/// Runs the command at most once, even if it is itself started twice. The command line is deleted first: it may contain secrets.
+/// Runs the command at most once, even if it is itself started twice. The command line is deleted first: it
+/// may contain secrets.
 const RUN: &str = "d=${0%/*}; ln -s \"$(cat /proc/sys/kernel/random/boot_id):$$\" \"$d/pid\" || exit 0; \
     command=$(cat \"$d/command\") || exit 0; rm -f \"$d/command\"; \
     (eval \"$command\") </dev/null >>\"$d/log\" 2>&1; ln -s $? \"$d/status\"";
 
-/// Arguments: the directory and a log offset. Prints a header line and at most 256 KiB of the log; the state remains `running`
-/// until all of the log has been read.
+/// Arguments: the directory and a log offset. Prints a header line and at most 256 KiB of the log; the state
+/// remains `running` until all of the log has been read.
 const STATUS: &str = "d=$1; from=$2; [ -d \"$d\" ] || { echo pitstop-status absent other $from; exit 0; }; \
     boot=$(cat /proc/sys/kernel/random/boot_id); \
     alive() { p=$(readlink \"$d/$1\") && [ \"${p%:*}\" = \"$boot\" ] && [ -d \"/proc/${p#*:}\" ]; }; \
@@ -95,16 +97,18 @@ pub struct PatchStatus {
     pub offset: u64,
 }
 
-/// Returns the directory on the host that holds the state and the `log` of the patch command with this unit name.
+/// Returns the directory on the host that holds the state and the `log` of the patch command with this unit
+/// name.
 pub fn patch_directory(name: &str) -> String {
     format!("/var/tmp/{name}")
 }
 
 impl Hosts {
-    /// Starts a patch command under a unit name, and returns without waiting for it. Each name can be used only once.
+    /// Starts a patch command under a unit name, and returns without waiting for it. Each name can be used
+    /// only once.
     ///
-    /// `cleared` is awaited immediately before the request is sent. After an error that is not [`FailureKind::Refused`], the command
-    /// may have started; use [`Self::patch_status`] to find out.
+    /// `cleared` is awaited immediately before the request is sent. After an error that is not
+    /// [`FailureKind::Refused`], the command may have started; use [`Self::patch_status`] to find out.
     pub async fn start_patch(
         &self,
         node: &NodeRow,
@@ -121,12 +125,14 @@ impl Hosts {
         let user = format!("--uid={}", self.uid(&target).await?);
         let launcher = unit::systemd_run(name, &[&[user.as_str()][..], &UNIT_OPTIONS].concat());
         let launcher: Vec<&str> = launcher.iter().map(String::as_str).collect();
+
         // a detached process would stay in the pod's cgroup and be killed with the pod
         let start = if self.ssh().is_some() { START.to_owned() } else { START.replace(DETACH, "") };
         let mut script = vec!["sh", "-c", start.as_str(), "pitstop-start", &directory, RUN, &command];
         if self.check_privilege(&target).await?.can_read_as_root() {
             script.extend(self.as_root(&target, &launcher).await?);
         }
+
         let go = async { cleared.await?.redeem(&node.name) };
         let result = self.run_with_hook(&target, &script, go).await;
         let stdout = stdout_of("start the patch command on", &target, result)?;
@@ -134,9 +140,11 @@ impl Hosts {
         Ok(if is_unit { PatchLaunch::Unit } else { PatchLaunch::Detached })
     }
 
-    /// Returns the state of the patch command with this unit name, and its output from a byte offset. Changes nothing.
+    /// Returns the state of the patch command with this unit name, and its output from a byte offset. Changes
+    /// nothing.
     pub async fn patch_status(&self, node: &NodeRow, name: &str, offset: u64) -> Result<PatchStatus> {
-        let (target, operation) = (self.target(node), "check the patch command on");
+        let target = self.target(node);
+        let operation = "check the patch command on";
         let script = ["sh", "-c", STATUS, "pitstop-status", &patch_directory(name), &offset.to_string()];
         let stdout = stdout_of(operation, &target, self.run_on(&target, &script).await)?;
         parse_status(&stdout).ok_or_else(|| {
@@ -146,7 +154,8 @@ impl Hosts {
     }
 }
 
-/// Returns the output of a script that succeeded. Errors omit its arguments, which are long and may contain secrets.
+/// Returns the output of a script that succeeded. Errors omit its arguments, which are long and may contain
+/// secrets.
 fn stdout_of(operation: &'static str, target: &HostTarget, result: Result<CommandOutput>) -> Result<String> {
     let (kind, message) = match result {
         Ok(output) if output.status == Some(0) => return Ok(output.stdout),
@@ -167,7 +176,8 @@ fn parse_status(stdout: &str) -> Option<PatchStatus> {
         "lost" => PatchProcess::Lost,
         code => PatchProcess::Exited(code.parse().ok()?),
     };
-    let (is_own, output) = (owner == "self", output.to_owned());
+    let is_own = owner == "self";
+    let output = output.to_owned();
     Some(PatchStatus { process, is_own, output, offset: offset.parse().ok()? })
 }
 

@@ -1,8 +1,8 @@
 //! The pod transport, which runs each command through `pods/exec` in a privileged pod on the node.
 //!
-//! The exec request only starts a shell on the host, which announces itself and then reads the command from its input.
-//! A failure before the announcement therefore means that nothing ran, and commands stay out of the API server's audit
-//! log, where their arguments could reveal secrets.
+//! The exec request only starts a shell on the host, which announces itself and then reads the command from
+//! its input. A failure before the announcement therefore means that nothing ran, and commands stay out of
+//! the API server's audit log, where their arguments could reveal secrets.
 
 use super::pod_shell::{READY, Shells};
 use super::transport::{CommandEnd, HostTransport, OutputChunk, RunningCommand, Started, StartedWithInput};
@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const OP: &str = "run a command on";
-/// Starts the host's own shell. The pod already shares the host's PID, network and UTS namespaces. Paths are absolute
-/// because some builds of `busybox` would otherwise run their own applet of that name.
+/// Starts the host's own shell. The pod already shares the host's PID, network and UTS namespaces. Paths are
+/// absolute because some builds of `busybox` would otherwise run their own applet of that name.
 const SHELL: [&str; 12] = [
     "nsenter",
     "-t",
@@ -57,7 +57,8 @@ impl HostPods {
         Self { cluster, attached: Arc::default() }
     }
 
-    /// Verifies that `pod` can start a shell on the host of `node`, and then uses it for that node's commands.
+    /// Verifies that `pod` can start a shell on the host of `node`, and then uses it for that node's
+    /// commands.
     pub async fn attach(&self, node: &NodeName, pod: PodKey) -> Result<()> {
         let shells = Shells::new(self.open_shell(node, &pod).await?);
         self.attached.lock().push(AttachedPod { node: node.clone(), pod, since: Instant::now(), shells });
@@ -106,6 +107,7 @@ impl HostPods {
                 Ok(Err(reason)) => cause = Some(reason),
                 Err(_) => {}
             }
+
             // This request also fails over to another API server and renews expired credentials.
             let status = timeout(limit, self.cluster.fetch_host_pod(&pod.namespace, &pod.name)).await;
             if let Ok(Ok(status)) = status
@@ -117,6 +119,7 @@ impl HostPods {
                 );
             }
         }
+
         if let Some(cause) = cause {
             error = Error::unreachable(OP, node, format!("cannot start a shell through host pod {pod}"))
                 .because(cause);
@@ -124,10 +127,12 @@ impl HostPods {
         Err(error)
     }
 
-    /// Starts the shell and waits until it announces itself. The error is the server's or the shell's message.
+    /// Starts the shell and waits until it announces itself. The error is the server's or the shell's
+    /// message.
     async fn try_open_shell(&self, pod: &PodKey, is_retry: bool) -> Result<ExecStream, String> {
         let mut shell = self.cluster.exec(pod, &SHELL, is_retry).await.map_err(|error| error.message)?;
-        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
         while !stdout.ends_with(format!("{READY}\n").as_bytes()) {
             let end = match shell.next().await {
                 Some(ExecFrame::Stdout(data)) => {
@@ -142,6 +147,7 @@ impl HostPods {
                 Some(ExecFrame::Failed(message)) => message,
                 None => "connection lost".to_owned(),
             };
+
             let output = [stdout, stderr].concat();
             let output = String::from_utf8_lossy(&output);
             return Err(output.lines().next().map_or(end, str::to_owned));
@@ -164,8 +170,8 @@ impl HostTransport for HostPods {
         Box::pin(async move {
             let mut shell = self.open_shell(&target.node, &self.pod_on(&target.node)?).await?;
             before_send.await?;
-            // The braces keep the shell from running a line that arrives incomplete. If the write fails, part or all
-            // of it may still have arrived, so `next` reports a lost connection.
+            // The braces keep the shell from running a line that arrives incomplete. If the write fails, part
+            // or all of it may still have arrived, so `next` reports a lost connection.
             shell.write(format!("{{ {line}\n}} </dev/null; exit\n").as_bytes()).await;
             Ok(Box::new(PodCommand { shell, end: CommandEnd::default() }) as Box<dyn RunningCommand>)
         })

@@ -1,7 +1,8 @@
 //! Shells in a host pod that run one command after another.
 //!
-//! Each exec request makes the container runtime start a process, which takes far longer than a typical check. A round of
-//! checks has dozens of commands, so they share a few shells, which mark the end of each command's output.
+//! Each exec request makes the container runtime start a process, which takes far longer than a typical
+//! check. A round of checks has dozens of commands, so they share a few shells, which mark the end of each
+//! command's output.
 
 use super::transport::{CommandEnd, OutputChunk, RunningCommand};
 use crate::kube::{ExecFrame, ExecStream};
@@ -43,16 +44,20 @@ impl Shells {
             Some(shell) => shell,
             None => open.await?,
         };
+
         // Output can contain text from anyone, so the mark must not be predictable.
         let mark = format!("pitstop-end-{:016x}", crate::entropy::random::<u64>());
-        // The parentheses keep the shell from running a line that arrives incomplete, and from exiting with the command.
+        // The parentheses keep the shell from running a line that arrives incomplete, and from exiting with
+        // the command.
         let input = format!("( {line}\n) </dev/null; echo {mark} $?; echo {mark} $? >&2\n");
         shell.write(input.as_bytes()).await;
+
         let (stdout, stderr, end) = Default::default();
         Ok(SharedCommand { shell: Some(shell), shells: self, _slot: slot, mark, stdout, stderr, end })
     }
 
-    /// Returns an idle shell that still responds, so that no command is sent into a connection that has broken unnoticed.
+    /// Returns an idle shell that still responds, so that no command is sent into a connection that has
+    /// broken unnoticed.
     async fn take_idle(&self) -> Option<ExecStream> {
         let mut shell = self.idle.lock().pop()?;
         let ping = async {

@@ -32,13 +32,16 @@ impl Hosts {
         if command.first().is_none_or(|program| program.starts_with('-')) {
             return SudoVerdict::Unknown;
         }
-        let (target, query) = (self.target(node), [&["sudo", "-n", "-l", "--"], command].concat());
+
+        let target = self.target(node);
+        let query = [&["sudo", "-n", "-l", "--"], command].concat();
         let outputs = tokio::join!(
             self.run_in_c_locale(&target, &query),
             self.run_in_c_locale(&target, &["sudo", "-n", "-l", "-l"])
         );
         // Errors are dropped because they quote the command, which may contain secrets.
         let (Ok(answer), Ok(listing)) = outputs else { return SudoVerdict::Unknown };
+
         match sudo_verdict(&answer, &listing) {
             // Setting variables needs the SETENV tag, which the query does not test.
             SudoVerdict::Allowed if variables > 0 => SudoVerdict::Unknown,
@@ -48,29 +51,33 @@ impl Hosts {
 
     /// Determines whether the SSH user may reboot the host.
     ///
-    /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command, `sudo -n -l
-    /// COMMAND` succeeds even if the rule requires a password, and the rule list contains several kinds of unexpanded
-    /// patterns.
+    /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command,
+    /// `sudo -n -l COMMAND` succeeds even if the rule requires a password, and the rule list contains several
+    /// kinds of unexpanded patterns.
     pub(super) async fn check_privilege(&self, target: &HostTarget) -> Result<Privilege> {
         if self.uid(target).await? == 0 {
             return Ok(Privilege::Root);
         }
+
         match self.run_in_c_locale(target, &["sudo", "-n", "true"]).await?.status {
             Some(0) => return Ok(Privilege::Sudo),
             Some(127) => return Ok(Privilege::Doubtful("sudo is not installed".to_owned())),
             _ => {}
         }
+
         let command = ["sudo", "-n", "-l", REBOOT_COMMAND[0], REBOOT_COMMAND[1]];
         let (allowed, listing) = tokio::join!(
             self.run_in_c_locale(target, &command),
             self.run_in_c_locale(target, &["sudo", "-n", "-l", "-l"])
         );
-        let (allowed, listing) = (allowed?, listing?);
+        let allowed = allowed?;
+        let listing = listing?;
         let is_passwordless =
             allowed.status == Some(0) && runs_without_password(&listing.stdout, &REBOOT_COMMAND.join(" "));
         if listing.status == Some(0) && is_passwordless {
             return Ok(Privilege::RebootOnly);
         }
+
         let rule = || format!("USER ALL=(root) NOPASSWD: {}", REBOOT_COMMAND.join(" "));
         let reason = match listing.status {
             Some(0) => format!("no passwordless sudo rule allows the reboot. Add {}", rule()),
@@ -88,7 +95,8 @@ impl Hosts {
 
 /// Interprets the results of `sudo -l COMMAND` and `sudo -l -l`.
 fn sudo_verdict(answer: &CommandOutput, listing: &CommandOutput) -> SudoVerdict {
-    // A denial is silent in most versions. General warnings, such as an unresolvable host name, appear in both outputs.
+    // A denial is silent in most versions. General warnings, such as an unresolvable host name, appear in
+    // both outputs.
     let is_denial = |line: &str| line.contains("is not allowed to execute") || listing.stderr.contains(line);
     match (listing.status, answer.status) {
         (Some(0), Some(0)) if runs_without_password(&listing.stdout, answer.stdout.trim()) => {
@@ -131,7 +139,8 @@ fn parse_rules(listing: &str) -> Vec<SudoRule<'_>> {
 
 fn parse_rule<'a>(lines: &[&'a str], is_passwordless: bool) -> SudoRule<'a> {
     let value = |key: &str| lines.iter().find_map(|line| line.strip_prefix(key)).unwrap_or_default().trim();
-    let (options, users) = (value("Options:"), value("RunAsUsers:"));
+    let options = value("Options:");
+    let users = value("RunAsUsers:");
     let commands = lines.iter().skip_while(|line| **line != "Commands:").skip(1);
     SudoRule {
         is_passwordless: list_contains(options, "!authenticate")
@@ -147,8 +156,8 @@ fn list_contains(list: &str, item: &str) -> bool {
 
 /// Returns whether the command pattern of a sudoers(5) rule matches `command`.
 ///
-/// A pattern matches if it is `ALL`, the bare program (which allows any arguments), or a glob matching the whole
-/// command line. `/bin` is treated as `/usr/bin`, since they are the same directory on systemd hosts.
+/// A pattern matches if it is `ALL`, the bare program (which allows any arguments), or a glob matching the
+/// whole command line. `/bin` is treated as `/usr/bin`, since they are the same directory on systemd hosts.
 fn matches_command(rule: &str, command: &str) -> bool {
     let program = command.split(' ').next().unwrap_or(command);
     let rule = match rule.strip_prefix("/bin/") {
@@ -172,14 +181,17 @@ mod tests {
     fn last_matching_rule_wins() {
         let is_passwordless = |text: &str| runs_without_password(text, REBOOT);
         assert!(is_passwordless(REBOOT_ONLY_RULE) && !is_passwordless("") && !is_passwordless(PASSWORD_RULE));
-        let (narrow_last, narrow_first) =
-            (format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}"), format!("{REBOOT_ONLY_RULE}{PASSWORD_RULE}"));
+
+        let narrow_last = format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}");
+        let narrow_first = format!("{REBOOT_ONLY_RULE}{PASSWORD_RULE}");
         assert!(is_passwordless(&narrow_last));
         assert!(!is_passwordless(&narrow_first), "sudo would prompt for a password");
+
         for other in ["systemctl", "systemctl re*"] {
             assert!(is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
         }
         assert!(is_passwordless(&narrow_last.replace("/usr/bin/", "/bin/")));
+
         for other in ["systemctl reboot --force", "systemctl \"\"", "id"] {
             assert!(!is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
         }
@@ -194,6 +206,7 @@ mod tests {
             status: Some(status),
             signal: None,
         };
+
         let rules =
             output(0, &format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}"), "sudo: unable to resolve host cp-1");
         for (answer, expected) in [

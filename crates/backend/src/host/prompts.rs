@@ -1,7 +1,7 @@
 //! SSH prompts for the user: key passphrases and confirmation of unknown host keys.
 //!
-//! Nothing blocks on a prompt. A connection attempt registers its prompt and fails, and the next attempt uses the
-//! response. Passphrases are discarded after use, while the decrypted keys stay in memory.
+//! Nothing blocks on a prompt. A connection attempt registers its prompt and fails, and the next attempt uses
+//! the response. Passphrases are discarded after use, while the decrypted keys stay in memory.
 
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
@@ -65,8 +65,8 @@ impl SshClient {
         self.inner.prompts.prompts.subscribe()
     }
 
-    /// Decrypts a key file and keeps the key in memory until the process exits. The passphrase is zeroized on return
-    /// and never appears in an error.
+    /// Decrypts a key file and keeps the key in memory until the process exits. The passphrase is zeroized on
+    /// return and never appears in an error.
     pub(super) async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<()> {
         let display_path = path.display().to_string();
         let fail = |reason: &str| Error::new(FailureKind::Unauthorized, "decrypt key", &display_path, reason);
@@ -81,13 +81,15 @@ impl SshClient {
 
     /// Adds a host key from a pending prompt to pitstop's own known hosts file (`record` in the options).
     ///
-    /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or revoked one.
+    /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or
+    /// revoked one.
     pub(super) fn trust(&self, host: &UnknownHost) -> Result<()> {
         let fail = |kind, reason: &str| Error::new(kind, "save the host key of", &host.name, reason);
         let prompt = SshPrompt::HostKey(host.clone());
         if !self.inner.prompts.prompts.borrow().contains(&prompt) {
             return Err(fail(FailureKind::Conflict, "this key does not match the pending prompt"));
         }
+
         let file = PathBuf::from(&host.file);
         let known_hosts = KnownHosts::load(std::slice::from_ref(&file))
             .map_err(|(_, error)| fail(FailureKind::Local, &error.to_string()))?;
@@ -96,6 +98,7 @@ impl SshClient {
         let blob = key.to_bytes().map_err(|error| fail(FailureKind::Unexpected, &error.to_string()))?;
         let algorithm = key.algorithm();
         let presented = HostKey { algorithm: algorithm.as_str(), blob: &blob };
+
         match known_hosts.check_name(&host.name, presented) {
             KeyVerdict::Known => {}
             KeyVerdict::Unknown | KeyVerdict::AuthorityOnly(_) => {
@@ -104,6 +107,7 @@ impl SshClient {
             }
             _ => return Err(fail(FailureKind::Identity, "the known hosts file conflicts with this key")),
         }
+
         self.inner.prompts.remove_where(|pending| *pending == prompt);
         Ok(())
     }

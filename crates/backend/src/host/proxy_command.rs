@@ -1,5 +1,5 @@
-//! Support for `ProxyCommand`, which carries the connection over the stdin and stdout of a program such as a cloud
-//! provider's tunnel.
+//! Support for `ProxyCommand`, which carries the connection over the stdin and stdout of a program such as a
+//! cloud provider's tunnel.
 
 use crate::{Stream, process};
 use std::io;
@@ -11,14 +11,15 @@ use tokio::time::timeout;
 const BUFFER_SIZE: usize = 64 * 1024;
 const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Spawns `command` through a shell, as `ssh` does, and returns its stdio as a stream. The process is terminated when
-/// the connection closes.
+/// Spawns `command` through a shell, as `ssh` does, and returns its stdio as a stream. The process is
+/// terminated when the connection closes.
 pub(super) fn spawn(command: &str) -> io::Result<Stream> {
     let (mut child, mut stdin, mut stdout, stderr) =
         process::spawn_piped(process::command("sh").args(["-c", &format!("exec {command}")]))?;
     let (ours, theirs) = duplex(BUFFER_SIZE);
     let (mut reader, mut writer) = split(theirs);
     log_stderr(stderr);
+
     tokio::spawn(async move {
         // The connection ends as soon as either direction does.
         tokio::select! {

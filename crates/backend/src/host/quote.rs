@@ -3,8 +3,8 @@
 use crate::{Error, Result};
 use pitstop_domain::base::shell;
 
-/// Joins `argv` so that a POSIX shell splits it back into the same arguments. Fails if it is empty or contains a NUL
-/// byte.
+/// Joins `argv` so that a POSIX shell splits it back into the same arguments. Fails if it is empty or
+/// contains a NUL byte.
 pub(super) fn join_args(argv: &[&str]) -> Result<String> {
     if argv.is_empty() || argv.iter().any(|arg| arg.contains('\0')) {
         return Err(Error::local("run", "", "command is empty or contains a NUL byte"));

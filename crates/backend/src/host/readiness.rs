@@ -29,8 +29,8 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 const SCHEDULED_SHUTDOWN_QUERY: [&str; 2] = ["cat", "/run/systemd/shutdown/scheduled"];
 
 impl Hosts {
-    /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not installed are
-    /// skipped.
+    /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not
+    /// installed are skipped.
     pub async fn check_readiness(&self, node: &NodeRow) -> Result<HostReadiness> {
         let target = self.target(node);
         let privilege = self.check_privilege(&target).await?;
@@ -69,6 +69,7 @@ impl Hosts {
         if addresses.is_empty() {
             return None;
         }
+
         let output = self.run_in_c_locale(&self.target(node), &["ip", "-o", "addr", "show"]).await.ok()?;
         let address = find_assigned_address(&output.stdout, &addresses)?;
         let text =
@@ -76,8 +77,8 @@ impl Hosts {
         Some(warning("api-address", text))
     }
 
-    /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it is
-    /// shutting down.
+    /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it
+    /// is shutting down.
     pub async fn describe_shutdown_delay(&self, node: &NodeRow) -> Result<Option<String>> {
         let target = self.target(node);
         let (state, jobs, preparing, inhibitors) = tokio::join!(
@@ -86,10 +87,14 @@ impl Hosts {
             self.run_in_c_locale(&target, &PREPARING_FOR_SHUTDOWN_QUERY),
             self.run_in_c_locale(&target, &["systemd-inhibit", "--list", "--no-pager"]),
         );
-        let (state, jobs, preparing) = (state?, jobs?, preparing?);
+
+        let state = state?;
+        let jobs = jobs?;
+        let preparing = preparing?;
         let is_shutting_down = state.completed_stdout()?.trim() == "stopping"
             || preparing.completed_stdout()?.trim() == "b true"
             || jobs.completed_stdout()?.lines().any(is_shutdown_job);
+
         let stopping_units = jobs.stdout.lines().filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             matches!(fields[..], [_, _, "stop", "running"]).then(|| sanitize(fields[1]))
@@ -109,10 +114,12 @@ impl Hosts {
             self.run_in_c_locale(target, &["cat", "/sys/kernel/kexec_loaded"]),
             self.run_in_c_locale(target, &["test", "-e", "/run/nextroot"]),
         );
+
         let mut findings = Vec::new();
         if successful_stdout(&kexec?)?.is_some_and(|text| text.trim() == "1") {
             findings.push(warning("kexec", "a kexec kernel is loaded, so the reboot will use kexec"));
         }
+
         let next_root = next_root?;
         successful_stdout(&next_root)?;
         if next_root.status == Some(0) {
@@ -141,11 +148,13 @@ impl Hosts {
             self.run_in_c_locale(target, &["systemctl", "is-system-running"]),
             self.run_in_c_locale(target, &["systemctl", "list-jobs", "--no-legend", "--no-pager"]),
         );
+
         let mut findings = Vec::new();
         if let Some(text) = successful_stdout(&scheduled?)? {
             findings.push(blocker("scheduled-shutdown", describe_scheduled_shutdown(text)));
         }
         findings.extend(inhibitors::evaluate(&inhibitors?)?);
+
         match state?.completed_stdout()?.trim() {
             "stopping" => findings.push(blocker("system", "the system is already shutting down")),
             "degraded" | "maintenance" => {
@@ -153,6 +162,7 @@ impl Hosts {
             }
             _ => {}
         }
+
         for line in jobs?.completed_stdout()?.lines().filter(|line| is_shutdown_job(line)) {
             let job = sanitize(&line.split_whitespace().collect::<Vec<_>>().join(" "));
             let text = format!("a shutdown job is already in progress: {job}");
@@ -162,8 +172,8 @@ impl Hosts {
     }
 }
 
-/// Describes a shutdown from logind's schedule file, which has lines such as `USEC=` (Unix time in microseconds) and
-/// `MODE=reboot`.
+/// Describes a shutdown from logind's schedule file, which has lines such as `USEC=` (Unix time in
+/// microseconds) and `MODE=reboot`.
 fn describe_scheduled_shutdown(text: &str) -> String {
     let value = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
     let time = value("USEC").and_then(|usec| jiff::Timestamp::from_microsecond(usec.parse().ok()?).ok());

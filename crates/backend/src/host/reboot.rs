@@ -14,22 +14,23 @@ const OTHER_BOOT: u32 = 97;
 /// A host's response to a reboot request. A rejected request is reported as an error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebootResponse {
-    /// The host accepted the request. `status` is 0, or `None` if the connection closed first, which happens when the
-    /// SSH server is stopped early. With a pod, `None` proves nothing, because the API server may have closed it.
+    /// The host accepted the request. `status` is 0, or `None` if the connection closed first, which happens
+    /// when the SSH server is stopped early. With a pod, `None` proves nothing, because the API server may
+    /// have closed it.
     Requested { status: Option<u32> },
 }
 
 impl Hosts {
     /// Reboots the host with `systemctl reboot`, through `sudo -n` unless the SSH user is root.
     ///
-    /// The boot ID is read first. If it differs from the one the kubelet reported, either the address belongs to
-    /// another host or the host has already rebooted, and no request is sent.
+    /// The boot ID is read first. If it differs from the one the kubelet reported, either the address belongs
+    /// to another host or the host has already rebooted, and no request is sent.
     ///
-    /// The request is never retried. After a `Timeout` error the outcome is unknown, and the caller must read the boot
-    /// ID before trying again.
+    /// The request is never retried. After a `Timeout` error the outcome is unknown, and the caller must read
+    /// the boot ID before trying again.
     ///
-    /// `before_send` is awaited immediately before the request is sent. If it fails, its error is returned and nothing
-    /// is sent.
+    /// `before_send` is awaited immediately before the request is sent. If it fails, its error is returned
+    /// and nothing is sent.
     pub async fn reboot(
         &self,
         node: &NodeRow,
@@ -46,9 +47,11 @@ impl Hosts {
             return Err(Error::new(FailureKind::Identity, "reboot", target.label(), message)
                 .hint("the address points to a different host, or the host has since rebooted"));
         }
+
         let Some(ssh) = self.ssh() else { return self.reboot_from_pod(&target, &boot_id, before_send).await };
         let argv = self.as_root(&target, &REBOOT_COMMAND).await?;
         let result = self.run_with_hook(&target, &argv, before_send).await;
+
         // Never reuse this connection, whatever the result.
         ssh.disconnect(&target).await;
         match result {
@@ -60,8 +63,8 @@ impl Hosts {
         }
     }
 
-    /// Reboots the host if it still has `boot_id`. The comparison is part of the command, so that a request which is
-    /// delayed on its way through the API server cannot reboot the host a second time.
+    /// Reboots the host if it still has `boot_id`. The comparison is part of the command, so that a request
+    /// which is delayed on its way through the API server cannot reboot the host a second time.
     async fn reboot_from_pod(
         &self,
         target: &HostTarget,
@@ -73,6 +76,7 @@ impl Hosts {
         let running = self.transport().start(target, line, Box::pin(before_send)).await?;
         // The stream may stall instead of closing when the kubelet or an API server goes down.
         let output = timeout(COMMAND_TIMEOUT, collect(running)).await.map(|(output, _)| output).ok();
+
         match output.filter(|output| output.status.is_some()) {
             None => Ok(RebootResponse::Requested { status: None }),
             Some(output) if output.status == Some(OTHER_BOOT) => {
@@ -87,15 +91,16 @@ impl Hosts {
 
 /// Interprets the result of the reboot command.
 ///
-/// Exit status 0 and a dropped connection count as accepted. A signal leaves the outcome unknown, because the request
-/// may already have been submitted. So does a status above 128, which neither sudo nor systemctl returns: it is that of
-/// a shell that saw a signal, or of a relaying ssh that lost its connection. Any other status is a rejection that carries
-/// the host's message.
+/// Exit status 0 and a dropped connection count as accepted. A signal leaves the outcome unknown, because the
+/// request may already have been submitted. So does a status above 128, which neither sudo nor systemctl
+/// returns: it is that of a shell that saw a signal, or of a relaying ssh that lost its connection. Any other
+/// status is a rejection that carries the host's message.
 fn interpret_output(output: &CommandOutput, argv: &[&str], target: &HostTarget) -> Result<RebootResponse> {
     let unknown = |end: String| {
         Err(Error::new(FailureKind::Timeout, "reboot", target.label(), format!("{} {end}", argv.join(" ")))
             .hint("the host may still reboot; check its boot ID before retrying"))
     };
+
     match (output.status, &output.signal) {
         (Some(0), _) | (None, None) => Ok(RebootResponse::Requested { status: output.status }),
         (None, Some(signal)) => unknown(format!("was killed by signal {signal}")),

@@ -1,9 +1,9 @@
-//! Detects whether a host needs a reboot, from distribution marker files and from an installed kernel that is newer
-//! than the running one. The check is read-only and runs on demand.
+//! Detects whether a host needs a reboot, from distribution marker files and from an installed kernel that is
+//! newer than the running one. The check is read-only and runs on demand.
 //!
-//! Sources: kured's default sentinel (`/var/run/reboot-required`), Amazon Linux's smart-restart, and needs-restarting(1),
-//! which is a standalone program in dnf-utils and a subcommand in dnf5. An unknown subcommand also exits 1, so the output
-//! is parsed instead of the exit status.
+//! Sources: kured's default sentinel (`/var/run/reboot-required`), Amazon Linux's smart-restart, and
+//! needs-restarting(1), which is a standalone program in dnf-utils and a subcommand in dnf5. An unknown
+//! subcommand also exits 1, so the output is parsed instead of the exit status.
 
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::{Result, clock};
@@ -42,7 +42,8 @@ fn parse_file_times(line: &str) -> Option<FileTimes<'_>> {
 }
 
 impl Hosts {
-    /// Checks whether the host needs a reboot. An inconclusive check is reported as unknown, never as not needed.
+    /// Checks whether the host needs a reboot. An inconclusive check is reported as unknown, never as not
+    /// needed.
     pub async fn check_reboot_required(&self, node: &NodeRow) -> Result<RebootNeed> {
         let target = self.target(node);
         let run = |argv: &'static [&'static str]| self.run_on(&target, argv);
@@ -55,12 +56,20 @@ impl Hosts {
             run(&["uname", "-r"]),
             run(&["ls", "-1", "/lib/modules"]),
         );
-        let (stat, packages) = (stat?.completed()?, packages?.completed()?);
-        let (restarting, dnf) = (unless_slow(restarting)?, unless_slow(dnf)?);
-        let (running, on_disk) = (running?, on_disk?);
-        let (mut reasons, mut evidence, mut times) = (Vec::new(), BTreeSet::new(), Vec::new());
+
+        let stat = stat?.completed()?;
+        let packages = packages?.completed()?;
+        let restarting = unless_slow(restarting)?;
+        let dnf = unless_slow(dnf)?;
+        let running = running?;
+        let on_disk = on_disk?;
+
+        let mut reasons = Vec::new();
+        let mut evidence = BTreeSet::new();
+        let mut times = Vec::new();
         let mut packages: Vec<&str> = packages.stdout.split_whitespace().collect();
         let files: Vec<FileTimes<'_>> = stat.stdout.lines().filter_map(parse_file_times).collect();
+
         for file in files.iter().filter(|file| MARKERS.contains(&file.path)) {
             if file.path == OSTREE_MARKER && self.is_deployment_locked(&target, &files).await? {
                 continue;
@@ -69,6 +78,7 @@ impl Hosts {
             evidence.insert(format!("{} modified at {}", file.path, file.modified));
             times.push(file.since);
         }
+
         let libraries = parse_needs_restarting(&restarting, &dnf);
         if libraries == Ok(true) {
             reasons.push("reported by needs-restarting".to_owned());
@@ -76,6 +86,7 @@ impl Hosts {
             let lines = restarting.stdout.lines().chain(dnf.stdout.lines());
             packages.extend(lines.filter_map(|line| line.trim().strip_prefix("* ")));
         }
+
         // A host that has no kernel of its own, such as a container, cannot boot a newer one.
         let has_no_kernel = on_disk.status == Some(0) && on_disk.stdout.trim().is_empty();
         let kernel = if has_no_kernel { Ok(None) } else { find_newer_kernel(&running, &on_disk) };
@@ -87,18 +98,22 @@ impl Hosts {
             evidence.insert(format!("kernel {newest}"));
             times.extend(self.read_install_time(&target, newest).await);
         }
+
         let markers = match stat.status {
             Some(0 | 1) => Ok(()),
             _ => Err(format!("could not read the marker files: {}", sanitize(&stat.failure_reason()))),
         };
+
         let result =
             |need| RebootNeed { boot_id: node.boot_id.clone(), ..RebootNeed::new(clock::now(), need) };
         if reasons.is_empty() {
             let error = markers.and(kernel).and(libraries).err();
             return Ok(result(error.map_or(RebootRequirement::NotNeeded, RebootRequirement::Unknown)));
         }
+
         evidence
             .extend(packages.iter().take(MAX_PACKAGES).map(|name| format!("package {:.80}", sanitize(name))));
+
         let since = match times.into_iter().min() {
             Some(since) => Some(since),
             None => self.read_boot_time(&target).await,
@@ -106,7 +121,8 @@ impl Hosts {
         Ok(RebootNeed { since, evidence, ..result(RebootRequirement::Needed(reasons)) })
     }
 
-    /// Returns whether the staged ostree deployment awaits its tool, such as Zincati, so that a reboot would not apply it.
+    /// Returns whether the staged ostree deployment awaits its tool, such as Zincati, so that a reboot would
+    /// not apply it.
     async fn is_deployment_locked(&self, target: &HostTarget, files: &[FileTimes<'_>]) -> Result<bool> {
         if files.iter().any(|file| file.path == OSTREE_LOCK) {
             return Ok(true);
@@ -138,8 +154,8 @@ fn describe_marker(path: &str, packages: usize) -> String {
     }
 }
 
-/// Replaces a timeout with output that has no exit status. dnf can take minutes to load its repositories, and that must not
-/// hide a marker or a newer kernel.
+/// Replaces a timeout with output that has no exit status. dnf can take minutes to load its repositories, and
+/// that must not hide a marker or a newer kernel.
 fn unless_slow(result: Result<CommandOutput>) -> Result<CommandOutput> {
     match result {
         Err(error) if error.kind == FailureKind::Timeout => {
@@ -149,8 +165,8 @@ fn unless_slow(result: Result<CommandOutput>) -> Result<CommandOutput> {
     }
 }
 
-/// Returns whether system libraries or services were updated since boot, according to the first `needs-restarting`
-/// variant with recognizable output. Returns `false` if neither is installed.
+/// Returns whether system libraries or services were updated since boot, according to the first
+/// `needs-restarting` variant with recognizable output. Returns `false` if neither is installed.
 fn parse_needs_restarting(restarting: &CommandOutput, dnf: &CommandOutput) -> Result<bool, String> {
     let parse = |output: &CommandOutput| match &output.stdout {
         text if text.contains("Reboot is required") => Some(true),
@@ -176,6 +192,7 @@ fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result
     if on_disk.status != Some(0) {
         return Err("could not list the installed kernels in /lib/modules".to_owned());
     }
+
     // A kernel of another flavor is not an upgrade.
     let names = on_disk.stdout.lines().map(|line| sanitize(line.trim())).filter(|name| !name.is_empty());
     let same_flavor = names.filter(|name| kernel_flavor(name) == kernel_flavor(&running));
@@ -187,16 +204,16 @@ fn find_newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result
     }
 }
 
-/// Returns the parts of a kernel release that are not versions, such as `amd64` or `generic`. Tags like `el9_4` and
-/// `deb13` are excluded because they change with the OS release.
+/// Returns the parts of a kernel release that are not versions, such as `amd64` or `generic`. Tags like
+/// `el9_4` and `deb13` are excluded because they change with the OS release.
 fn kernel_flavor(name: &str) -> Vec<&str> {
     const RELEASE_TAGS: [&str; 10] = ["el", "fc", "deb", "bpo", "amzn", "azl", "cm", "ph", "rpt", "rc"];
     let parts = name.split(|c: char| !c.is_ascii_alphabetic());
     parts.filter(|part| !part.is_empty() && !RELEASE_TAGS.contains(part)).collect()
 }
 
-/// Orders two kernel releases of one flavor. Each word starts a new group of numbers, so that the digits of `el8` or `amd64`
-/// are never compared with those of a version.
+/// Orders two kernel releases of one flavor. Each word starts a new group of numbers, so that the digits of
+/// `el8` or `amd64` are never compared with those of a version.
 fn compare_releases(a: &str, b: &str) -> Ordering {
     let key = |name: &str| {
         let numbers = |group: &str| -> Vec<u64> {
@@ -282,6 +299,7 @@ mod tests {
             assert_eq!(newer(running, &format!("{running}\n{newest}")), Ok(true), "{running}");
             assert_eq!(newer(newest, &format!("{running}\n{newest}")), Ok(false), "{newest}");
         }
+
         for (running, other) in [
             ("5.14.0-427.13.1.el9_4.x86_64", "5.14.0-503.16.1.el9_5.x86_64+debug"),
             ("5.14.0-427.13.1.el9_4.x86_64", "5.15.0-200.131.27.el9uek.x86_64"),

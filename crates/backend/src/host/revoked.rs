@@ -1,5 +1,5 @@
-//! Checks host keys against the `RevokedHostKeys` file, which is either a list of public keys or a key revocation list
-//! (KRL).
+//! Checks host keys against the `RevokedHostKeys` file, which is either a list of public keys or a key
+//! revocation list (KRL).
 
 use crate::process;
 use russh::keys::{Certificate, PublicKey, PublicKeyOrCertificate};
@@ -24,10 +24,12 @@ pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) 
     if !list.starts_with(KRL_MAGIC) {
         return is_in_key_list(&String::from_utf8_lossy(&list), &keys);
     }
+
     let text =
         |result: Result<String, _>| result.map_err(|error: russh::keys::ssh_key::Error| error.to_string());
     let mut lines = keys.iter().map(|key| text(key.to_openssh())).collect::<Result<Vec<_>, _>>()?;
     lines.extend(certificate.map(Certificate::to_openssh).map(text).transpose()?);
+
     for line in lines {
         if is_in_krl(file, &line).await? {
             return Ok(true);
@@ -47,19 +49,22 @@ fn is_in_key_list(list: &str, keys: &[PublicKey]) -> Result<bool, String> {
     Ok(false)
 }
 
-/// Queries the KRL with `ssh-keygen -Q`, which exits 0 for a valid key, and prints `REVOKED` and exits 1 for a revoked
-/// one.
+/// Queries the KRL with `ssh-keygen -Q`, which exits 0 for a valid key, and prints `REVOKED` and exits 1 for
+/// a revoked one.
 async fn is_in_krl(file: &Path, key: &str) -> Result<bool, String> {
     let fail = |error: std::io::Error| match error.kind() {
         ErrorKind::NotFound => "ssh-keygen is required but not installed".to_owned(),
         _ => format!("ssh-keygen: {error}"),
     };
+
     let mut command = process::command("ssh-keygen");
     command.args(["-Q", "-f"]).arg(file).arg("/dev/stdin").env("LC_ALL", "C");
+
     let mut child = command.stdin(Stdio::piped()).spawn().map_err(fail)?;
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(format!("{}\n", key.trim()).as_bytes()).await.map_err(fail)?;
     }
+
     let output =
         timeout(KEYGEN_TIMEOUT, child.wait_with_output()).await.map_err(|_| "ssh-keygen timed out")?;
     let output = output.map_err(fail)?;

@@ -1,7 +1,7 @@
 //! Resolves the routes to a host: user, port, keys and jump hosts.
 //!
-//! Settings come from pitstop's configuration, then the user's OpenSSH configuration (`ssh -G`), then OpenSSH's
-//! defaults.
+//! Settings come from pitstop's configuration, then the user's OpenSSH configuration (`ssh -G`), then
+//! OpenSSH's defaults.
 
 use super::known_hosts::{self, HostNames, KnownHosts};
 use super::prompts::PromptState;
@@ -27,10 +27,11 @@ pub(super) struct HostRoute {
     /// The jump hosts, outermost first.
     pub(super) jumps: Vec<Hop>,
     pub(super) host: Hop,
-    /// Whether the route uses the node's name rather than one of its addresses. A host of that name could belong to
-    /// another cluster.
+    /// Whether the route uses the node's name rather than one of its addresses. A host of that name could
+    /// belong to another cluster.
     pub(super) is_by_name: bool,
-    /// Whether the route lacks the settings of the user's `Host` entry. It is used only if that entry is for another machine.
+    /// Whether the route lacks the settings of the user's `Host` entry. It is used only if that entry is for
+    /// another machine.
     pub(super) is_bypass: bool,
 }
 
@@ -93,8 +94,9 @@ impl Destination<'_> {
 
 /// Returns the routes to a node's host, most likely first.
 ///
-/// If the SSH configuration has an entry for the node's name, or else for one of its addresses, every other route is a
-/// bypass. Without an entry, the name comes first if a known hosts file mentions it, and otherwise last.
+/// If the SSH configuration has an entry for the node's name, or else for one of its addresses, every other
+/// route is a bypass. Without an entry, the name comes first if a known hosts file mentions it, and otherwise
+/// last.
 pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Result<Vec<HostRoute>> {
     let destination = |host: &str, address_override: Option<&String>| Destination {
         host: host.to_owned(),
@@ -103,6 +105,7 @@ pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Re
         user: options.user.clone(),
         node: Some(&target.node),
     };
+
     let mut candidates = vec![resolve_route(options, target, destination(&target.host, None)).await?];
     for host in &target.alternatives {
         match resolve_route(options, target, destination(host, None)).await {
@@ -112,6 +115,7 @@ pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Re
             Err(error) => return Err(error),
         }
     }
+
     let is_uniform = candidates.iter().all(|(_, config)| config.has_same_settings(&candidates[0].1));
     let defaults = if is_uniform {
         candidates[0].1.clone()
@@ -136,19 +140,23 @@ pub(super) async fn resolve_all(options: &SshOptions, target: &HostTarget) -> Re
                 );
             }
         }
+
         if route.is_by_name && (has_entry || !is_bare || has_known_key(&route.host)) {
             routes.insert(0, route);
         } else {
             routes.push(route);
         }
     }
+
     if let Some(rest) = routes.get_mut(1..) {
         rest.sort_by_key(|route| route.is_by_name);
     }
+
     let names: Vec<HostNames> = routes.iter().map(|route| route.host.names.clone()).collect();
     for route in &mut routes {
         route.host.other_names = names.iter().filter(|names| **names != route.host.names).cloned().collect();
     }
+
     // Simulated nodes may share their names with real hosts, so stay on loopback.
     if is_loopback(&target.host) {
         routes.retain(|route| is_loopback(&route.host.target.host));
@@ -193,9 +201,12 @@ async fn resolve_route(
             pending = config.jump;
         }
     }
-    // Only the outermost hop may use a `ProxyCommand`. Configuring an empty jump host list disables it as well.
+
+    // Only the outermost hop may use a `ProxyCommand`. Configuring an empty jump host list disables it as
+    // well.
     let inner = jumps.len().saturating_sub(1);
     jumps.iter_mut().take(inner).for_each(|jump| jump.proxy_command = None);
+
     if !jumps.is_empty() || options.jump_hosts.is_some() {
         host.proxy_command = None;
     }
@@ -224,13 +235,16 @@ pub(super) fn select_error(
         };
         (score, !route.is_by_name)
     };
+
     let Some((route, error)) = failures.into_iter().max_by_key(rank) else {
         return Error::unexpected("resolve the SSH route to", target.label(), "no route found");
     };
+
     prompts.remove_where(|prompt| {
         matches!(prompt, SshPrompt::HostKey(host)
             if host.node.as_ref() == Some(&target.node) && route.host.names.recorded != host.name)
     });
+
     if matches!(error.no_login, Some(LoginFailure::Silent | LoginFailure::NoRoute)) && error.hint.is_none() {
         return error.hint("if the host has another address, set it in ssh.addresses");
     }
@@ -250,6 +264,7 @@ async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Resu
     if user.as_deref().is_some_and(|user| !is_user_name(user)) {
         return Err(reject("invalid SSH user name"));
     }
+
     let config = match &options.openssh {
         Some(ssh) => ssh.resolve_config(&name, port, user.as_deref()).await?.unwrap_or_default(),
         None => HostConfig::default(),
@@ -258,6 +273,7 @@ async fn resolve_hop(options: &SshOptions, destination: Destination<'_>) -> Resu
     if !is_host_name(&host) {
         return Err(reject("invalid HostName in ssh_config"));
     }
+
     let port = port.or(config.port).unwrap_or(22);
     let user =
         user.or_else(|| config.user.clone()).or_else(|| options.user.clone()).unwrap_or_else(local_user);

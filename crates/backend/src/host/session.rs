@@ -23,8 +23,8 @@ use tokio::time::timeout;
 
 /// The default timeout for a host to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for the handshake and authentication. A slow directory service or DNS can take half of it, and a host
-/// that goes down mid-login is only detected when it expires.
+/// The timeout for the handshake and authentication. A slow directory service or DNS can take half of it, and
+/// a host that goes down mid-login is only detected when it expires.
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 /// OpenSSH's default `MaxSessions`. A lower limit on the server is detected at runtime.
 const MAX_SESSIONS: usize = 10;
@@ -50,7 +50,8 @@ pub(super) struct HostSession {
 }
 
 impl HostSession {
-    /// Performs the handshake over `stream`, verifies the host key and authenticates, all within `LOGIN_TIMEOUT`.
+    /// Performs the handshake over `stream`, verifies the host key and authenticates, all within
+    /// `LOGIN_TIMEOUT`.
     pub(super) async fn open(
         hop: &Hop,
         cache_key: String,
@@ -88,10 +89,12 @@ impl HostSession {
             let lines = known_hosts_command::run(command, &hop.names, None).await;
             known.add(OPTION_NAME, lines.map_err(|reason| fail(format!("{OPTION_NAME}: {reason}")))?);
         }
+
         let config =
             Arc::new(client_config(&known.algorithms(hop.all_names()), known.has_authority(hop.all_names())));
         let refused = RejectedKey::default();
         let guard = HostKeyVerifier::new(known_hosts, hop, Arc::clone(&refused));
+
         // A tunnel that closes indicates nothing about the host at its far end.
         let is_direct = !is_tunneled && hop.proxy_command.is_none();
         let handshake_timeout = hop.connect_timeout.unwrap_or(LOGIN_TIMEOUT);
@@ -105,6 +108,7 @@ impl HostSession {
                         .with_login_problem(is_direct.then_some(LoginFailure::NotAccepted)),
                 }
             })?;
+
         let logged_in = authenticate(&mut handle, hop, prompts).await;
         logged_in.map_err(|error| error.with_login_problem(Some(LoginFailure::NotAccepted)))?;
         Ok(handle)
@@ -114,8 +118,8 @@ impl HostSession {
         self.handle.is_closed()
     }
 
-    /// Returns whether the session was used since the last call, and resets the flag. A session that has opened a
-    /// tunnel always counts as used.
+    /// Returns whether the session was used since the last call, and resets the flag. A session that has
+    /// opened a tunnel always counts as used.
     pub(super) fn take_used(&self) -> bool {
         self.used.swap(false, Ordering::Relaxed) || self.carries_tunnels.load(Ordering::Relaxed)
     }
@@ -133,10 +137,11 @@ impl HostSession {
             let is_full = |opened: &_| matches!(opened, Ok(Err(russh::Error::ChannelOpenFailure(_))));
             let mut opened = open().await;
             if is_full(&opened) {
-                // OpenSSH counts a closed session until it has processed all pending input. It has done so by the time
-                // it replies, so retry once.
+                // OpenSSH counts a closed session until it has processed all pending input. It has done so by
+                // the time it replies, so retry once.
                 opened = open().await;
             }
+
             // Keep at least one permit, or the waiting commands would deadlock.
             let decrement = |max: usize| max.checked_sub(1).filter(|max| *max > 0);
             if is_full(&opened)
@@ -178,6 +183,7 @@ pub(super) async fn dial(hop: &Hop, via: Option<&Arc<HostSession>>, dialer: &Dia
         let tunnel = jump.tunnel(target, &target.host, target.port).await;
         return tunnel.map_err(|error| Error { is_port_closed: false, ..error });
     }
+
     let connect_timeout = hop.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
     let dialed = async {
         match &hop.proxy_command {
@@ -185,6 +191,7 @@ pub(super) async fn dial(hop: &Hop, via: Option<&Arc<HostSession>>, dialer: &Dia
             None => dialer.dial(&target.address()).await,
         }
     };
+
     match timeout(connect_timeout, dialed).await {
         Ok(dialed) => dialed.map_err(|error| {
             Error::unreachable("connect to", target.label(), &error)
@@ -199,7 +206,8 @@ fn timeout_error(hop: &Hop, problem: &str, duration: Duration) -> Error {
         .with_login_problem(Some(LoginFailure::Silent))
 }
 
-/// Classifies a failed connection attempt. DNS errors have no `ErrorKind` of their own and are matched by message.
+/// Classifies a failed connection attempt. DNS errors have no `ErrorKind` of their own and are matched by
+/// message.
 fn classify_dial_error(error: &std::io::Error) -> Option<LoginFailure> {
     match error.kind() {
         ErrorKind::ConnectionRefused => Some(LoginFailure::Refused),
@@ -232,9 +240,9 @@ const FALLBACK_KEX: [kex::Name; 7] = [
 
 /// Builds the client configuration, excluding SHA-1 host key algorithms.
 ///
-/// Algorithms with a recorded key are preferred, so that the host presents a key that can be verified if it has one
-/// (see `order_hostkeyalgs` in OpenSSH's `sshconnect2.c`). Certificates are requested only if an authority is recorded
-/// for the host, and then take precedence over plain keys.
+/// Algorithms with a recorded key are preferred, so that the host presents a key that can be verified if it
+/// has one (see `order_hostkeyalgs` in OpenSSH's `sshconnect2.c`). Certificates are requested only if an
+/// authority is recorded for the host, and then take precedence over plain keys.
 fn client_config(recorded: &[String], has_authority: bool) -> Config {
     let is_strong = |key: &&Algorithm| !matches!(key, Algorithm::Rsa { hash: None } | Algorithm::Dsa);
     let mut keys: Vec<Algorithm> = Preferred::DEFAULT.key.iter().filter(is_strong).cloned().collect();
@@ -261,6 +269,7 @@ fn client_config(recorded: &[String], has_authority: bool) -> Config {
 /// Converts a russh error from the operation `op` into an `Error`.
 pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh::Error) -> Error {
     use russh::Error as E;
+
     let fail = |kind, message: &str| Error::new(kind, op, target.label(), message);
     let unreachable = |message: &str| fail(FailureKind::Unreachable, message);
     match error {

@@ -41,6 +41,7 @@ impl Hosts {
             self.run_in_c_locale(&target, &programs),
             self.run_in_c_locale(&target, &["cat", "/etc/os-release"])
         )?;
+
         let Some(manager) = PackageManager::detect(&installed.stdout, &os_release.stdout) else {
             let reason = "no supported package manager found (apt, dnf, yum or zypper)";
             return Err(Error::new(FailureKind::Refused, "inspect packages on", target.label(), reason)
@@ -50,6 +51,7 @@ impl Hosts {
                 )));
         };
         self.require_root(&target).await?;
+
         let query = manager.query_command();
         let sources = [&["grep", "-rsE", r"/v1\.[0-9]+/(deb|rpm)"], &REPOSITORY_PATHS[..]].concat();
         let flags = [&["grep", "-rHsE", "^[^#]*--[a-z]"], &KUBELET_FLAG_PATHS[..]].concat();
@@ -58,6 +60,7 @@ impl Hosts {
         let socket =
             [&["grep", "-hoisE", "container-?runtime-?endpoint[=:] *[^ ]+"], &RUNTIME_CONFIG_FILES[..]]
                 .concat();
+
         let socket = self.as_root(&target, &socket).await?;
         let (packages, sources, free, etcd, socket, cgroup, flags) = tokio::try_join!(
             self.run_in_c_locale(&target, &query),
@@ -68,6 +71,7 @@ impl Hosts {
             self.run_in_c_locale(&target, &["stat", "-fc", "%T", "/sys/fs/cgroup"]),
             self.run_in_c_locale(&target, &flags),
         )?;
+
         let (packages, held) = PackageManager::parse_packages(&packages.stdout);
         let flags = flags.stdout.lines().filter_map(|line| line.split_once(':'));
         // systemd ignores a backup among the drop-ins.
@@ -95,8 +99,8 @@ impl Hosts {
         Ok(HostSoftware::parse_versions(&self.run_in_c_locale(&self.target(node), &argv).await?.stdout))
     }
 
-    /// Lists the etcd and CoreDNS images that an upgrade to `version` deploys. If the upgrade would install another
-    /// kubeadm, that one is run from a temporary directory.
+    /// Lists the etcd and CoreDNS images that an upgrade to `version` deploys. If the upgrade would install
+    /// another kubeadm, that one is run from a temporary directory.
     pub async fn list_kubeadm_images(&self, node: &NodeRow, version: Version) -> Result<Vec<Image>> {
         let target = self.target(node);
         let installed = self.run_in_c_locale(&target, &["kubeadm", "version", "-o", "short"]).await?;
@@ -106,11 +110,13 @@ impl Hosts {
             let task = self.fetch_software(node).await?.preview_images_task(version);
             let argv: Vec<&str> = task.argv.iter().map(String::as_str).collect();
             let previewed = self.run_image_list(&target, &argv).await;
-            // The patches of one minor version rarely differ, so the installed kubeadm is the next best source.
+            // The patches of one minor version rarely differ, so the installed kubeadm is the next best
+            // source.
             if previewed.is_ok() || installed.is_none() {
                 return previewed;
             }
         }
+
         let version = version.to_string();
         self.run_image_list(
             &target,
@@ -162,8 +168,8 @@ fn parse_runtime_endpoint(line: &str) -> Option<String> {
     (!value.is_empty()).then_some(value)
 }
 
-/// Parses a Kubernetes repository from a line of `grep` output, such as `/etc/apt/sources.list.d/kubernetes.list:deb
-/// https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /`.
+/// Parses a Kubernetes repository from a line of `grep` output, such as
+/// `/etc/apt/sources.list.d/kubernetes.list:deb https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /`.
 fn parse_repository(line: &str) -> Option<RepositoryFile> {
     let (file, text) = line.split_once(':')?;
     if text.trim_start().starts_with('#') || text.contains("cri-o") {

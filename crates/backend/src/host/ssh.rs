@@ -1,7 +1,7 @@
 //! The SSH client's connections.
 //!
-//! One connection per host is cached and shared. A connection is only established if the host key is in a known hosts
-//! file.
+//! One connection per host is cached and shared. A connection is only established if the host key is in a
+//! known hosts file.
 
 use super::route::{self, HostRoute};
 use super::session::{self, HostSession};
@@ -60,7 +60,8 @@ impl SshClient {
         let (host, port) = split_address(address, 0);
         let (session, is_new) = self.session(&target).await?;
         match session.tunnel(&target, &host, port).await {
-            // Reconnect only if a cached session is stale. If the host responded, `address` itself is unreachable.
+            // Reconnect only if a cached session is stale. If the host responded, `address` itself is
+            // unreachable.
             Err(error) if !is_new && (session.is_closed() || error.kind == FailureKind::Timeout) => {
                 self.discard_session(&target, &session).await;
                 self.session(&target).await?.0.tunnel(&target, &host, port).await
@@ -75,6 +76,7 @@ impl SshClient {
             let (host, port) = split_address(address, 0);
             return HostTarget::new(node.name.clone(), host, port);
         }
+
         let mut alternatives = vec![node.name.to_string()];
         for address in &node.addresses {
             if !alternatives.contains(address)
@@ -84,6 +86,7 @@ impl SshClient {
                 alternatives.push(address.clone());
             }
         }
+
         let (host, port) = split_address(&node.address.clone().unwrap_or_else(|| alternatives.remove(0)), 0);
         HostTarget { node: node.name.clone(), host, port, alternatives, machine_id: node.machine_id.clone() }
     }
@@ -111,11 +114,13 @@ impl SshClient {
         );
     }
 
-    /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
+    /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the
+    /// others.
     pub(super) async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>> {
         let routes = route::resolve_all(&self.inner.options, target).await?;
         let (mut bypasses, mut remaining): (VecDeque<_>, VecDeque<_>) =
             routes.iter().partition(|route| route.is_bypass);
+
         let mut attempts = FuturesUnordered::new();
         let mut failures = Vec::new();
         let mut is_key_changed = false;
@@ -123,13 +128,14 @@ impl SshClient {
             attempts.extend(
                 remaining.pop_front().map(|route| async move { (route, self.dial_route(route).await) }),
             );
+
             let dialed = tokio::select! {
                 biased;
                 Some(dialed) = attempts.next() => dialed,
                 () = tokio::time::sleep(CONNECT_ATTEMPT_DELAY), if !remaining.is_empty() => continue,
                 else => {
-                    // Prefer the error from the last working address: while the host is down, anything that responds at
-                    // another of its addresses is a different machine.
+                    // Prefer the error from the last working address: while the host is down, anything that
+                    // responds at another of its addresses is a different machine.
                     let last_address = self.inner.last_addresses.lock().get(&target.node).cloned();
                     let is_last_address = |(route, _): &(&HostRoute, Error)| {
                         Some(route.host.target.address()) == last_address
@@ -140,6 +146,7 @@ impl SshClient {
                     return Err(route::select_error(failures, &self.inner.prompts, target));
                 }
             };
+
             let (route, dialed) = dialed;
             let opened = async {
                 let (via, stream) = dialed?;
@@ -149,6 +156,7 @@ impl SshClient {
                 if is_key_changed {
                     hop.accepted_keys_file = None;
                 }
+
                 let session =
                     Arc::new(HostSession::open(&hop, cache_key.to_owned(), via, stream, prompts).await?);
                 // A host that was reached by node name must have the node's machine ID.
@@ -166,6 +174,7 @@ impl SshClient {
                 }
                 Ok::<_, Error>(session)
             };
+
             match opened.await {
                 Ok(session) => {
                     self.inner.last_addresses.lock().insert(target.node.clone(), route.host.target.address());
@@ -182,12 +191,14 @@ impl SshClient {
         }
     }
 
-    /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump session.
+    /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump
+    /// session.
     ///
     /// Jump host sessions are cached and shared by all nodes behind them.
     async fn dial_route(&self, route: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream)> {
         let SshState { dialer, prompts, .. } = &*self.inner;
-        let (mut via, mut name) = (None, String::from("jump"));
+        let mut via = None;
+        let mut name = String::from("jump");
         for hop in &route.jumps {
             name.push_str(&format!(" {}@{}", hop.user, hop.target.address()));
             let slot = self.slot(&name);
@@ -196,6 +207,7 @@ impl SshClient {
                 via = Some(session);
                 continue;
             }
+
             let opened = async {
                 let stream = session::dial(hop, via.as_ref(), dialer).await?;
                 HostSession::open(hop, name.clone(), via.take(), stream, prompts).await
@@ -205,6 +217,7 @@ impl SshClient {
             *slot = Some(Arc::clone(&session));
             via = Some(session);
         }
+
         let stream = session::dial(&route.host, via.as_ref(), dialer).await?;
         Ok((via, stream))
     }

@@ -1,7 +1,7 @@
 //! Reads the user's OpenSSH configuration by running `ssh -G HOST`.
 //!
-//! Reimplementing the `ssh_config` parser would get `Match`, `Include` and tokens wrong. `ssh` is never run through a
-//! shell, and names that are invalid or could be mistaken for an option are rejected beforehand.
+//! Reimplementing the `ssh_config` parser would get `Match`, `Include` and tokens wrong. `ssh` is never run
+//! through a shell, and names that are invalid or could be mistaken for an option are rejected beforehand.
 
 use super::tokens::{Connection, SshTokens};
 use crate::process::{self, ProcessError};
@@ -73,8 +73,8 @@ pub(super) enum IdentityAgent {
 
 /// Returns whether `name` is a plausible host name or IP address.
 ///
-/// Allows letters, digits, dots, hyphens and underscores, plus colons and a zone for IPv6. A leading hyphen is rejected
-/// because it would be parsed as an option.
+/// Allows letters, digits, dots, hyphens and underscores, plus colons and a zone for IPv6. A leading hyphen
+/// is rejected because it would be parsed as an option.
 pub(crate) fn is_host_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-:%".contains(c);
     !name.is_empty() && name.len() <= 255 && !name.starts_with('-') && name.chars().all(is_allowed)
@@ -97,17 +97,20 @@ impl OpenSsh {
         let fail = |kind, reason: &str| Error::new(kind, "read the SSH configuration for", host, reason);
         let mut command = process::command(&self.program);
         command.arg("-G");
+
         if let Some(file) = &self.config {
             command.arg("-F").arg(file);
         }
         if let Some(port) = port {
             command.arg("-p").arg(port.to_string());
         }
+
         // `Match user` and some tokens depend on the user.
         if let Some(user) = user {
             command.arg("-l").arg(user);
         }
         command.arg("--").arg(host);
+
         let output = match process::output(&mut command, RESOLVE_TIMEOUT).await {
             Ok(output) => output,
             Err(ProcessError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -116,6 +119,7 @@ impl OpenSsh {
                 return Err(fail(FailureKind::Timeout, "ssh -G timed out after 5s"));
             }
         };
+
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
             // Prefer the line that locates the error. The last line only reports that `ssh` is terminating.
@@ -126,13 +130,14 @@ impl OpenSsh {
                 fail(FailureKind::Local, line).hint("fix your ssh_config, or set ssh.use_ssh_config = false")
             );
         }
+
         let config = parse(&String::from_utf8_lossy(&output.stdout), host);
         config.map(Some).map_err(|reason| fail(FailureKind::Local, &reason).hint("fix your ssh_config"))
     }
 }
 
-/// Parses the output of `ssh -G`, which has one lowercase key and its value per line. Tokens in file names are not yet
-/// expanded.
+/// Parses the output of `ssh -G`, which has one lowercase key and its value per line. Tokens in file names
+/// are not yet expanded.
 fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
     let lines = text.lines().filter_map(|line| line.split_once(' '));
     let lines: Vec<(&str, &str)> = lines.map(|(key, value)| (key, value.trim())).collect();
@@ -142,7 +147,10 @@ fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
         values_of_key.filter(|value| !value.eq_ignore_ascii_case("none"))
     };
     let first = |key: &'static str| all(key).next();
-    let (hostname, alias, user) = (first("hostname"), first("hostkeyalias"), first("user"));
+    let hostname = first("hostname");
+    let alias = first("hostkeyalias");
+    let user = first("user");
+
     let port = first("port").and_then(|port| port.parse().ok());
     let jump = first("proxyjump");
     let tokens = SshTokens::new(&Connection {
@@ -153,12 +161,14 @@ fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
         user: user.unwrap_or_default(),
         jump: jump.unwrap_or_default(),
     });
+
     let paths = |values: &mut dyn Iterator<Item = &str>| -> Result<Vec<PathBuf>, String> {
         values.map(|value| tokens.expand_path(value)).collect()
     };
     let known_hosts = all("userknownhostsfile").chain(all("globalknownhostsfile"));
     let known_hosts: Result<Vec<Vec<PathBuf>>, String> =
         known_hosts.map(|value| split_paths(value, &tokens)).collect();
+
     Ok(HostConfig {
         user: user.map(str::to_owned),
         hostname: hostname.map(str::to_owned),
@@ -179,10 +189,12 @@ fn parse(text: &str, destination: &str) -> Result<HostConfig, String> {
     })
 }
 
-/// Splits a list of paths. `ssh -G` does not quote paths that contain spaces, so the longest one that exists is chosen.
+/// Splits a list of paths. `ssh -G` does not quote paths that contain spaces, so the longest one that exists
+/// is chosen.
 fn split_paths(line: &str, tokens: &SshTokens) -> Result<Vec<PathBuf>, String> {
     let parts: Vec<&str> = line.split_whitespace().collect();
-    let (mut paths, mut start) = (Vec::new(), 0);
+    let mut paths = Vec::new();
+    let mut start = 0;
     while start < parts.len() {
         let name = |end: &usize| tokens.expand_path(&parts[start..*end].join(" "));
         let ends = (start + 1..=parts.len()).rev();
@@ -233,7 +245,8 @@ mod tests {
     #[test]
     fn parses_paths_with_spaces() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (first, other) = (dir.path().join("Jane Doe hosts"), dir.path().join("more"));
+        let first = dir.path().join("Jane Doe hosts");
+        let other = dir.path().join("more");
         std::fs::write(&first, "").expect("written");
         let line = format!("userknownhostsfile {} {}\n", first.display(), other.display());
         assert_eq!(parse(&line, "cp-1").expect("understood").known_hosts, [first, other]);

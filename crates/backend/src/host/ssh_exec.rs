@@ -23,7 +23,8 @@ const MACHINE_ID: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 /// A session, an open channel on it and the permit for that channel.
 type OpenChannel = (Arc<HostSession>, (Channel<Msg>, OwnedSemaphorePermit));
 
-/// Verifies that the host has the machine ID that the node reports. A host whose ID cannot be read is rejected.
+/// Verifies that the host has the machine ID that the node reports. A host whose ID cannot be read is
+/// rejected.
 pub(super) async fn verify_machine_id(
     session: &Arc<HostSession>,
     target: &HostTarget,
@@ -33,6 +34,7 @@ pub(super) async fn verify_machine_id(
         Error::new(kind, "connect to", target.label(), message)
             .hint("set the node's address in ssh.addresses")
     };
+
     for path in MACHINE_ID {
         let read = async {
             let line = quote::join_args(&["cat", path])?;
@@ -42,6 +44,7 @@ pub(super) async fn verify_machine_id(
         let Ok(output) = timeout(COMMAND_TIMEOUT, read).await else {
             return Err(reject(FailureKind::Timeout, "timed out reading its machine ID"));
         };
+
         let output = output?;
         match output.status {
             Some(0) if output.stdout.trim_end().ends_with(id) => return Ok(()),
@@ -73,7 +76,8 @@ impl SshCommand {
         let (session, (channel, permit)) = opened;
         let sent = channel.exec(true, line).await;
         sent.map_err(|error| map_ssh_error("run a command on", target, &error))?;
-        // Close stdin so that a prompt fails at once. The command is already sent, so `next` reports a lost connection.
+        // Close stdin so that a prompt fails at once. The command is already sent, so `next` reports a lost
+        // connection.
         let _ = channel.eof().await;
         Ok(Box::new(Self { channel, _guard: (session, permit), end: CommandEnd::default() }))
     }

@@ -10,8 +10,8 @@ use pitstop_domain::health::startup::{
 use pitstop_domain::{FailureKind, NodeRow};
 use std::time::Duration;
 
-/// The systemd units that run the kubelet under kubeadm and most other distributions, k3s, RKE2, k0s, MicroK8s, and
-/// Canonical Kubernetes and its charms.
+/// The systemd units that run the kubelet under kubeadm and most other distributions, k3s, RKE2, k0s,
+/// MicroK8s, and Canonical Kubernetes and its charms.
 pub(super) const KUBELET_UNITS: [&str; 10] = [
     "kubelet",
     "k3s",
@@ -95,6 +95,7 @@ impl Hosts {
             "%{http_code}",
             "https://127.0.0.1:6443/readyz",
         ];
+
         let output = self.run_on(target, &argv).await.ok()?;
         match output.stdout.as_str() {
             "200" => Some(true),
@@ -126,11 +127,13 @@ impl Hosts {
             kubelet: in_use(&units, &KUBELET_UNITS),
             ..StartupReading::default()
         };
+
         let kubelet = reading.kubelet.as_ref().map_or("", |unit| &unit.name);
         // Other distributions run these components inside their own unit.
         if kubelet == "kubelet" {
             reading.runtime = in_use(&units, &RUNTIME_UNITS);
         }
+
         if matches!(kubelet, "kubelet" | "rke2-server") {
             if reports.has_member {
                 reading.etcd = Some(self.read_server(&target, node, ETCD, &units, uptime).await?);
@@ -145,6 +148,7 @@ impl Hosts {
                     .push((name, self.read_server(&target, node, name, &units, uptime).await?));
             }
         }
+
         // Read last, so that components that a shutdown has stopped meanwhile do not count as broken.
         if self.run_on(&target, &["systemctl", "is-system-running"]).await?.completed_stdout()?.trim()
             == "stopping"
@@ -166,6 +170,7 @@ impl Hosts {
         {
             return Ok(ServerReading::Unit(unit));
         }
+
         let log = HostLog::of_static_pod(name, node);
         // The kernel keeps 15 bytes of a process's name.
         let is_running =
@@ -179,6 +184,7 @@ impl Hosts {
                 }
                 _ => None,
             };
+
         let clock = self.read_stdout(target, &["date", "+%s"]).await?.parse::<f64>().ok();
         let files = self.list_log_files(target, &log).await.ok();
         let attempts = files.zip(clock).map(|(files, clock)| {
@@ -202,6 +208,7 @@ fn parse_unit(block: &str, uptime: Duration) -> Option<UnitReading> {
     if value("LoadState") == "not-found" {
         return None;
     }
+
     let entered = Duration::from_micros(value("ActiveEnterTimestampMonotonic").parse().unwrap_or(0));
     Some(UnitReading {
         name: value("Id").strip_suffix(".service")?.to_owned(),

@@ -1,6 +1,7 @@
 //! Keeps backups in a root-only directory on a host, for a process whose own disk is ephemeral.
 //!
-//! Each backup is a directory. It has the suffix `.part` until every file in it has been flushed and verified.
+//! Each backup is a directory. It has the suffix `.part` until every file in it has been flushed and
+//! verified.
 
 use super::exec::collect;
 use super::transport::{Input, OutputChunk, RunningCommand};
@@ -24,15 +25,17 @@ pub const BACKUP_DIRECTORY: &str = "/var/lib/pitstop/snapshots";
 const OP: &str = "store a backup on";
 /// How many backups of each series a host keeps.
 const KEPT: usize = 2;
-/// The space that must stay free in addition to the backup's size, because etcd and the kubelet usually share the disk.
+/// The space that must stay free in addition to the backup's size, because etcd and the kubelet usually share
+/// the disk.
 const RESERVE_BYTES: u64 = 1 << 30;
 const CHUNK_SIZE: usize = 32 * 1024;
 /// How long the host may take to accept one chunk.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the host may take to flush a file and compute its digest.
 const VERIFY_TIMEOUT: Duration = Duration::from_mins(10);
-/// Writes `$1` bytes of input to `$2` and prints their digest. The input starts only after the first line of output,
-/// because the shell of a host pod would otherwise read it as commands. An exec session cannot close its input.
+/// Writes `$1` bytes of input to `$2` and prints their digest. The input starts only after the first line of
+/// output, because the shell of a host pod would otherwise read it as commands. An exec session cannot close
+/// its input.
 const RECEIVE: &str = r#"umask 077; echo pitstop-send; head -c "$1" >"$2" && sync "$2" && sha256sum <"$2""#;
 const READY: &[u8] = b"pitstop-send\n";
 
@@ -56,19 +59,25 @@ impl Hosts {
             let size = path.metadata().map_err(|error| Error::local("read", path.display(), error))?.len();
             sized.push((path, size));
         }
+
         let total: u64 = sized.iter().map(|(_, size)| size).sum();
         self.run_as_root(&target, &["install", "-d", "-m", "700", BACKUP_DIRECTORY]).await?;
-        // A process that was killed leaves these behind. The maintenance lock rules out one that is still writing.
+        // A process that was killed leaves these behind. The maintenance lock rules out one that is still
+        // writing.
         self.remove_all(&target, &self.find_files(node, BACKUP_DIRECTORY, "*.part").await?).await?;
-        let (free, needed) = (self.free_space(node, BACKUP_DIRECTORY).await?, total * 2 + RESERVE_BYTES);
+
+        let free = self.free_space(node, BACKUP_DIRECTORY).await?;
+        let needed = total * 2 + RESERVE_BYTES;
         if free < needed {
-            let (free, needed) = (format_bytes(free), format_bytes(needed));
+            let free = format_bytes(free);
+            let needed = format_bytes(needed);
             let message = format!("{BACKUP_DIRECTORY} has {free} free, but needs {needed}");
             return Err(Error::new(FailureKind::Refused, OP, target.label(), message));
         }
+
         let name = format!("{}-{series}", format_file_timestamp(clock::now()));
-        let (directory, part) =
-            (format!("{BACKUP_DIRECTORY}/{name}"), format!("{BACKUP_DIRECTORY}/{name}.part"));
+        let directory = format!("{BACKUP_DIRECTORY}/{name}");
+        let part = format!("{BACKUP_DIRECTORY}/{name}.part");
         let written = async {
             self.run_as_root(&target, &["install", "-d", "-m", "700", &part]).await?;
             let mut done = 0;
@@ -80,18 +89,21 @@ impl Hosts {
             self.run_as_root(&target, &["mv", &part, &directory]).await?;
             self.run_as_root(&target, &["sync", &directory, BACKUP_DIRECTORY]).await
         };
+
         if let Err(error) = written.await {
             // The next backup removes whatever remains.
             let _ = self.remove_all(&target, &[part]).await;
             return Err(error);
         }
+
         if let Err(error) = self.prune_backups(node, series, &directory).await {
             tracing::warn!("old backups were not pruned: {error}");
         }
         Ok(name)
     }
 
-    /// Removes the oldest backups of `series`. `newest` is kept even if a wrong clock gave it an earlier name.
+    /// Removes the oldest backups of `series`. `newest` is kept even if a wrong clock gave it an earlier
+    /// name.
     async fn prune_backups(&self, node: &NodeRow, series: &str, newest: &str) -> Result<()> {
         let mut older =
             self.find_files(node, BACKUP_DIRECTORY, &format!("????????T??????Z-{series}")).await?;
@@ -126,11 +138,13 @@ impl Hosts {
         progress: impl Fn(u64) + Send + Sync,
     ) -> Result<()> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let (length, destination) = (size.to_string(), format!("{directory}/{name}"));
+        let length = size.to_string();
+        let destination = format!("{directory}/{name}");
         let argv =
             self.as_root(target, &["sh", "-c", RECEIVE, "pitstop-receive", &length, &destination]).await?;
         let (mut running, input) =
             self.transport().start_with_input(target, quote::join_args(&argv)?).await?;
+
         let timed_out =
             |_| Error::new(FailureKind::Timeout, OP, target.label(), format!("timed out copying {name}"));
         if let Err(reason) =
@@ -138,6 +152,7 @@ impl Hosts {
         {
             return Err(Error::new(FailureKind::Refused, OP, target.label(), reason));
         }
+
         // The output is read meanwhile, because the connection also carries its flow control.
         let (digest, (output, _)) =
             match select(pin!(feed(path, input, progress)), pin!(collect(running))).await {
@@ -149,9 +164,11 @@ impl Hosts {
                 Either::Right((output, feeding)) if output.0.status == Some(0) => (feeding.await?, output),
                 Either::Right((output, _)) => (None, output),
             };
+
         if output.status != Some(0) {
             return Err(output.to_error(&["write", &destination], target));
         }
+
         if digest.is_none() || output.stdout.split_whitespace().next() != digest.as_deref() {
             return Err(Error::unexpected(
                 OP,
@@ -165,7 +182,8 @@ impl Hosts {
 
 /// Waits until the command asks for its input. The error is what it printed instead.
 async fn wait_until_ready(running: &mut dyn RunningCommand) -> Result<(), String> {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     while !stdout.ends_with(READY) {
         match running.next().await {
             Some(OutputChunk::Stdout(data)) => stdout.extend_from_slice(&data),
@@ -181,7 +199,9 @@ async fn wait_until_ready(running: &mut dyn RunningCommand) -> Result<(), String
 async fn feed(path: &Path, mut input: Input, progress: impl Fn(u64) + Send + Sync) -> Result<Option<String>> {
     let unreadable = |error: std::io::Error| Error::local("read", path.display(), error);
     let mut file = tokio::fs::File::open(path).await.map_err(unreadable)?;
-    let (mut checksum, mut sent, mut buffer) = (Checksum::default(), 0, vec![0; CHUNK_SIZE]);
+    let mut checksum = Checksum::default();
+    let mut sent = 0;
+    let mut buffer = vec![0; CHUNK_SIZE];
     loop {
         let length = file.read(&mut buffer).await.map_err(unreadable)?;
         if length == 0 {

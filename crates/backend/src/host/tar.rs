@@ -1,7 +1,7 @@
 //! Validates a tar stream as it arrives and computes the digest of each file in it.
 //!
-//! Sources: the POSIX `pax` interchange format (`ustar` headers and type `x` records) and GNU tar's long names (type
-//! `L`).
+//! Sources: the POSIX `pax` interchange format (`ustar` headers and type `x` records) and GNU tar's long
+//! names (type `L`).
 
 use crate::store::part::hex;
 use ring::digest::{Context, SHA256};
@@ -38,9 +38,12 @@ pub(super) fn encode_entry(name: &str, content: &[u8], mtime: i64) -> Vec<u8> {
     put(116, b"0000000\0");
     put(124, format!("{:011o}\0", content.len()).as_bytes());
     put(136, format!("{:011o}\0", mtime.max(0)).as_bytes());
-    // The checksum is computed with its own field set to spaces. The trailing `0` is the type flag of a regular file.
+
+    // The checksum is computed with its own field set to spaces. The trailing `0` is the type flag of a
+    // regular file.
     put(148, b"        0");
     put(257, b"ustar\x0000");
+
     let checksum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
     header[148..156].copy_from_slice(format!("{checksum:06o}\0 ").as_bytes());
     let padding = content.len().next_multiple_of(BLOCK_SIZE) - content.len();
@@ -105,6 +108,7 @@ impl TarValidator {
             b'x' if size <= MAX_METADATA_SIZE => EntryContent::PaxRecords(Vec::new()),
             _ => EntryContent::Other,
         };
+
         if is_entry {
             self.long_name = None;
         }
@@ -135,7 +139,8 @@ impl TarValidator {
         }
     }
 
-    /// Returns the number of entries and the file digests, or a message if the archive is invalid, truncated or empty.
+    /// Returns the number of entries and the file digests, or a message if the archive is invalid, truncated
+    /// or empty.
     pub(super) fn finish(self) -> Result<(u64, BTreeMap<String, String>), String> {
         if let Some(error) = self.error {
             return Err(error);
@@ -157,7 +162,8 @@ fn parse_nul_terminated(bytes: &[u8]) -> String {
 }
 
 fn parse_name(header: &[u8]) -> String {
-    let (name, prefix) = (parse_nul_terminated(&header[..100]), parse_nul_terminated(&header[345..500]));
+    let name = parse_nul_terminated(&header[..100]);
+    let prefix = parse_nul_terminated(&header[345..500]);
     // GNU headers store timestamps where POSIX headers store the prefix.
     let is_posix = header.get(257..263) == Some(b"ustar\0".as_slice());
     if prefix.is_empty() || !is_posix { name } else { format!("{prefix}/{name}") }
@@ -213,6 +219,7 @@ mod tests {
         std::fs::create_dir_all(&deep).expect("dirs");
         std::fs::write(deep.join("key"), vec![7; 5000]).expect("write");
         std::fs::write(dir.path().join("a/empty"), "").expect("write");
+
         let digest = |bytes: &[u8]| hex(ring::digest::digest(&SHA256, bytes).as_ref());
         let long = format!("a/{}/key", "n".repeat(120));
         let files = BTreeMap::from([("a/empty".to_owned(), digest(b"")), (long, digest(&[7; 5000]))]);
@@ -224,6 +231,7 @@ mod tests {
             assert!(validate(&bytes[..4000], 512).is_err());
             assert!(validate(&bytes[..4100], 512).is_err());
         }
+
         assert!(
             validate(b"Sorry, user ops is not allowed to execute tar. ".repeat(20).as_slice(), 512).is_err()
         );
@@ -235,13 +243,16 @@ mod tests {
         let dir = tempfile::tempdir().expect("dir");
         std::fs::create_dir(dir.path().join("a")).expect("dir");
         std::fs::write(dir.path().join("a/file"), "x").expect("write");
+
         let name = "configmaps/kube-system/kubeadm-config.json";
         let bytes =
             [encode_entry(name, &[b'y'; 700], 1_790_000_000), create_archive(dir.path(), "gnu")].concat();
         let (entries, files) = validate(&bytes, 512).expect("whole");
         assert_eq!((entries, files.len()), (3, 2));
+
         let path = dir.path().join("both.tar");
         std::fs::write(&path, &bytes).expect("write");
+
         let read = |arguments: &[&str]| {
             let output = std::process::Command::new("tar").args(arguments).arg(&path).output().expect("tar");
             assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");

@@ -1,4 +1,5 @@
-//! Expands tokens and environment variables in `ssh_config` paths and commands, most of which `ssh -G` prints verbatim.
+//! Expands tokens and environment variables in `ssh_config` paths and commands, most of which `ssh -G` prints
+//! verbatim.
 //!
 //! See TOKENS and ENVIRONMENT VARIABLES in `ssh_config(5)`.
 
@@ -88,6 +89,7 @@ impl SshTokens {
                 rest = &rest[1..];
             }
         }
+
         out.push_str(rest);
         Ok(out)
     }
@@ -111,8 +113,8 @@ fn split_variable(text: &str) -> Option<(&str, &str)> {
 mod tests {
     use super::*;
 
-    /// Compares against the control socket path in the error message of `ssh -O check`, so no connection is made.
-    /// Socket paths must be shorter than 108 bytes.
+    /// Compares against the control socket path in the error message of `ssh -O check`, so no connection is
+    /// made. Socket paths must be shorter than 108 bytes.
     #[test]
     fn expansion_matches_openssh() {
         if std::process::Command::new("ssh").arg("-V").output().is_err() {
@@ -125,6 +127,7 @@ mod tests {
             .unwrap();
             return;
         }
+
         let connection = Connection {
             destination: "Node.Lab",
             host: "127.0.0.1",
@@ -133,6 +136,7 @@ mod tests {
             user: "ann",
             jump: "",
         };
+
         for text in ["/none/%C", "/none/%h-%i-%k", "/none/%L-%l", "/none/%n-%p-%r-%u-%%-${HOME}-$x"] {
             let output = std::process::Command::new("ssh")
                 .args([
@@ -150,13 +154,15 @@ mod tests {
                 .args(["-o", "HostKeyAlias=other", "-o", &format!("ControlPath={text}"), "Node.Lab"])
                 .output()
                 .expect("ssh runs");
+
             let expanded = SshTokens::new(&connection).expand(text).expect("known");
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             assert!(stderr.contains(&format!("({expanded})")), "{expanded}: {stderr}");
         }
     }
 
-    /// OpenSSH reads the home directory from the account instead, so the two cannot be compared on every machine.
+    /// OpenSSH reads the home directory from the account instead, so the two cannot be compared on every
+    /// machine.
     #[test]
     fn home_directory_comes_from_the_environment() {
         let tokens = SshTokens::new(&Connection::default());

@@ -42,8 +42,8 @@ pub(super) struct CommandEnd {
 }
 
 impl CommandEnd {
-    /// Container runtimes report a signal as 128 plus its number, and so does a shell that waits for the command, as
-    /// dash does even for its last one. These are the signals that a shutdown sends.
+    /// Container runtimes report a signal as 128 plus its number, and so does a shell that waits for the
+    /// command, as dash does even for its last one. These are the signals that a shutdown sends.
     pub(super) fn from_status(status: u32) -> Self {
         let signal = match status {
             129 => "HUP",
@@ -132,8 +132,8 @@ impl Hosts {
         Self(Transport::Ssh(SshClient::new(options, dialer)))
     }
 
-    /// Returns the client to use instead of `current` for the transport `via`, or `None` if that is SSH and it is
-    /// disabled.
+    /// Returns the client to use instead of `current` for the transport `via`, or `None` if that is SSH and
+    /// it is disabled.
     pub fn switch(current: Option<Self>, via: Via, cluster: &Cluster) -> Option<Self> {
         let ssh = current.and_then(|hosts| match hosts.0 {
             Transport::Ssh(ssh) => Some(ssh),

@@ -16,8 +16,8 @@ use russh::keys::{Certificate, HashAlg, PublicKey, PublicKeyOrCertificate};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Returns the hint for an unknown host key. Logging in with `ssh` shows the fingerprint and records the key where
-/// pitstop reads it.
+/// Returns the hint for an unknown host key. Logging in with `ssh` shows the fingerprint and records the key
+/// where pitstop reads it.
 fn unknown_key_hint(hop: &Hop) -> String {
     if hop.known_hosts.first().is_some_and(|file| file.as_path() == Path::new("/dev/null")) {
         let host = &hop.target.host;
@@ -70,6 +70,7 @@ impl HostKeyVerifier {
                 Err(reason) => return Ok(KeyVerdict::Unreadable(location, reason)),
             }
         }
+
         if let Some(command) = &self.command {
             match known_hosts_command::run(command, &self.names[0], Some(key)).await {
                 Ok(lines) => self.known_hosts.add(known_hosts_command::OPTION_NAME, lines),
@@ -93,6 +94,7 @@ impl HostKeyVerifier {
         let Some(certificate) = presented.certificate() else {
             return Ok(self.check_all_names(|names| self.known_hosts.check(names, plain)));
         };
+
         let authority = PublicKey::new(certificate.signature_key().clone(), "").to_bytes()?;
         let problem = certificate_problem(certificate);
         let presented = HostCertificate {
@@ -106,8 +108,9 @@ impl HostKeyVerifier {
 
     /// Combines the verdicts for all names of the host.
     ///
-    /// A key revoked under any name is rejected, and otherwise a key known under any name is accepted. Failing both,
-    /// another key under any name is a mismatch, so that a changed key is never offered as a new one.
+    /// A key revoked under any name is rejected, and otherwise a key known under any name is accepted.
+    /// Failing both, another key under any name is a mismatch, so that a changed key is never offered as a
+    /// new one.
     fn check_all_names(&self, check: impl Fn(&HostNames) -> KeyVerdict) -> KeyVerdict {
         let mut verdicts: Vec<KeyVerdict> = self.names.iter().map(check).collect();
         let is_revoked = |verdict: &KeyVerdict| matches!(verdict, KeyVerdict::Revoked(_));
@@ -137,8 +140,8 @@ impl client::Handler for HostKeyVerifier {
     }
 }
 
-/// Describes why a host certificate is invalid, if it is. Checks the type, critical options, validity period and
-/// signature, but not the principals (see `PROTOCOL.certkeys`).
+/// Describes why a host certificate is invalid, if it is. Checks the type, critical options, validity period
+/// and signature, but not the principals (see `PROTOCOL.certkeys`).
 fn certificate_problem(certificate: &Certificate) -> Option<String> {
     let seconds = u64::try_from(clock::now().0 / 1000).unwrap_or_default();
     if certificate.cert_type() != CertType::Host {
@@ -153,6 +156,7 @@ fn certificate_problem(certificate: &Certificate) -> Option<String> {
     if seconds >= certificate.valid_before() {
         return Some("expired".to_owned());
     }
+
     let signer = certificate.signature_key().fingerprint(HashAlg::Sha256);
     certificate.validate_at(seconds, [&signer]).err().map(|_| "invalid signature".to_owned())
 }
@@ -173,6 +177,7 @@ pub(super) fn untrusted_key_error(
         is_host_key_changed: verdict.is_changed(),
         ..Error::new(FailureKind::Identity, "verify the host key of", hop.target.label(), message)
     };
+
     let changed_hint = "unless the host was reinstalled, this is a different machine. Verify the new key on the host's console \
          before replacing the entry. If the entry is for a node of another cluster, log in once with ssh to \
          this node's address";

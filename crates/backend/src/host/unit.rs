@@ -104,6 +104,7 @@ fn parse_unit(text: &str) -> Option<Unit> {
     if value("LoadState") == "not-found" {
         return None;
     }
+
     let status = value("ExecMainStatus").parse().unwrap_or(-1);
     let exit_code = match (value("ActiveState"), value("SubState")) {
         ("active", "exited") | ("inactive", _) => Some(status),

@@ -1,8 +1,9 @@
 //! The HTTP/1.1 client for everything except the Kubernetes API.
 //!
-//! [`send`] makes one request over a stream that the caller opened, such as an SSH tunnel or a port-forward, and never uses a
-//! proxy. [`PooledClient`] opens and reuses its own connections, and honors the proxy environment variables. Neither follows
-//! redirects or logs. Their errors can contain the URL, so a caller whose URL is secret must not show them.
+//! [`send`] makes one request over a stream that the caller opened, such as an SSH tunnel or a port-forward,
+//! and never uses a proxy. [`PooledClient`] opens and reuses its own connections, and honors the proxy
+//! environment variables. Neither follows redirects or logs. Their errors can contain the URL, so a caller
+//! whose URL is secret must not show them.
 
 pub(crate) mod tls;
 
@@ -33,14 +34,15 @@ pub(super) struct ResponseBody {
 }
 
 impl ResponseBody {
-    /// Reads the whole body. Fails with [`http_body_util::LengthLimitError`] if it is longer than `limit` bytes.
+    /// Reads the whole body. Fails with [`http_body_util::LengthLimitError`] if it is longer than `limit`
+    /// bytes.
     pub(super) async fn read(self, limit: usize) -> Result<Bytes, BoxError> {
         Ok(Limited::new(self.body, limit).collect().await?.to_bytes())
     }
 }
 
-/// Sends one request over `stream` and returns when the response headers arrive. The caller sets the `Host` header and the
-/// timeout.
+/// Sends one request over `stream` and returns when the response headers arrive. The caller sets the `Host`
+/// header and the timeout.
 pub(crate) async fn send(stream: Stream, request: Request<Bytes>) -> hyper::Result<Response<ResponseBody>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let connection = AbortOnDropHandle::new(tokio::spawn(connection));
@@ -81,8 +83,8 @@ impl PooledClient {
         Self { client: Client::builder(TokioExecutor::new()).build(connector), proxy }
     }
 
-    /// Sends a request, with the proxy's credentials if it needs them. Only connecting has a timeout; the caller sets one for
-    /// the response.
+    /// Sends a request, with the proxy's credentials if it needs them. Only connecting has a timeout; the
+    /// caller sets one for the response.
     pub(super) fn send(&self, mut request: Request<HttpRequestBody>) -> ResponseFuture {
         let server = request.uri().clone();
         self.proxy.authorize(&server, request.headers_mut());

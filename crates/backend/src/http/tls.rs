@@ -1,4 +1,5 @@
-//! TLS client configuration: one crypto provider, one set of protocol versions, one way to load certificate authorities.
+//! TLS client configuration: one crypto provider, one set of protocol versions, one way to load certificate
+//! authorities.
 
 use hyper_rustls::ConfigBuilderExt as _;
 use rustls::pki_types::CertificateDer;
@@ -23,8 +24,8 @@ pub fn config_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, ru
     ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
 }
 
-/// Builds a configuration that trusts the authorities in the PEM file `ca`, or those of the system if there is no file. Fails
-/// if that leaves no authority to trust.
+/// Builds a configuration that trusts the authorities in the PEM file `ca`, or those of the system if there
+/// is no file. Fails if that leaves no authority to trust.
 pub fn client_config(ca: Option<&Path>) -> io::Result<ClientConfig> {
     let builder = config_builder().map_err(io::Error::other)?;
     let Some(path) = ca else { return Ok(builder.with_native_roots()?.with_no_client_auth()) };

@@ -17,8 +17,8 @@ use serde_json::json;
 const SUPERUSER_GROUP: &str = "system:masters";
 
 impl Cluster {
-    /// Returns the authenticated user name from a SelfSubjectReview, with a warning appended if the user is in
-    /// `system:masters`.
+    /// Returns the authenticated user name from a SelfSubjectReview, with a warning appended if the user is
+    /// in `system:masters`.
     pub async fn whoami(&self) -> Result<String> {
         let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let url = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
@@ -34,8 +34,8 @@ impl Cluster {
         Ok(name)
     }
 
-    /// Checks one permission with a SelfSubjectAccessReview. Returns `None` if it is allowed, or a description of the
-    /// missing rule.
+    /// Checks one permission with a SelfSubjectAccessReview. Returns `None` if it is allowed, or a
+    /// description of the missing rule.
     ///
     /// An empty group means the core group.
     pub async fn review_permission(&self, permission: &Permission) -> Result<Option<String>> {
@@ -55,8 +55,8 @@ impl Cluster {
         futures::future::join_all(reviews).await.into_iter().collect()
     }
 
-    /// Checks whether the user may perform `verb` on a resource. Returns `None` if it is allowed, or a description of
-    /// the missing rule.
+    /// Checks whether the user may perform `verb` on a resource. Returns `None` if it is allowed, or a
+    /// description of the missing rule.
     ///
     /// An empty `group` means the core group. An empty `subresource` or `namespace` means none.
     pub async fn review_access(
@@ -93,12 +93,14 @@ impl Cluster {
                 "name": name,
             }},
         });
+
         let url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
         let review: KubeObject<IgnoredAny, SubjectAccessReviewStatus> =
             self.fetch(&ApiRequest::review("check RBAC permissions", url, &body)).await?;
         if review.status.allowed {
             return Ok(None);
         }
+
         let resource = format!("{resource}{}{}", affix("/", subresource, ""), affix(".", group, ""));
         let reasons = [review.status.reason, review.status.evaluation_error].into_iter().flatten();
         let reasons: String = reasons.map(|reason| affix(": ", &sanitize(&reason), "")).collect();

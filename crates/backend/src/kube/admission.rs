@@ -1,4 +1,5 @@
-//! Finds the pods that serve admission webhooks. Pod creation can fail while all of a webhook's pods are down.
+//! Finds the pods that serve admission webhooks. Pod creation can fail while all of a webhook's pods are
+//! down.
 
 use super::Cluster;
 use super::request::{core_path, path};
@@ -20,20 +21,24 @@ impl Cluster {
         if let Some(cached) = self.inner.cache.admission.get() {
             return Ok(cached);
         }
+
         let started = Instant::now();
         let (mut services, mutating) = futures::try_join!(
             self.list_webhook_services("list validating webhooks", "validatingwebhookconfigurations"),
             self.list_webhook_services("list mutating webhooks", "mutatingwebhookconfigurations"),
         )?;
         services.extend(mutating);
+
         let selectors = services.iter().map(|(namespace, name)| async move {
-            let (target, url) = (format!("{namespace}/{name}"), core_path(namespace, &["services", name]));
+            let target = format!("{namespace}/{name}");
+            let url = core_path(namespace, &["services", name]);
             let service =
                 self.get_opt::<KubeObject<ServiceSpec>>("read webhook Service", target, url).await?;
             Ok::<_, Error>(
                 service.map(|service| (sanitize(namespace), service.spec.selector.unwrap_or_default())),
             )
         });
+
         let admission = WebhookBackends::new(try_join_all(selectors).await?.into_iter().flatten());
         self.inner.cache.admission.set(started, Some(admission.clone()));
         Ok(admission)

@@ -42,8 +42,8 @@ pub(super) struct StatusCause {
 }
 
 impl ApiStatus {
-    /// Parses an error response. A body that is not a `Status`, such as a proxy's error page or a load-shedding
-    /// message, is truncated and used as the message.
+    /// Parses an error response. A body that is not a `Status`, such as a proxy's error page or a
+    /// load-shedding message, is truncated and used as the message.
     pub(super) fn from_body(body: &[u8]) -> Self {
         let parsed: Option<Self> = serde_json::from_slice(body).ok();
         parsed.filter(|status| status.code != 0 || !status.message.is_empty()).unwrap_or_else(|| {
@@ -57,8 +57,8 @@ impl ApiStatus {
     }
 }
 
-/// Returns whether a 403 came from the authorizer (`User "ann" cannot list resource "nodes"`) rather than from
-/// admission.
+/// Returns whether a 403 came from the authorizer (`User "ann" cannot list resource "nodes"`) rather than
+/// from admission.
 pub(super) fn is_rbac_denial(body: &[u8]) -> bool {
     let status = ApiStatus::from_body(body);
     status.message.contains("User \"") && status.message.contains("\" cannot ")
@@ -106,11 +106,13 @@ pub(super) fn from_status(
     let mut error =
         request.error(failure_kind(status, request.is_write()), status_message(status)).with_code(code);
     error.retry_after = retry_after.or(status_delay);
+
     for cause in status.causes() {
         if !cause.message.is_empty() && !status.message.contains(&cause.message) {
             error = error.because(&cause.message);
         }
     }
+
     match Denial::parse(&status.message) {
         Some(Denial::WebhookUnavailable { .. }) => {
             return Error { kind: FailureKind::Unreachable, ..error }.hint(refusal::WEBHOOK_UNAVAILABLE_HINT);
@@ -121,6 +123,7 @@ pub(super) fn from_status(
         }
         _ => {}
     }
+
     match error.kind {
         FailureKind::Unauthorized => describe_unauthorized(error, identity),
         FailureKind::Forbidden => {
@@ -145,9 +148,11 @@ fn describe_unauthorized(mut error: Error, identity: &ClientIdentity) -> Error {
     if identity.user.is_empty() && identity.credentials.is_empty() {
         return error.hint(anonymous_hint(identity));
     }
+
     let credentials = if identity.credentials.is_empty() { "credentials" } else { identity.credentials };
     let user = affix(" of user \"", &identity.user, "\"");
     error.message = format!("the server rejected the {credentials}{user} (401)");
+
     let now = crate::clock::now();
     if let Some(expired) = identity.expires.filter(|expires| *expires < now) {
         let age = pitstop_domain::base::time::format_rounded(now.since(expired));
@@ -163,8 +168,8 @@ fn status_message(ApiStatus { code, message, .. }: &ApiStatus) -> String {
     if message.is_empty() { format!("the server returned HTTP {code}") } else { message.clone() }
 }
 
-/// Message fragments that the API server relays from an etcd that has no leader, has lost quorum or is shutting down.
-/// These errors have no reason or cause.
+/// Message fragments that the API server relays from an etcd that has no leader, has lost quorum or is
+/// shutting down. These errors have no reason or cause.
 const ETCD_UNAVAILABLE_MESSAGES: [&str; 3] = ["etcdserver: ", "code = Unavailable", "transport is closing"];
 
 fn failure_kind(status: &ApiStatus, is_write: bool) -> FailureKind {
@@ -190,8 +195,8 @@ fn failure_kind(status: &ApiStatus, is_write: bool) -> FailureKind {
     }
 }
 
-/// Converts an error that occurred before any response. The flag is `true` if no connection was established, so another
-/// endpoint may be tried. Such a failure is attributed to `proxy`, if the server is behind one.
+/// Converts an error that occurred before any response. The flag is `true` if no connection was established,
+/// so another endpoint may be tried. Such a failure is attributed to `proxy`, if the server is behind one.
 pub(super) fn from_transport(
     request: &ApiRequest,
     server: &str,
@@ -204,6 +209,7 @@ pub(super) fn from_transport(
     if let Some(tls) = find_source::<rustls::Error>(error) {
         return (from_tls(request, server, tls), false);
     }
+
     let failure =
         |message: String| request.error(FailureKind::Unreachable, message).because(root_cause(error));
     if !find_source::<hyper_util::client::legacy::Error>(error).is_some_and(|error| error.is_connect()) {
@@ -212,10 +218,12 @@ pub(super) fn from_transport(
             false,
         );
     }
+
     if let Some(proxy) = proxy {
         let hint = "check proxy-url in the kubeconfig, or HTTPS_PROXY; use NO_PROXY to bypass the proxy";
         return (failure(format!("no connection to {server} through proxy {proxy}")).hint(hint), true);
     }
+
     let reason = match find_source::<std::io::Error>(error).map(std::io::Error::kind) {
         Some(ErrorKind::ConnectionRefused) => "refused the connection",
         Some(ErrorKind::TimedOut) => "is not responding",
@@ -229,6 +237,7 @@ pub(super) fn from_transport(
 /// Converts a failure to obtain credentials. A plugin's stdout is omitted because it may contain a token.
 pub(super) fn from_auth(op: &'static str, error: &::kube::client::AuthError) -> Error {
     use ::kube::client::AuthError;
+
     let failure = |message: String| Error::new(FailureKind::Unauthorized, op, "", message);
     match error {
         AuthError::AuthExecRun { out, .. } => {
@@ -246,6 +255,7 @@ pub(super) fn from_auth(op: &'static str, error: &::kube::client::AuthError) -> 
 
 fn from_tls(request: &ApiRequest, server: &str, error: &rustls::Error) -> Error {
     use rustls::CertificateError as Bad;
+
     let failure = |kind, message: String| request.error(kind, message).because(error);
     match error {
         rustls::Error::InvalidCertificate(problem) => {
@@ -281,8 +291,8 @@ fn from_tls(request: &ApiRequest, server: &str, error: &rustls::Error) -> Error 
     }
 }
 
-/// Finds an error of type `T` in the source chain. Also descends into `io::Error`, whose `source` skips the error it
-/// wraps.
+/// Finds an error of type `T` in the source chain. Also descends into `io::Error`, whose `source` skips the
+/// error it wraps.
 fn find_source<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
     let next = |&current: &&'a (dyn StdError + 'static)| match current
         .downcast_ref::<std::io::Error>()

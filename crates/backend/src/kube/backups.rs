@@ -21,7 +21,8 @@ impl Cluster {
     }
 }
 
-/// Returns one row per backup CronJob, including the results of its Jobs, and one per backup Job that no CronJob owns.
+/// Returns one row per backup CronJob, including the results of its Jobs, and one per backup Job that no
+/// CronJob owns.
 fn collect_backups(cron_jobs: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<ScheduledBackup> {
     let mut backups = BTreeMap::new();
     let key = |namespace: &str, name: &str| (sanitize(namespace), sanitize(name));
@@ -29,6 +30,7 @@ fn collect_backups(cron_jobs: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<S
         let (namespace, name) = key(&metadata.namespace, &metadata.name);
         ScheduledBackup { kind: kind.to_owned(), namespace, name, ..ScheduledBackup::default() }
     };
+
     for cron_job in cron_jobs {
         let template = &cron_job.spec.job_template;
         if !summarize_job(&cron_job.metadata, &[&template.metadata.labels], &template.spec).backs_up_etcd() {
@@ -42,8 +44,10 @@ fn collect_backups(cron_jobs: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<S
         };
         backups.insert(key(&cron_job.metadata.namespace, &cron_job.metadata.name), row);
     }
+
     for KubeObject { metadata, spec, status } in jobs {
-        let (succeeded, failed) = (status.ended("Complete"), status.ended("Failed"));
+        let succeeded = status.ended("Complete");
+        let failed = status.ended("Failed");
         if let Some(owner) = metadata.owner_references.iter().find(|owner| owner.kind == "CronJob") {
             if let Some(row) = backups.get_mut(&key(&metadata.namespace, &owner.name)) {
                 row.succeeded = row.succeeded.max(succeeded);
@@ -114,6 +118,7 @@ mod tests {
               "status": { "lastSuccessfulTime": "2026-01-02T03:00:20Z" } },
             { "metadata": { "name": "report", "namespace": "ops" }, "spec": { "jobTemplate": { "spec": job_spec(&["date"]) } } },
         ]);
+
         let job = |name: &str, owner: &str, condition_type: &str, time: &str| {
             json!({ "metadata": { "name": name, "namespace": "ops",
                                   "ownerReferences": [{ "kind": "CronJob", "name": owner }] },
@@ -121,6 +126,7 @@ mod tests {
                     "status": { "conditions": [{ "type": condition_type, "status": "True", "lastTransitionTime": time }],
                                 "completionTime": if condition_type == "Complete" { json!(time) } else { Value::Null } } })
         };
+
         let jobs = json!([
             job("nightly-1", "nightly", "Complete", "2026-01-01T03:00:20Z"),
             job("nightly-3", "nightly", "Failed", "2026-01-03T03:10:00Z"),
@@ -128,6 +134,7 @@ mod tests {
         ]);
         let backups = collect_from_json(&cron_jobs, &jobs);
         assert_eq!(backups.len(), 1);
+
         let stamp = |text: &str| Some(Stamp(text.parse::<jiff::Timestamp>().unwrap().as_millisecond()));
         assert_eq!(
             (backups[0].succeeded, backups[0].failed),

@@ -29,7 +29,8 @@ fn run_pause(namespace: &str, wire: &LeaseWire) -> Option<Pause> {
 }
 
 impl Cluster {
-    /// Completes when the maintenance Lease has a handover request. Never completes for a user who may not watch it.
+    /// Completes when the maintenance Lease has a handover request. Never completes for a user who may not
+    /// watch it.
     pub async fn await_handover_request(&self, namespace: &str) {
         let mut changes = watch::spawn_watcher::<HandoverWire>(&self.inner, lock_scope(namespace), None);
         while let Some(change) = changes.next().await {
@@ -50,10 +51,12 @@ impl Cluster {
         Ok(self.fetch_lease_object(namespace).await?.and_then(|wire| run_pause(namespace, &wire)))
     }
 
-    /// Records that the user `by` paused `run`, or removes the pause if `by` is `None`. Fails unless `run` holds the Lease.
+    /// Records that the user `by` paused `run`, or removes the pause if `by` is `None`. Fails unless `run`
+    /// holds the Lease.
     pub async fn set_run_pause(&self, run: &RunId, by: Option<&str>, permit: &Permit) -> Result<()> {
         permit.check(&Change::TakeLock)?;
-        let (op, namespace) = ("annotate Lease", self.maintenance_namespace());
+        let op = "annotate Lease";
+        let namespace = self.maintenance_namespace();
         retry_on_conflict(|| async {
             let found = self.fetch_lease_object(namespace).await?;
             let wire = found.filter(|wire| wire.lock().is_some_and(|lock| lock.run.as_ref() == Some(run)));
@@ -71,8 +74,8 @@ impl Cluster {
         .await
     }
 
-    /// Fetches the pause annotation of `namespace` or of the maintenance Lease in it. Fails only if neither is known to be
-    /// set and one could not be read.
+    /// Fetches the pause annotation of `namespace` or of the maintenance Lease in it. Fails only if neither
+    /// is known to be set and one could not be read.
     pub async fn fetch_pause(&self, namespace: &str) -> Result<Option<Pause>> {
         // Roles from before 0.3.0 allow `list` on namespaces, but not `get`.
         let request = ApiRequest::list("list namespaces", path(&["api", "v1", "namespaces"]))
@@ -81,6 +84,7 @@ impl Cluster {
             self.fetch_items::<KubeObject<IgnoredAny, IgnoredAny, Annotations>>(&request),
             self.fetch_lease_object(namespace)
         );
+
         let pause = |annotations: &Annotations, labels: &pitstop_domain::Labels, is_on_lease| {
             let annotation =
                 annotations.get(PAUSE_ANNOTATION).map(|value| (Form::Annotation, value.as_str()));
@@ -94,17 +98,20 @@ impl Cluster {
                 run: None,
             })
         };
+
         let on_namespace = namespaces.map(|found| {
             found
                 .iter()
                 .find_map(|object| pause(&object.metadata.annotations, &object.metadata.labels, false))
         });
+
         let on_lease = lease.map(|found| {
             found.and_then(|wire| {
                 pause(&wire.metadata.annotations, &wire.metadata.labels, true)
                     .or_else(|| run_pause(namespace, &wire))
             })
         });
+
         match (on_namespace, on_lease) {
             (Ok(Some(pause)), _) | (_, Ok(Some(pause))) => Ok(Some(pause)),
             (Err(error), _) | (_, Err(error)) if error.kind.is_transient() => Err(error),
@@ -121,7 +128,8 @@ impl Cluster {
         self.inner.execute(&request).await.map(drop)
     }
 
-    /// Removes the approval from the maintenance Lease and returns the node that it named. Each approval is returned once.
+    /// Removes the approval from the maintenance Lease and returns the node that it named. Each approval is
+    /// returned once.
     ///
     /// The annotation belongs to the maintenance lock and requires the same permit.
     pub async fn take_approval(&self, namespace: &str, permit: &Permit) -> Result<Option<NodeName>> {
@@ -133,7 +141,8 @@ impl Cluster {
                 "uid": wire.metadata.uid, "resourceVersion": wire.metadata.resource_version,
                 "annotations": {APPROVE_ANNOTATION: null},
             }});
-            let (op, url) = ("remove the approval from Lease", lease_path(namespace));
+            let op = "remove the approval from Lease";
+            let url = lease_path(namespace);
             self.inner.execute(&ApiRequest::merge_patch(op, LEASE_NAME, url, &body)).await?;
             let node: String = sanitize_owned(node.clone());
             Ok(Some(NodeName::from(node.trim())))

@@ -1,8 +1,9 @@
 //! A short-lived cache of list results.
 //!
-//! A watch that starts soon after pods or PDBs were listed, or a node was cordoned, resumes from that result instead of
-//! listing again. The server replays all changes since, so the watcher misses nothing. A caller that acts on the
-//! initial list alone needs one taken after the change it depends on, so every cordon invalidates the cached pods.
+//! A watch that starts soon after pods or PDBs were listed, or a node was cordoned, resumes from that result
+//! instead of listing again. The server replays all changes since, so the watcher misses nothing. A caller
+//! that acts on the initial list alone needs one taken after the change it depends on, so every cordon
+//! invalidates the cached pods.
 //!
 //! Predictions are snapshots anyway, and share the cached nodes and admission webhooks.
 
@@ -61,7 +62,8 @@ impl<T: Clone> Cached<T> {
 /// The cached list results of one cluster.
 pub(super) struct ListCache {
     pods: Cached<Snapshot<Shared<PodRow>>>,
-    /// When a node was last cordoned or uncordoned. Earlier pod lists may be incomplete. Locked while `pods` changes.
+    /// When a node was last cordoned or uncordoned. Earlier pod lists may be incomplete. Locked while `pods`
+    /// changes.
     invalidated_at: Mutex<Option<Instant>>,
     /// A pod list that is still in flight.
     pub prefetch: Mutex<Option<PodPrefetch>>,
@@ -109,7 +111,8 @@ impl Default for ListCache {
 }
 
 impl ListCache {
-    /// Records the pod count, and caches the list unless it is too large or was requested before the last cordon.
+    /// Records the pod count, and caches the list unless it is too large or was requested before the last
+    /// cordon.
     pub(super) fn store_pods(&self, fetched_at: Instant, rows: &Table<PodRow>, version: String) {
         *self.pod_count.lock() = Some(rows.len());
         let invalidated_at = self.invalidated_at.lock();
@@ -117,7 +120,8 @@ impl ListCache {
         self.pods.set(fetched_at, is_cached.then(|| (rows.shared_values().cloned().collect(), version)));
     }
 
-    /// Caches the nodes. A long list is only kept during a pod prefetch, whose prediction is about to need it.
+    /// Caches the nodes. A long list is only kept during a pod prefetch, whose prediction is about to need
+    /// it.
     pub(super) fn store_nodes(&self, rows: &[NodeRow]) {
         let is_awaited = self.prefetch.lock().is_some();
         self.nodes.set(Instant::now(), if is_awaited { Some(rows.to_vec()) } else { cacheable(rows) });
@@ -135,8 +139,8 @@ impl ListCache {
         Some((rows.iter().map(|row| PodRow::clone(row)).collect(), version))
     }
 
-    /// Invalidates the cached pods. Call this before and after a cordon or uncordon, because an earlier list misses
-    /// pods scheduled since.
+    /// Invalidates the cached pods. Call this before and after a cordon or uncordon, because an earlier list
+    /// misses pods scheduled since.
     pub(super) fn invalidate_pods(&self) {
         let mut invalidated_at = self.invalidated_at.lock();
         *invalidated_at = Some(Instant::now());

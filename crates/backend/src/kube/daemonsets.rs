@@ -13,7 +13,8 @@ use tokio::time::Instant;
 impl Cluster {
     /// Returns whether an `apps/v1` DaemonSet exists, consulting the cached list before fetching it by name.
     pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool> {
-        let (cache, started) = (&self.inner.cache.daemonsets, Instant::now());
+        let cache = &self.inner.cache.daemonsets;
+        let started = Instant::now();
         if cache.get().is_none() {
             let scope =
                 ListScope::new("list DaemonSets", "watch DaemonSets", "/apis/apps/v1/daemonsets".into());
@@ -26,9 +27,11 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
+
         if cache.get().is_some_and(|names| names.contains(&(namespace.to_owned(), name.to_owned()))) {
             return Ok(true);
         }
+
         let url = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);
         let request = ApiRequest::get("read DaemonSet", format!("{namespace}/{name}"), url);
         Ok(ignore_not_found(self.inner.execute(&request).await)?.is_some())

@@ -1,7 +1,7 @@
 //! Parses denials from admission webhooks, admission policies and built-in admission plugins.
 //!
-//! These responses have no distinct reason or cause and can use any status code, such as 429 or 500. They can only be
-//! recognized by the text that the API server wraps them in (`webhook/errors/statuserror.go`,
+//! These responses have no distinct reason or cause and can use any status code, such as 429 or 500. They can
+//! only be recognized by the text that the API server wraps them in (`webhook/errors/statuserror.go`,
 //! `policy/validating/dispatcher.go`, `api/errors.NewForbidden`).
 
 use pitstop_domain::base::text::sanitize;
@@ -9,7 +9,8 @@ use pitstop_domain::base::text::sanitize;
 /// A request that was rejected during admission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Denial {
-    /// A webhook denied the request. Some webhooks start the operation themselves and deny it until they finish.
+    /// A webhook denied the request. Some webhooks start the operation themselves and deny it until they
+    /// finish.
     Webhook { name: String, message: String },
     /// A required webhook could not be called.
     WebhookUnavailable { name: String },
@@ -30,12 +31,14 @@ impl Denial {
         if let Some((name, rest)) = quoted("admission webhook \"", '"') {
             return Some(Self::Webhook { name, message: extract_reason(rest) });
         }
+
         // `ValidatingAdmissionPolicy 'NAME' with binding 'BINDING' denied request: MESSAGE`
         if let Some((name, rest)) = quoted("AdmissionPolicy '", '\'') {
             return Some(Self::Policy { name: format!("policy {name}"), message: extract_reason(rest) });
         }
-        // An RBAC denial reads `... is forbidden: User "NAME" cannot ...`. Any other reason comes from an admission
-        // plugin.
+
+        // An RBAC denial reads `... is forbidden: User "NAME" cannot ...`. Any other reason comes from an
+        // admission plugin.
         let (_, reason) = message.split_once("\" is forbidden: ")?;
         (!reason.starts_with("User \""))
             .then(|| Self::Policy { name: "the API server".to_owned(), message: sanitize(reason) })

@@ -35,8 +35,8 @@ const FIELDS: [(&str, &str); 15] = [
 ];
 
 impl Cluster {
-    /// Fetches an object's conditions, newest Events and other fields. A failure to list the Events is reported in the
-    /// result.
+    /// Fetches an object's conditions, newest Events and other fields. A failure to list the Events is
+    /// reported in the result.
     pub async fn describe_object(&self, object: &ObjectRef) -> Result<ObjectDetail> {
         let value = self.fetch_redacted(object).await?;
         let conditions = value["status"]["conditions"].as_array().into_iter().flatten();
@@ -48,12 +48,15 @@ impl Cluster {
             };
             Some(((*label).to_owned(), lines))
         });
-        let (conditions, fields) = (conditions.map(to_condition).collect(), fields.collect());
+
+        let conditions = conditions.map(to_condition).collect();
+        let fields = fields.collect();
         let events = self.fetch_object_events(object, &inline(&value["metadata"]["uid"])).await;
         Ok(ObjectDetail { conditions, fields, events: events.map_err(|error| error.to_failure().to_line()) })
     }
 
-    /// Fetches an object as YAML, without `managedFields`. Characters that could control a terminal are escaped.
+    /// Fetches an object as YAML, without `managedFields`. Characters that could control a terminal are
+    /// escaped.
     pub async fn fetch_object_yaml(&self, object: &ObjectRef) -> Result<String> {
         let value = self.fetch_redacted(object).await?;
         let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
@@ -84,11 +87,13 @@ impl Cluster {
                 &key.name,
             ]),
         };
+
         let mut value: Value = self.get("get", object, url).await?;
         if matches!(object, ObjectRef::Pod(key) if value["metadata"]["uid"] != key.uid.as_str()) {
             let message = "replaced by a new pod with the same name";
             return Err(Error::new(FailureKind::NotFound, "get", object, message));
         }
+
         if let Some(Value::Object(metadata)) = value.get_mut("metadata") {
             metadata.remove("managedFields");
         }
@@ -108,9 +113,11 @@ impl Cluster {
             ObjectRef::Pod(key) => by_uid(&key.namespace),
             ObjectRef::Budget(key) => by_uid(&key.namespace),
         };
+
         let request = ApiRequest::list("list events", url).query("fieldSelector", &selector);
         let mut events = self.fetch_items::<EventWire>(&request).await?;
         events.sort_by_key(|event| std::cmp::Reverse(event.last_seen()));
+
         let convert = |event: &EventWire| ObjectEvent {
             at: event.last_seen(),
             is_warning: event.is_warning(),
@@ -122,7 +129,8 @@ impl Cluster {
 
 /// Redacts the secrets in `value`, which is stored under `key`.
 ///
-/// Every environment value is removed, because a variable's name does not reliably show whether it is a secret.
+/// Every environment value is removed, because a variable's name does not reliably show whether it is a
+/// secret.
 fn redact_value(key: &str, value: &mut Value) {
     match value {
         // `secretName` only refers to a Secret.
@@ -205,6 +213,7 @@ mod tests {
                 "livenessProbe": {"httpGet": {"httpHeaders": [{"name": "Authorization", "value": "hunter2"}]}}}]},
             "status": {"conditions": [{"type": "Ready", "status": "False", "reason": "ContainersNotReady"}]},
         });
+
         let event = json!({"reason": "BackOff", "message": "again", "type": "Warning", "count": 5});
         let (cluster, _) = mock_cluster(move |request| {
             let response = match (request.uri.contains("/events"), can_list_events) {

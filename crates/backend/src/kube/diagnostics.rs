@@ -1,4 +1,5 @@
-//! Fetches an object's newest Event and a pod's last log line. These are for display only and never affect a decision.
+//! Fetches an object's newest Event and a pod's last log line. These are for display only and never affect a
+//! decision.
 
 use super::Cluster;
 use super::request::{ApiRequest, core_path};
@@ -25,8 +26,9 @@ fn without_wrappers(event: &str) -> String {
 }
 
 impl Cluster {
-    /// Fetches the newest Event for an object as one line, such as `BackOff shop/web-1: restarting failed container
-    /// (x12)`. For pods, warnings take precedence, and Events about a state that the pod has left are skipped.
+    /// Fetches the newest Event for an object as one line, such as
+    /// `BackOff shop/web-1: restarting failed container (x12)`. For pods, warnings take precedence, and
+    /// Events about a state that the pod has left are skipped.
     pub async fn fetch_last_event(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
         Ok(self.fetch_event_text(kind, namespace, name).await?.as_deref().map(redact_and_truncate))
     }
@@ -42,8 +44,9 @@ impl Cluster {
         let (events, pod) = futures::join!(self.fetch_items::<EventWire>(&request), pod);
         let mut events = events?;
         events.retain(|event| pod.as_ref().is_none_or(|(pod, _)| !is_outdated(event, pod)));
-        // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal startup
-        // Events.
+
+        // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal
+        // startup Events.
         let events = events.into_iter().filter(|event| event.reason != "Scheduled");
         let lines = events.filter_map(EventWire::into_row).map(|row| row.line);
         let priority = |line: &LogLine| (kind == "Pod" && line.level == Level::Warn, line.at);
@@ -77,7 +80,8 @@ impl Cluster {
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 
-    /// Fetches the newest Event about a pod that one of `apps`, or one of their ReplicaSets, could not create.
+    /// Fetches the newest Event about a pod that one of `apps`, or one of their ReplicaSets, could not
+    /// create.
     pub async fn fetch_creation_failure(&self, namespace: &str, apps: &[&str]) -> Result<Option<String>> {
         let request = ApiRequest::get("list events in", namespace, core_path(namespace, &["events"]))
             .query("fieldSelector", "reason=FailedCreate")
@@ -94,7 +98,8 @@ impl Cluster {
         Ok(Some(redact_and_truncate(&text)))
     }
 
-    /// Fetches the last log line of a pod's current container, falling back to its previous one. Secrets are redacted.
+    /// Fetches the last log line of a pod's current container, falling back to its previous one. Secrets are
+    /// redacted.
     pub async fn fetch_last_log_line(&self, namespace: &str, name: &str) -> Result<Option<String>> {
         let request = ApiRequest::get("read logs of pod", name, core_path(namespace, &["pods", name, "log"]));
         let request =
@@ -112,7 +117,8 @@ impl Cluster {
     }
 }
 
-/// Returns `true` if `event` is about an earlier pod of the same name, or about a problem that the pod no longer has.
+/// Returns `true` if `event` is about an earlier pod of the same name, or about a problem that the pod no
+/// longer has.
 fn is_outdated(event: &EventWire, pod: &PodRow) -> bool {
     let uid = event.involved_object.uid.as_str();
     // The kubelet records the Events of a static pod under another UID than that of its mirror.
@@ -149,6 +155,7 @@ mod tests {
                 serde_json::json!({"reason": reason, "involvedObject": {"uid": uid}, "lastTimestamp": time});
             serde_json::from_value(event).expect("an Event")
         };
+
         let started = pitstop_domain::Stamp::parse("2026-01-02T10:00:00Z");
         let mut running =
             PodRow { node: Some("w".into()), phase: PodPhase::Running, started, ..PodRow::default() };

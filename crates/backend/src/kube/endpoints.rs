@@ -1,7 +1,8 @@
 //! Tracks the routes to the API: the kubeconfig's server and the other API servers that the cluster lists.
 //!
-//! Failover happens when the preferred endpoint cannot be reached. Another endpoint's certificate must be signed by the
-//! same CA and be valid for the original server's name, or for `kubernetes` if the original is an IP address.
+//! Failover happens when the preferred endpoint cannot be reached. Another endpoint's certificate must be
+//! signed by the same CA and be valid for the original server's name, or for `kubernetes` if the original is
+//! an IP address.
 
 use super::Cluster;
 use super::address::ClusterAddress;
@@ -54,7 +55,8 @@ impl From<AuthenticatedClient> for ClientSlot {
 impl Route {
     /// Creates a route whose clients come from `connect` instead of a kubeconfig.
     pub(super) fn from_factory(connect: Arc<dyn Fn() -> Client + Send + Sync>) -> Self {
-        let (client, created_at) = (connect(), Instant::now());
+        let client = connect();
+        let created_at = Instant::now();
         let factory: ClientFactory = Arc::new(move || Ok(connect()));
         let slot =
             ClientSlot::from(AuthenticatedClient { client, factory, expires_at: None, created_at }).into();
@@ -93,8 +95,8 @@ impl Route {
         self.config.as_ref()?.proxy_url.as_ref().map(host_port)
     }
 
-    /// Returns whether to request compressed responses. The kubeconfig can disable that, and an in-memory client has no
-    /// use for it.
+    /// Returns whether to request compressed responses. The kubeconfig can disable that, and an in-memory
+    /// client has no use for it.
     pub(super) fn allows_compression(&self) -> bool {
         self.config.as_ref().is_some_and(|config| !config.disable_compression)
     }
@@ -107,7 +109,8 @@ impl Route {
         }
     }
 
-    /// Returns the client and its generation, building it on first use or when its credentials are about to expire.
+    /// Returns the client and its generation, building it on first use or when its credentials are about to
+    /// expire.
     pub(super) async fn client(&self) -> Result<(Client, u64)> {
         let mut slot = self.slot.lock().await;
         let threshold = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(10);
@@ -116,6 +119,7 @@ impl Route {
         {
             return Ok((current.client.clone(), slot.generation));
         }
+
         let config = self
             .config
             .clone()
@@ -133,8 +137,8 @@ impl Route {
 
     /// Returns a client with reloaded credentials, after the client of the given generation received a 401.
     ///
-    /// Reloads the kubeconfig's user, token and certificate files, and plugin. Returns `None` if that was tried within
-    /// `RENEWAL_INTERVAL` or the client cannot be rebuilt.
+    /// Reloads the kubeconfig's user, token and certificate files, and plugin. Returns `None` if that was
+    /// tried within `RENEWAL_INTERVAL` or the client cannot be rebuilt.
     pub(super) async fn renew_credentials(&self, generation: u64) -> Result<Option<Client>> {
         let mut slot = self.slot.lock().await;
         if slot.generation != generation {
@@ -144,13 +148,16 @@ impl Route {
         if slot.last_renewal.is_some_and(|time| time.elapsed() < RENEWAL_INTERVAL) {
             return Ok(None);
         }
+
         let _login = origin.logins.begin();
         if let Some(user) = origin.reload_user() {
             config.auth_info = user;
         }
+
         let created_at = slot.current.as_ref().map(|authenticated| authenticated.created_at);
         let renewed = build_client(config, created_at).await;
         slot.last_renewal = Some(Instant::now());
+
         let client = slot.current.insert(renewed?).client.clone();
         tracing::info!(server = self.address(), "credentials rejected; reloading");
         slot.generation += 1;
@@ -171,7 +178,8 @@ struct RouteState {
     reachable: Option<(Instant, Vec<Arc<Route>>)>,
     /// The warning about the last endpoint that accepted a request but did not respond.
     stall_warning: Option<String>,
-    /// Whether the cluster has listed the alternate routes. Otherwise they come from an earlier process, and may be outdated.
+    /// Whether the cluster has listed the alternate routes. Otherwise they come from an earlier process, and
+    /// may be outdated.
     is_listed: bool,
 }
 
@@ -209,10 +217,11 @@ impl Routes {
         self.restarts.send_modify(|count| *count += 1);
     }
 
-    /// Switches to the connection that responded after `stalled` did not, and restarts the watches, which may be
-    /// stalled too.
+    /// Switches to the connection that responded after `stalled` did not, and restarts the watches, which may
+    /// be stalled too.
     ///
-    /// `restart_count` is the counter's value when the request was sent, so concurrent requests switch only once.
+    /// `restart_count` is the counter's value when the request was sent, so concurrent requests switch only
+    /// once.
     pub(super) async fn switch_from_stalled(
         &self,
         stalled: &Arc<Route>,
@@ -222,6 +231,7 @@ impl Routes {
         if self.restart_count() != restart_count {
             return;
         }
+
         match via {
             AttemptVia::Original => {}
             AttemptVia::Alternate(route) => self.prefer(&route),
@@ -231,6 +241,7 @@ impl Routes {
                 }
             }
         }
+
         let warning = format!(
             "{} accepted a request but did not respond; another API server did. Configure the load balancer to \
              check /readyz, not just the port",
@@ -262,7 +273,8 @@ impl Routes {
     pub(super) fn prefer(&self, route: &Arc<Route>) {
         let mut state = self.state.write();
         if !Arc::ptr_eq(&state.preferred, route) && state.all.iter().any(|other| Arc::ptr_eq(other, route)) {
-            let (from, to) = (state.preferred.address(), route.address());
+            let from = state.preferred.address();
+            let to = route.address();
             tracing::info!(from, to, "switched to another API endpoint");
             state.preferred = route.clone();
             state.reachable = None;
@@ -271,7 +283,8 @@ impl Routes {
 
     /// Returns the non-preferred routes that accept a TCP connection, cached for `REACHABILITY_TTL`.
     ///
-    /// The routes are probed concurrently, so an unreachable network costs one second instead of a request timeout.
+    /// The routes are probed concurrently, so an unreachable network costs one second instead of a request
+    /// timeout.
     pub(super) async fn reachable(&self) -> Vec<Arc<Route>> {
         if let Some((time, cached)) = &self.state.read().reachable
             && time.elapsed() < REACHABILITY_TTL
@@ -298,6 +311,7 @@ impl Routes {
         let mut state = self.state.write();
         let primary = state.all[0].clone();
         let Some(config) = primary.config.as_ref().filter(|config| supports_failover(config)) else { return };
+
         let mut all = vec![primary.clone()];
         for address in addresses.iter().filter(|address| **address != primary.address) {
             let existing = state.all.iter().find(|route| route.address == *address).cloned();
@@ -305,6 +319,7 @@ impl Routes {
                 existing.or_else(|| alternate_route(config, address, primary.origin.clone()).map(Arc::new)),
             );
         }
+
         state.reachable = None;
         if !all.iter().any(|route| Arc::ptr_eq(route, &state.preferred)) {
             state.preferred = primary;
@@ -315,8 +330,8 @@ impl Routes {
 
 /// Returns whether failover to other endpoints is safe.
 ///
-/// The server must be reached directly over HTTPS, since a URL path implies a proxy and plain HTTP a local one.
-/// Certificates must be verified, or any address that the cluster lists would receive the credentials.
+/// The server must be reached directly over HTTPS, since a URL path implies a proxy and plain HTTP a local
+/// one. Certificates must be verified, or any address that the cluster lists would receive the credentials.
 fn supports_failover(config: &Config) -> bool {
     config.proxy_url.is_none()
         && !config.accept_invalid_certs
@@ -354,7 +369,8 @@ impl Slice {
 pub type ServerReadiness = (String, Result<Duration>);
 
 impl Cluster {
-    /// Returns a handle that sends its requests to the current endpoint through `wrap`, so that a test can observe them.
+    /// Returns a handle that sends its requests to the current endpoint through `wrap`, so that a test can
+    /// observe them.
     #[doc(hidden)]
     pub async fn with_middleware(&self, wrap: Arc<dyn Fn(Client) -> Client + Send + Sync>) -> Option<Self> {
         let inner = &*self.inner;
@@ -366,7 +382,8 @@ impl Cluster {
         Some(Self { inner, ..self.clone() })
     }
 
-    /// Lists the API server addresses from the `default/kubernetes` EndpointSlices and registers them for failover.
+    /// Lists the API server addresses from the `default/kubernetes` EndpointSlices and registers them for
+    /// failover.
     pub async fn discover_endpoints(&self) -> Result<Vec<String>> {
         let url = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices".into();
         let request = ApiRequest::get("read endpoints", "default/kubernetes", url)

@@ -48,10 +48,12 @@ impl EventReader {
         if self.last_logged.len() >= MAX_TRACKED_SUBJECTS {
             self.last_logged.clear();
         }
+
         let last = self.last_logged.get(&row.subject);
         if last.is_some_and(|last| time >= *last && time.since(*last) < REPEAT_INTERVAL) {
             return None;
         }
+
         self.last_logged.insert(row.subject, time);
         Some(row.line)
     }

@@ -67,6 +67,7 @@ impl Cluster {
         let route = self.inner.routes.current();
         let (shared, _) = route.client().await?;
         let client = if reconnects { route.fresh_client().await.unwrap_or(shared) } else { shared };
+
         let mut upgrade = request.to_http()?.map(|_| Vec::new());
         upgrade.headers_mut().remove(http::header::ACCEPT);
         let connection = client.connect(upgrade).await.map_err(|error| match &error {
@@ -76,6 +77,7 @@ impl Cluster {
             }
             other => request.unexpected(api_error::format_chain(other)),
         })?;
+
         let (input, output) = connection.into_stream().split();
         let input = input.sink_map_err(drop).with(|data: Vec<u8>| ready(Ok::<_, ()>(data.into())));
         let output = output.take_while(|message| ready(message.is_ok())).filter_map(|message| {

@@ -1,8 +1,9 @@
-//! Hedges slow requests over other connections, and retries requests rejected by an API server that is still starting.
+//! Hedges slow requests over other connections, and retries requests rejected by an API server that is still
+//! starting.
 //!
-//! An API server that has lost its etcd member accepts connections but does not respond for a minute or more, and a
-//! load balancer that only checks the port keeps routing to it. A server that has just started returns 403 (or 401) to
-//! everyone until it has loaded the RBAC roles.
+//! An API server that has lost its etcd member accepts connections but does not respond for a minute or more,
+//! and a load balancer that only checks the port keeps routing to it. A server that has just started returns
+//! 403 (or 401) to everyone until it has loaded the RBAC roles.
 
 use super::endpoints::Route;
 use super::request::ApiRequest;
@@ -42,8 +43,8 @@ type HedgedAttempt<'a> = BoxFuture<'a, (AttemptVia, Result<Response<Body>>)>;
 
 /// Tracks which auth errors are final, so that they are returned without waiting for a server to start.
 pub(super) struct AuthErrorState {
-    /// Set once a 403 has outlasted the grace period while `/readyz` was also inaccessible, which makes startup
-    /// indistinguishable from a missing permission.
+    /// Set once a 403 has outlasted the grace period while `/readyz` was also inaccessible, which makes
+    /// startup indistinguishable from a missing permission.
     forbidden_is_final: AtomicBool,
     /// Initially set, and cleared when the credentials are accepted.
     unauthorized_is_final: AtomicBool,
@@ -72,6 +73,7 @@ impl ClusterInner {
             let error = request.error(FailureKind::Denied, "pitstop is in read-only mode");
             return Err(error.hint("start pitstop without --read-only"));
         }
+
         let started = Instant::now();
         loop {
             let response = self.send_hedged(request).await?;
@@ -82,6 +84,7 @@ impl ClusterInner {
             if !matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
                 return Ok(response);
             }
+
             // Drain the body so that the readiness probe reuses this connection.
             let body = self.read_body(request, response).await?;
             let is_unauthorized = code == StatusCode::UNAUTHORIZED;
@@ -92,6 +95,7 @@ impl ClusterInner {
                 *response.status_mut() = code;
                 return Ok(response);
             }
+
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -103,6 +107,7 @@ impl ClusterInner {
         if is_final.load(Ordering::Relaxed) {
             return false;
         }
+
         let request = ApiRequest::get("query /readyz", "", "/readyz".into());
         let route = self.routes.current();
         let result = tokio::time::timeout(RETRY_INTERVAL, send_on_route(&request, &route)).await;
@@ -126,17 +131,20 @@ impl ClusterInner {
         self.with_timeout(request, exchange).await
     }
 
-    /// Returns the first conclusive response. If the server appears stalled, also tries the other API servers and then
-    /// new connections.
+    /// Returns the first conclusive response. If the server appears stalled, also tries the other API servers
+    /// and then new connections.
     async fn send_hedged(&self, request: &ApiRequest) -> Result<Response<Body>> {
         let Some(delay) = request.hedge_delay else { return self.send_with_failover(request).await };
-        let (restart_count, current) = (self.routes.restart_count(), self.routes.current());
+        let restart_count = self.routes.restart_count();
+        let current = self.routes.current();
         let mut attempts: FuturesUnordered<HedgedAttempt<'_>> = FuturesUnordered::new();
         attempts.push(Box::pin(async { (AttemptVia::Original, self.send_with_failover(request).await) }));
+
         let mut next_attempt: BoxFuture<'_, ()> =
             Box::pin(self.wait_for_stall(request, delay, restart_count));
         // `fallback` is the original's result, which counts unless a pending duplicate does better.
-        let (mut targets, mut fallback) = (None, None);
+        let mut targets = None;
+        let mut fallback = None;
         let mut has_answer = false;
         loop {
             if attempts.is_empty()
@@ -144,6 +152,7 @@ impl ClusterInner {
             {
                 return result;
             }
+
             let has_more = fallback.is_none()
                 && !has_answer
                 && targets.as_ref().is_none_or(|targets: &HedgeTargets| !targets.is_empty());
@@ -183,13 +192,15 @@ impl ClusterInner {
 
     /// Waits until a pending request should be hedged.
     ///
-    /// A request that may be slow is left alone until `/readyz` fails or another request detects a stall. The probe is
-    /// repeated over new connections, because a load balancer may route it to a different server than the request.
+    /// A request that may be slow is left alone until `/readyz` fails or another request detects a stall. The
+    /// probe is repeated over new connections, because a load balancer may route it to a different server
+    /// than the request.
     async fn wait_for_stall(&self, request: &ApiRequest, delay: Duration, restart_count: u64) {
         let route = self.routes.current();
         route.sleep_outside_logins(delay).await;
         let mut probe = ApiRequest::get("query /readyz", "", "/readyz".into());
         probe.close_connection = true;
+
         let mut interval = RETRY_INTERVAL / 4;
         while request.may_be_slow() && self.routes.restart_count() == restart_count {
             let is_ready = tokio::select! {

@@ -14,8 +14,8 @@ use std::time::Duration;
 /// The name of a host pod's only container.
 pub(super) const CONTAINER: &str = "host";
 const CREATE: &str = "create a host pod in namespace";
-/// The verbs and subresources of `pods` that a dry run does not exercise. Since Kubernetes 1.35, an exec over a
-/// WebSocket requires `create` as well as `get`.
+/// The verbs and subresources of `pods` that a dry run does not exercise. Since Kubernetes 1.35, an exec over
+/// a WebSocket requires `create` as well as `get`.
 const PERMISSIONS: [(&str, &str); 3] = [("get", "exec"), ("create", "exec"), ("delete", "")];
 /// The waiting reasons of a container that will not start without intervention.
 const START_ERRORS: [&str; 7] = [
@@ -75,10 +75,14 @@ impl HostPodIdentity<'_> {
 impl HostPodStatus {
     fn parse(pod: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (metadata, status) = (&pod["metadata"], &pod["status"]);
-        let (phase, state) = (text(&status["phase"]), &status["containerStatuses"][0]["state"]);
+        let metadata = &pod["metadata"];
+        let status = &pod["status"];
+        let phase = text(&status["phase"]);
+        let state = &status["containerStatuses"][0]["state"];
         let source = if status["reason"].is_string() { status } else { &state["waiting"] };
-        let (reason, message) = (text(&source["reason"]), text(&source["message"]));
+        let reason = text(&source["reason"]);
+
+        let message = text(&source["message"]);
         let field = |name: &str| metadata[name].as_str().unwrap_or_default();
         Self {
             key: PodKey {
@@ -101,8 +105,8 @@ impl HostPodStatus {
 }
 
 impl HostPodOptions {
-    /// Builds a pod that only sleeps, so that restarting it, as the kubelet does after a reboot, has no effect. The
-    /// kubelet ends it after `lifetime`, even if pitstop was killed.
+    /// Builds a pod that only sleeps, so that restarting it, as the kubelet does after a reboot, has no
+    /// effect. The kubelet ends it after `lifetime`, even if pitstop was killed.
     fn manifest(&self, identity: HostPodIdentity<'_>, lifetime: Duration) -> Value {
         let HostPodIdentity { node, name, run, owner } = identity;
         json!({
@@ -167,16 +171,18 @@ impl HostPodOptions {
     }
 }
 
-/// Sets the resources that `refusal` demands, as in `failed quota: NAME: must specify limits.cpu for: host`. Returns
-/// whether that changed the pod.
+/// Sets the resources that `refusal` demands, as in `failed quota: NAME: must specify limits.cpu for: host`.
+/// Returns whether that changed the pod.
 ///
-/// The pod has none otherwise, because a full node rejects any request, and limits also apply to the commands that it runs.
+/// The pod has none otherwise, because a full node rejects any request, and limits also apply to the commands
+/// that it runs.
 fn add_required_resources(manifest: &mut Value, refusal: &str) -> bool {
     let Some((_, required)) =
         refusal.split_once("failed quota: ").and_then(|(_, rest)| rest.split_once("must specify "))
     else {
         return false;
     };
+
     let resources = &mut manifest["spec"]["containers"][0]["resources"];
     let before = resources.clone();
     for (name, request, limit) in [("cpu", "1m", "500m"), ("memory", "8Mi", "512Mi")] {
@@ -189,12 +195,14 @@ fn add_required_resources(manifest: &mut Value, refusal: &str) -> bool {
 }
 
 impl Cluster {
-    /// Checks with a dry run and access reviews that a host pod could be created and used on `node`. Changes nothing.
+    /// Checks with a dry run and access reviews that a host pod could be created and used on `node`. Changes
+    /// nothing.
     pub async fn dry_run_host_pod(&self, options: &HostPodOptions, node: &NodeName) -> Result<()> {
         let name = format!("{HOST_POD_PREFIX}dry-run");
         let identity = HostPodIdentity { node, name: &name, run: "", owner: "" };
         let manifest = options.manifest(identity, Duration::from_hours(1));
         self.submit_host_pod(options, manifest, true).await?;
+
         let reviews = PERMISSIONS
             .map(|(verb, subresource)| self.review_access(verb, "", "pods", subresource, &options.namespace));
         // If a review itself fails, the run finds out when it starts the pod.
@@ -203,6 +211,7 @@ impl Cluster {
         else {
             return Ok(());
         };
+
         Err(Error::new(FailureKind::Forbidden, "use a host pod in namespace", &options.namespace, denial)
             .hint(options.role_hint()))
     }
@@ -216,7 +225,8 @@ impl Cluster {
         lifetime: Duration,
         permit: &Permit,
     ) -> Result<HostPodStatus> {
-        let (namespace, name) = (options.namespace.clone(), identity.name.to_owned());
+        let namespace = options.namespace.clone();
+        let name = identity.name.to_owned();
         let change = TemporaryChange::HostPod { node: identity.node.clone(), namespace, name };
         permit.check(&Change::Borrow(change.clone()))?;
         self.delete_host_pod(&change, permit).await?;
@@ -250,20 +260,22 @@ impl Cluster {
         Ok(pod.filter(is_host_pod).as_ref().map(HostPodStatus::parse))
     }
 
-    /// Deletes the host pod of `change` if it exists, without waiting for its kubelet, which may be down. Never deletes
-    /// any other kind of pod, whatever a journal claims.
+    /// Deletes the host pod of `change` if it exists, without waiting for its kubelet, which may be down.
+    /// Never deletes any other kind of pod, whatever a journal claims.
     pub async fn delete_host_pod(&self, change: &TemporaryChange, permit: &Permit) -> Result<()> {
         permit.check(&Change::Return(change.clone()))?;
         let TemporaryChange::HostPod { namespace, name, .. } = change else { return Ok(()) };
         let Some(HostPodStatus { key, .. }) = self.fetch_host_pod(namespace, name).await? else {
             return Ok(());
         };
+
         let body = json!({
             "apiVersion": "v1",
             "kind": "DeleteOptions",
             "gracePeriodSeconds": 0,
             "preconditions": {"uid": key.uid.as_str()},
         });
+
         let request =
             ApiRequest::delete("delete host pod", &key, core_path(namespace, &["pods", name]), &body);
         ignore_not_found(self.inner.execute(&request).await).map(drop)
@@ -284,6 +296,7 @@ mod tests {
         assert!(!waiting("ContainerCreating").is_stuck && !waiting("ErrImagePull").is_stuck);
         assert!(waiting("ImagePullBackOff").is_stuck);
         assert_eq!(waiting("ImagePullBackOff").detail, "ImagePullBackOff (busybox)");
+
         let rejected = parse(json!({"phase": "Failed", "reason": "OutOfpods"}));
         assert!(
             rejected.has_ended

@@ -79,6 +79,7 @@ impl PodWithContainers {
         let mut names = self.spec.containers.iter().map(|container| &container.name);
         let main = main.filter(|main| names.clone().any(|name| name == main));
         let main = main.or_else(|| names.next().map(|name| sanitize(name)));
+
         let describe = |container: &ContainerWire, statuses: &[ContainerStatus], is_init: bool| {
             let empty = ContainerStatus::default();
             let status = statuses.iter().find(|status| status.name == container.name).unwrap_or(&empty);
@@ -94,6 +95,7 @@ impl PodWithContainers {
                 last: status.last_state.terminated.is_some().then(|| describe_state(&status.last_state).0),
             }
         };
+
         let init = self.spec.init_containers.iter();
         let init = init.map(|container| describe(container, &self.status.init_container_statuses, true));
         let regular = self.spec.containers.iter();
@@ -130,6 +132,7 @@ impl Cluster {
         if !response.status().is_success() {
             return self.inner.read_response(&request, response).await.map(drop);
         }
+
         let mut body = response.into_body();
         let mut lines = LineBuffer::default();
         while let Some(chunk) = next_chunk(&mut body).await {
@@ -139,6 +142,7 @@ impl Cluster {
                 return Ok(());
             }
         }
+
         let rest = lines.finish();
         if !rest.is_empty() {
             let _ = tx.send(rest).await;
@@ -212,12 +216,15 @@ mod tests {
                 }),
             )
         });
+
         let detail = cluster.fetch_pod_detail(&pod_key("web-1", "u1")).await.unwrap();
         let names: Vec<&str> = detail.containers.iter().map(|item| item.name.as_str()).collect();
         assert_eq!((names, detail.main.as_str()), (vec!["setup", "proxy", "app"], "app"));
+
         let app = detail.containers.last().unwrap();
         assert_eq!((app.state.as_str(), app.restarts), ("waiting: CrashLoopBackOff", 5));
         assert_eq!(app.last.as_deref(), Some("exited with status 1 (Error)"));
+
         let other = pod_key("web-1", "u0");
         let error = cluster.fetch_pod_detail(&other).await.unwrap_err();
         assert!(error.to_failure().to_line().contains("replaced by a new pod with the same name"));
@@ -231,6 +238,7 @@ mod tests {
             }
             Response::new(axum::body::Body::from("one\ntwo\n"))
         });
+
         let (tx, mut rx) = mpsc::channel(8);
         let mut log_request =
             LogRequest { pod: pod_key("web-1", "u1"), container: "app".to_owned(), previous: false };
@@ -241,6 +249,7 @@ mod tests {
                 .iter()
                 .any(|request| request.uri.contains("follow=true&") || request.uri.ends_with("follow=true"))
         );
+
         log_request.previous = true;
         let error = cluster.stream_pod_log(&log_request, tx).await.unwrap_err();
         assert!(error.to_failure().to_line().contains("not found"), "{}", error.to_failure().to_line());

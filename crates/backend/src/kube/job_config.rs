@@ -65,6 +65,7 @@ impl Cluster {
     ) -> Result<()> {
         // The object belongs to the Job, so this requires the permit that creating the Job does.
         permit.check(&Change::TakeLock)?;
+
         let body = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",

@@ -88,7 +88,8 @@ impl Cluster {
         self.inner.execute(&create_request(job).query("dryRun", "All")).await.map(drop)
     }
 
-    /// Creates the Job of a detached run. The Job takes the maintenance lock, so this requires the same permit.
+    /// Creates the Job of a detached run. The Job takes the maintenance lock, so this requires the same
+    /// permit.
     pub async fn create_job(&self, job: &Value, permit: &Permit) -> Result<()> {
         permit.check(&Change::TakeLock)?;
         self.inner.execute(&create_request(job)).await.map(drop)

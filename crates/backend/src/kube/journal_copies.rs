@@ -1,5 +1,5 @@
-//! Stores copies of run journals in the `pitstop` ConfigMap next to the maintenance lease, one key per run that holds
-//! or held the lease.
+//! Stores copies of run journals in the `pitstop` ConfigMap next to the maintenance lease, one key per run
+//! that holds or held the lease.
 //!
 //! Every write is conditional on the resource version that was read.
 
@@ -43,8 +43,8 @@ impl Cluster {
         Ok(JournalCopies { version: Some(wire.metadata.resource_version.into()), entries })
     }
 
-    /// Writes `entries`, removing those that are `None`, and returns the new resource version. Creates the ConfigMap if
-    /// `version` is `None`.
+    /// Writes `entries`, removing those that are `None`, and returns the new resource version. Creates the
+    /// ConfigMap if `version` is `None`.
     ///
     /// The copies belong to the maintenance lock and require the same permit.
     pub async fn write_journal_copies(
@@ -85,7 +85,9 @@ impl Cluster {
             Err(error) if error.kind == FailureKind::Forbidden => error,
             result => return result,
         };
-        // The user may be allowed to create only this ConfigMap. An apply has no precondition, so it sets no data.
+
+        // The user may be allowed to create only this ConfigMap. An apply has no precondition, so it sets no
+        // data.
         let empty = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
         let apply = ApiRequest::apply(SAVE, LEASE_NAME, format!("{url}/{LEASE_NAME}"), &empty)
             .with_fixed_timeout(REQUEST_TIMEOUT);

@@ -1,8 +1,8 @@
 //! Parses the reboot lock that kured stores in an annotation on its DaemonSet.
 //!
-//! The lock is either a single object, `{"nodeID": "worker-1", "created": "...", "TTL": 0}`, or `{"maxOwners": 2,
-//! "locks": [...]}` if several nodes may reboot at once. The latter remains with an empty list after release
-//! (`pkg/daemonsetlock`).
+//! The lock is either a single object, `{"nodeID": "worker-1", "created": "...", "TTL": 0}`, or
+//! `{"maxOwners": 2, "locks": [...]}` if several nodes may reboot at once. The latter remains with an empty
+//! list after release (`pkg/daemonsetlock`).
 
 use super::rows::{Annotations, Meta, nullable, sanitize_owned, time};
 use pitstop_domain::{Actor, Stamp};
@@ -42,7 +42,8 @@ impl KuredLock {
     }
 }
 
-/// Returns the current holders of a DaemonSet's lock. An annotation that cannot be parsed counts as a held lock.
+/// Returns the current holders of a DaemonSet's lock. An annotation that cannot be parsed counts as a held
+/// lock.
 pub(super) fn lock_holders(daemon_set: &Meta<Annotations>, now: Stamp) -> Vec<Actor> {
     let found = LOCK_ANNOTATIONS.iter().find_map(|key| Some((*key, daemon_set.annotations.get(*key)?)));
     let Some((key, text)) = found.filter(|(_, text)| !text.is_empty()) else { return Vec::new() };
@@ -52,6 +53,7 @@ pub(super) fn lock_holders(daemon_set: &Meta<Annotations>, now: Stamp) -> Vec<Ac
         Err(_) => vec![KuredLock::default()],
     };
     locks.retain(|lock| !lock.is_expired(now));
+
     // One annotation holds all locks, so only suggest removing it if there is exactly one.
     let clear = (locks.len() == 1).then(|| {
         crate::cmd!("kubectl -n {} annotate daemonset {} {}-", daemon_set.namespace, daemon_set.name, key)
@@ -99,9 +101,11 @@ mod tests {
         ] {
             assert!(parse_holders(free).is_empty(), "{free}");
         }
+
         let single =
             r#"{"nodeID":"w-1","metadata":{"unschedulable":false},"created":"2026-12-18T11:00:00Z","TTL":0}"#;
         assert_eq!(locked_nodes(single), ["w-1"]);
+
         let unexpired = single.replace("\"TTL\":0", "\"TTL\":7200000000000");
         assert_eq!(locked_nodes(&unexpired), ["w-1"]);
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Pipelined pagination of list requests. Each page is requested as soon as its continue token arrives, and is parsed
-//! while later pages download.
+//! Pipelined pagination of list requests. Each page is requested as soon as its continue token arrives, and
+//! is parsed while later pages download.
 
 use super::ClusterInner;
 use super::body::BodyReader;
@@ -17,7 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The number of objects per page.
 pub(super) const PAGE_SIZE: usize = 500;
-/// The number of pages requested ahead of the one that is being read. Each is in memory as JSON until it is parsed.
+/// The number of pages requested ahead of the one that is being read. Each is in memory as JSON until it is
+/// parsed.
 const MAX_PREFETCH: usize = 1;
 /// How much of an unpaginated list is parsed at a time.
 const SPLIT_BYTES: usize = 256 << 10;
@@ -28,8 +29,8 @@ type PendingPage<W> = AbortOnDropHandle<Result<ParsedPage<<W as Wire>::Row>>>;
 
 /// Delivers a page's continue token as soon as it appears in the partial response.
 ///
-/// The absence of a token is only reported once the page is parsed, because an error response that will be retried has
-/// none either.
+/// The absence of a token is only reported once the page is parsed, because an error response that will be
+/// retried has none either.
 #[derive(Debug, Clone)]
 pub(super) struct ContinueTokenSender(Arc<Mutex<Option<oneshot::Sender<String>>>>);
 
@@ -81,7 +82,8 @@ impl ClusterInner {
         request: &ApiRequest,
     ) -> Result<(Rows, String)> {
         let parse = |page: &[u8]| W::parse_page(page).map_err(|error| decode_error(request, &error));
-        let (mut rows, mut splitter) = (Rows::default(), ListSplitter::default());
+        let mut rows = Rows::default();
+        let mut splitter = ListSplitter::default();
         let mut reader = BodyReader::new(self.open(request).await?);
         while self.with_timeout(request, reader.advance(request)).await? {
             while let Some(page) = splitter.next_page(reader.buffer(), SPLIT_BYTES) {
@@ -98,11 +100,13 @@ impl ClusterInner {
         self: &Arc<Self>,
         first: ApiRequest,
     ) -> Result<(Rows, String)> {
-        let (mut rows, op) = (Rows::default(), first.op);
+        let mut rows = Rows::default();
+        let op = first.op;
         let (mut page, mut meta) = self.clone().fetch_page::<W>(first.clone()).await?;
         let (tx, mut pending) = mpsc::channel(MAX_PREFETCH);
         let prefetch = self.clone().prefetch_pages::<W>(first, meta.r#continue.clone(), tx);
         let _prefetch = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(prefetch)));
+
         loop {
             if let Some(watched) = self.cache.watched_pods.get() {
                 W::reuse_unchanged(&mut page, &watched);
@@ -138,7 +142,8 @@ impl ClusterInner {
 
     async fn fetch_page<W: Wire>(self: Arc<Self>, request: ApiRequest) -> Result<ParsedPage<W::Row>> {
         let body = self.execute(&request).await?.body;
-        let (op, next) = (request.op, request.continue_sender.clone());
+        let op = request.op;
+        let next = request.continue_sender.clone();
         let parse = move || W::parse_page(&body).map_err(|error| decode_error(&request, &error));
         let Some(next) = next else { return parse() };
         let page = crate::entropy::blocking(parse).await.map_err(|error| page_task_error(op, error))??;

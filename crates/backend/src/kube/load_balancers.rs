@@ -32,17 +32,22 @@ impl Cluster {
             Err(error) if error.code == Some(400) => self.fetch_items(&all).await?,
             result => result?,
         };
-        let (mut services, mut endpoints) = (Vec::new(), BTreeMap::new());
+
+        let mut services = Vec::new();
+        let mut endpoints = BTreeMap::new();
         for KubeObject { metadata, spec, .. } in objects {
             if spec.kind != "LoadBalancer" {
                 continue;
             }
-            let (namespace, name) = (metadata.namespace.to_string(), metadata.name.to_string());
+
+            let namespace = metadata.namespace.to_string();
+            let name = metadata.name.to_string();
             let is_local = spec.external_traffic_policy == "Local";
             if is_local && !endpoints.contains_key(&namespace) {
                 let ready = self.list_ready_endpoints(&namespace).await?;
                 endpoints.insert(namespace.clone(), ready);
             }
+
             let ready = endpoints.get(&namespace).and_then(|by_service| by_service.get(&name));
             let local_nodes =
                 is_local.then(|| ready.into_iter().flatten().map(|endpoint| endpoint.node.clone()).collect());
@@ -55,8 +60,8 @@ impl Cluster {
         Ok(services)
     }
 
-    /// Sets or removes pitstop's load balancer label. A label that someone else set is left alone. Returns `false` if
-    /// nothing changed.
+    /// Sets or removes pitstop's load balancer label. A label that someone else set is left alone. Returns
+    /// `false` if nothing changed.
     pub async fn set_load_balancer_label(
         &self,
         node: &NodeRow,
@@ -69,15 +74,18 @@ impl Cluster {
     }
 
     async fn patch_load_balancer_label(&self, node: &NodeRow, present: bool) -> Result<bool> {
-        let (op, name) = (if present { "label" } else { "unlabel" }, &node.name);
+        let op = if present { "label" } else { "unlabel" };
+        let name = &node.name;
         let wire: NodeWire = self.get(op, name, node_path(name)).await?;
         if wire.label(EXCLUDE_LABEL) != (!present).then_some(EXCLUDED_BY_PITSTOP) {
             return Ok(false);
         }
+
         let body = json!({"metadata": {
             "resourceVersion": wire.resource_version(),
             "labels": {EXCLUDE_LABEL: present.then_some(EXCLUDED_BY_PITSTOP)},
         }});
+
         if wire.into_row().is_none_or(|current| current.uid != node.uid) {
             return Err(Error::new(FailureKind::Identity, op, name, "the node was replaced"));
         }

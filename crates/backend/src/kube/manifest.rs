@@ -30,9 +30,11 @@ fn sanitize_pod(mut pod: Value) -> (Value, Vec<String>) {
     if let Some(annotations) = meta["annotations"].as_object_mut() {
         annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     }
+
     let metadata = json!({
         "name": meta["name"], "namespace": meta["namespace"], "labels": meta["labels"], "annotations": meta["annotations"],
     });
+
     let mut spec = pod["spec"].take();
     if let Some(spec) = spec.as_object_mut() {
         spec.remove("nodeName");
@@ -45,6 +47,7 @@ fn sanitize_pod(mut pod: Value) -> (Value, Vec<String>) {
             }
         }
     }
+
     let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
     let mut redacted = Vec::new();
     redact_secrets(&mut pod, "", &mut redacted);
@@ -54,8 +57,8 @@ fn sanitize_pod(mut pod: Value) -> (Value, Vec<String>) {
 
 /// Redacts likely secrets in place and appends their names to `redacted`.
 ///
-/// This covers the values of sensitively named variables and headers, arguments that follow a sensitive flag, and
-/// secrets embedded in strings.
+/// This covers the values of sensitively named variables and headers, arguments that follow a sensitive flag,
+/// and secrets embedded in strings.
 fn redact_secrets(value: &mut Value, parent_key: &str, redacted: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
@@ -126,6 +129,7 @@ mod tests {
             },
             "status": {"phase": "Running"},
         }));
+
         let text = manifest.to_string();
         for removed in ["hunter2", "worker-1", "kube-api-access", "Running", "resourceVersion"] {
             assert!(!text.contains(removed), "{removed} in {text}");

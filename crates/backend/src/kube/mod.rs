@@ -1,8 +1,8 @@
 //! The Kubernetes API client. Reads return rows, and the few writes require a permit.
 //!
-//! `Cluster` is a cheap handle to one cluster. Every method that modifies it takes a `Permit` and checks it. A write is
-//! only resent if that is harmless: it has a UID or resource version precondition, or it failed with a conflict (409)
-//! and is still valid after reading the object again.
+//! `Cluster` is a cheap handle to one cluster. Every method that modifies it takes a `Permit` and checks it.
+//! A write is only resent if that is harmless: it has a UID or resource version precondition, or it failed
+//! with a conflict (409) and is still valid after reading the object again.
 //!
 //! The main modules are:
 //!
@@ -134,7 +134,8 @@ pub fn pod_row(object: &serde_json::Value) -> Option<PodRow> {
 /// Options that select the cluster and user. Most mirror kubectl's flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KubeOptions {
-    /// The file from `--kubeconfig`. Defaults to `$KUBECONFIG`, then `~/.kube/config`, then the pod's service account.
+    /// The file from `--kubeconfig`. Defaults to `$KUBECONFIG`, then `~/.kube/config`, then the pod's service
+    /// account.
     pub kubeconfig: Option<PathBuf>,
     /// The pitstop configuration file from `--config`. Only used to repeat that flag in printed commands.
     pub config_file: Option<PathBuf>,
@@ -151,7 +152,8 @@ pub struct KubeOptions {
     pub as_user: Option<String>,
     /// The groups to impersonate (`--as-group`).
     pub as_groups: Vec<String>,
-    /// The value of `--request-timeout`. If `None`, each request uses its own default. Zero disables the timeout.
+    /// The value of `--request-timeout`. If `None`, each request uses its own default. Zero disables the
+    /// timeout.
     pub request_timeout: Option<Duration>,
     /// The namespace of the maintenance lease. Defaults to `kube-system`.
     pub maintenance_namespace: Option<String>,
@@ -160,7 +162,8 @@ pub struct KubeOptions {
 
 /// An endless stream of changes to a resource, which reconnects and relists automatically.
 ///
-/// An `Err` reports a failed attempt and does not end the stream. The next successful item is a `Delta::Reset`.
+/// An `Err` reports a failed attempt and does not end the stream. The next successful item is a
+/// `Delta::Reset`.
 pub type WatchStream<R> = BoxStream<'static, Result<Delta<R>>>;
 
 /// A client for one cluster. Clones share their connections and caches.
@@ -214,8 +217,8 @@ pub struct LeaseClaim {
     pub duration: Duration,
     /// Whether to take over a lease that is stale or was left by a failed run.
     pub adopt: bool,
-    /// A lease that was observed without renewal for a full lease duration. It is only taken over if it is still
-    /// unchanged.
+    /// A lease that was observed without renewal for a full lease duration. It is only taken over if it is
+    /// still unchanged.
     pub observed: Option<Box<LeaseRow>>,
 }
 
@@ -225,7 +228,8 @@ pub struct HeldLease {
     pub claim: LeaseClaim,
     /// The previous holder, if the lease was taken over.
     pub adopted: Option<LeaseRow>,
-    /// When this process acquired the lease. This distinguishes it from other processes that resume the same run.
+    /// When this process acquired the lease. This distinguishes it from other processes that resume the same
+    /// run.
     pub since: Stamp,
     /// The user who requested a handover of the run, if any.
     pub handover_requested_by: Option<String>,
@@ -327,14 +331,16 @@ impl Cluster {
         Ok(pitstop_domain::base::text::sanitize(&version.git_version))
     }
 
-    /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
+    /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes
+    /// old.
     pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>> {
         let rows = self.infer_control_plane_roles(self.inner.list::<NodeWire>(&nodes_scope()).await?.0).await;
         self.inner.cache.store_nodes(&rows);
         Ok(rows)
     }
 
-    /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane pods.
+    /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane
+    /// pods.
     async fn infer_control_plane_roles(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
         if !rows.iter().any(NodeRow::is_control_plane) {
             let scope = namespace_pods_scope("kube-system").labels("tier=control-plane");
@@ -357,22 +363,24 @@ impl Cluster {
 
     /// Lists all nodes, each with the later of its status and Lease heartbeats.
     ///
-    /// Kubelets renew their Lease every 10 seconds, but rewrite an unchanged status only every 5 minutes. If the Leases
-    /// cannot be read, the status heartbeat is used.
+    /// Kubelets renew their Lease every 10 seconds, but rewrite an unchanged status only every 5 minutes. If
+    /// the Leases cannot be read, the status heartbeat is used.
     pub async fn list_nodes(&self) -> Result<Vec<NodeRow>> {
         Ok(self.list_nodes_with_leases().await?.0)
     }
 
-    /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the heartbeats are
-    /// stale.
+    /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the
+    /// heartbeats are stale.
     pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<()>)> {
-        let (node_scope, lease_scope) = (nodes_scope(), node_leases_scope());
+        let node_scope = nodes_scope();
+        let lease_scope = node_leases_scope();
         let (nodes, heartbeats) = futures::join!(
             self.inner.list::<NodeWire>(&node_scope),
             self.inner.list::<HeartbeatWire>(&lease_scope)
         );
         let mut rows = self.infer_control_plane_roles(nodes?.0).await;
         let lease_result = heartbeats.as_ref().map(drop).map_err(Error::clone);
+
         let heartbeats = heartbeats.into_iter().flat_map(|(heartbeats, _)| heartbeats);
         let heartbeats: BTreeMap<_, _> = heartbeats.map(|heartbeat| (heartbeat.node, heartbeat.at)).collect();
         for row in &mut rows {
@@ -381,7 +389,8 @@ impl Cluster {
         Ok((rows, lease_result))
     }
 
-    /// Fetches a node without reading its Lease. The heartbeat comes from the node status and may be minutes old.
+    /// Fetches a node without reading its Lease. The heartbeat comes from the node status and may be minutes
+    /// old.
     pub async fn fetch_node_object(&self, name: &NodeName) -> Result<NodeRow> {
         let wire: NodeWire = self.get("read node", name, node_path(name)).await?;
         wire.into_row().ok_or_else(|| Error::unexpected("read node", name, "invalid Node object"))
@@ -458,22 +467,22 @@ impl Cluster {
         watch::spawn_watcher::<PodWire>(&self.inner, scope, None)
     }
 
-    /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected within 25
-    /// seconds.
+    /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected
+    /// within 25 seconds.
     pub fn watch_pods(&self) -> WatchStream<PodRow> {
         let start = self.inner.cache.take_pods();
         watch::spawn_watcher::<PodWire>(&self.inner, pods_scope().with_short_timeouts(), start)
     }
 
-    /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected within 25
-    /// seconds.
+    /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected
+    /// within 25 seconds.
     pub fn watch_budgets(&self) -> WatchStream<BudgetRow> {
         let start = self.inner.cache.budgets.take();
         watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
     }
 
-    /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is detected within
-    /// 25 seconds.
+    /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is
+    /// detected within 25 seconds.
     pub fn watch_node(&self, node: &NodeName) -> WatchStream<NodeRow> {
         let scope = nodes_scope().with_short_timeouts().fields(format!("metadata.name={node}"));
         watch::spawn_watcher::<NodeWire>(&self.inner, scope, self.inner.cache.take_node(node))

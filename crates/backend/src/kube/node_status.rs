@@ -35,8 +35,8 @@ impl Cluster {
     pub async fn create_node_event(&self, node: &NodeName, event: &NodeEvent, permit: &Permit) -> Result<()> {
         permit.check(&Change::Publish(node.clone()))?;
         let now = clock::now();
-        let (name, time) =
-            (format!("{node}.{:x}{:04x}", now.0, crate::entropy::random::<u16>()), clock::rfc3339(now));
+        let name = format!("{node}.{:x}{:04x}", now.0, crate::entropy::random::<u16>());
+        let time = clock::rfc3339(now);
         let body = json!({
             "apiVersion": "v1", "kind": "Event",
             "metadata": {"name": name, "namespace": "default"},
@@ -51,7 +51,8 @@ impl Cluster {
         self.inner.execute(&request.with_fixed_timeout(TIMEOUT)).await.map(drop)
     }
 
-    /// Makes pitstop's conditions on `node` show `state`. A condition that another tool has set to `True` is left alone.
+    /// Makes pitstop's conditions on `node` show `state`. A condition that another tool has set to `True` is
+    /// left alone.
     pub async fn set_maintenance_conditions(
         &self,
         node: &NodeName,
@@ -93,21 +94,25 @@ fn condition_patches(node: &NodeRow, state: MaintenanceState, message: &str) -> 
     if state != MaintenanceState::Ended && !node.cordoned {
         return Vec::new();
     }
+
     let time = clock::rfc3339(clock::now());
     let wanted = [
         (MAINTENANCE_IN_PROGRESS, "Maintenance", state != MaintenanceState::Ended),
         (DRAINED, "DrainCompleted", state == MaintenanceState::Drained),
     ];
+
     let patch = |(kind, reason, is_set): (&str, &str, bool)| {
         let current = node.condition(kind);
         let is_own = current.is_some_and(|condition| condition.is_own());
         if !is_set {
             return is_own.then(|| json!({"type": kind, "$patch": "delete"}));
         }
+
         let current = current.filter(|condition| condition.status == Some(true));
         if current.is_some() && (!is_own || state == MaintenanceState::Drained) {
             return None;
         }
+
         Some(json!({
             "type": kind, "status": "True", "reason": format!("{OWN_REASON_PREFIX}{reason}"), "message": message,
             "lastHeartbeatTime": time, "lastTransitionTime": time,

@@ -15,7 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 const MAX_CONCURRENT_LISTS: usize = 4;
 
 impl Cluster {
-    /// Watches the pods of a namespace, or all pods, without using up the cached list that a drain starts from.
+    /// Watches the pods of a namespace, or all pods, without using up the cached list that a drain starts
+    /// from.
     pub fn observe_pods(&self, namespace: Option<&str>) -> super::WatchStream<PodRow> {
         let (scope, start) = match namespace {
             Some(namespace) => (super::namespace_pods_scope(namespace), None),
@@ -43,15 +44,15 @@ impl Cluster {
         Some(list)
     }
 
-    /// Starts listing all pods in the background for the next `list_pods` call. This is the slowest request on a large
-    /// cluster.
+    /// Starts listing all pods in the background for the next `list_pods` call. This is the slowest request
+    /// on a large cluster.
     pub fn prefetch_pods(&self) {
         let task = tokio::spawn(self.clone().fetch_all_pods());
         *self.inner.cache.prefetch.lock() = Some(AbortOnDropHandle::new(task));
     }
 
-    /// Makes the process hold all pods only once, however many tasks list them: lists run one at a time, callers that
-    /// wait share the next one, and each list reuses the unchanged rows of the previous one.
+    /// Makes the process hold all pods only once, however many tasks list them: lists run one at a time,
+    /// callers that wait share the next one, and each list reuses the unchanged rows of the previous one.
     pub fn share_pod_lists(&self) {
         self.inner.cache.shared_pods.get_or_init(Default::default);
     }
@@ -67,6 +68,7 @@ impl Cluster {
             Some((_, pods)) => self.set_watched_pods(pods.rows()),
             None => {}
         }
+
         let started = Instant::now();
         let pods = self.download_all_pods().await?;
         self.set_watched_pods(pods.rows());
@@ -85,8 +87,8 @@ impl Cluster {
         self.inner.cache.has_paginated.cancelled().await;
     }
 
-    /// Registers the pods that the caller keeps current with a watch. Later lists reuse the rows that have not changed,
-    /// so that the process holds each pod once.
+    /// Registers the pods that the caller keeps current with a watch. Later lists reuse the rows that have
+    /// not changed, so that the process holds each pod once.
     pub fn set_watched_pods(&self, pods: &Table<PodRow>) {
         *self.inner.cache.pod_count.lock() = Some(pods.len());
         self.inner.cache.watched_pods.set(Instant::now(), Some(pods.clone()));
@@ -97,8 +99,8 @@ impl Cluster {
         *self.inner.cache.pod_count.lock()
     }
 
-    /// Lists the pods in `extra_namespaces` and in every namespace where the last full list had a pod matching
-    /// `is_relevant`.
+    /// Lists the pods in `extra_namespaces` and in every namespace where the last full list had a pod
+    /// matching `is_relevant`.
     ///
     /// Lists all pods instead if those namespaces are unknown, or if that takes no more requests.
     pub async fn list_pods_in_relevant_namespaces(
@@ -119,6 +121,7 @@ impl Cluster {
             cache.namespaces.set(Instant::now(), Some(namespaces_of(all.rows())));
             return Ok(all);
         };
+
         let list = |namespace: String| async move {
             self.inner.list::<SharedPodWire>(&namespace_pods_scope(&namespace)).await.map(|(rows, _)| rows)
         };
@@ -157,6 +160,7 @@ mod tests {
                 requested.flat_map(|(namespace, count)| pod_objects(namespace, count)).collect();
             json_response(200, &json!({"metadata": {"resourceVersion": "7"}, "items": items}))
         });
+
         let is_relevant = |pod: &PodRow| pod.priority_class.starts_with("system-");
         let mut sizes = [0; 2];
         for sizes in &mut sizes {

@@ -10,8 +10,8 @@ use pitstop_domain::{FailureKind, PodKey};
 use std::time::Duration;
 
 const OP: &str = "port-forward to";
-/// The timeouts of successive attempts. A server that misses the first is probably stalled, and the last allows for a
-/// slow link.
+/// The timeouts of successive attempts. A server that misses the first is probably stalled, and the last
+/// allows for a slow link.
 const ATTEMPT_TIMEOUTS: [Duration; 3] =
     [Duration::from_millis(1500), Duration::from_secs(3), Duration::from_secs(20)];
 /// The RBAC rule for port forwarding. Since Kubernetes 1.35, WebSocket connections also require `create`.
@@ -35,6 +35,7 @@ impl Cluster {
             // Behind a load balancer, a new connection may reach a different API server than the stalled one.
             client = route.fresh_client().await.ok_or_else(timeout_error)?;
         }
+
         let mut forwarder = opened?;
         let no_stream = || Error::unexpected(OP, pod, "no stream was opened");
         let stream = forwarder.take_stream(port).ok_or_else(no_stream)?;

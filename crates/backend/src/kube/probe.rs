@@ -1,7 +1,7 @@
 //! Probes the API's readiness every few seconds.
 //!
-//! Each probe uses a new connection, so that behind a load balancer every API server is eventually probed, and a
-//! stalled one is detected before the watches on it time out.
+//! Each probe uses a new connection, so that behind a load balancer every API server is eventually probed,
+//! and a stalled one is detected before the watches on it time out.
 
 use super::ClusterInner;
 use super::request::ApiRequest;
@@ -31,6 +31,7 @@ pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<()>> {
                 tokio::time::sleep(interval).await;
             }
         };
+
         tokio::select! {
             biased;
             () = tx.closed() => {}
@@ -40,13 +41,15 @@ pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<()>> {
     rx
 }
 
-/// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can read.
+/// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can
+/// read.
 async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<()> {
     let get = |path: &str| {
         ApiRequest::get("reach the API server", "", path.into()).with_fixed_timeout(PROBE_TIMEOUT)
     };
     let mut request = get(path);
     request.close_connection = true;
+
     let (code, body) = inner.execute_raw(&request).await?;
     match code {
         200..=299 => Ok(()),

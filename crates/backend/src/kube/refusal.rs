@@ -1,7 +1,7 @@
 //! Classifies why the API server refused an eviction, based on the status code, reason and causes.
 //!
-//! The 500 for a pod with several PDBs (`eviction.go`) has no reason or cause and must be recognized by its message. So
-//! must denials by webhooks and policies (see `Denial`).
+//! The 500 for a pod with several PDBs (`eviction.go`) has no reason or cause and must be recognized by its
+//! message. So must denials by webhooks and policies (see `Denial`).
 
 use super::api_error::{ApiStatus, StatusCause};
 use super::denial::Denial;
@@ -18,8 +18,8 @@ pub enum RefusalClass {
         desired_healthy: Option<i32>,
         current_healthy: Option<i32>,
     },
-    /// The PDB's status is older than its spec because the disruption controller is lagging (429 with `Retry-After:
-    /// 10`).
+    /// The PDB's status is older than its spec because the disruption controller is lagging (429 with
+    /// `Retry-After: 10`).
     BudgetStale {
         budget: Option<BudgetKey>,
     },
@@ -32,16 +32,19 @@ pub enum RefusalClass {
     MultipleBudgets,
     /// The server is shedding load (429 without a `DisruptionBudget` cause).
     Throttled,
-    /// The namespace is being deleted (403 with a `NamespaceTerminating` cause), which will also delete the pod.
+    /// The namespace is being deleted (403 with a `NamespaceTerminating` cause), which will also delete the
+    /// pod.
     NamespaceTerminating,
-    /// An admission webhook denied the request. An operator's webhook may have started moving the pod in response.
+    /// An admission webhook denied the request. An operator's webhook may have started moving the pod in
+    /// response.
     Webhook {
         name: String,
         message: String,
     },
     /// The named admission webhook could not be called.
     WebhookUnavailable(String),
-    /// An admission policy or built-in admission plugin denied the eviction. More RBAC permissions will not help.
+    /// An admission policy or built-in admission plugin denied the eviction. More RBAC permissions will not
+    /// help.
     Policy {
         /// The source of the denial: `policy NAME` or `the API server`.
         name: String,
@@ -49,8 +52,8 @@ pub enum RefusalClass {
     },
     /// Another pod now has this name (409 on the UID precondition).
     Replaced,
-    /// The pod or PDB was modified concurrently (409), and the request can be retried. A 409 also has this class until
-    /// the pod is known to have been replaced.
+    /// The pod or PDB was modified concurrently (409), and the request can be retried. A 409 also has this
+    /// class until the pod is known to have been replaced.
     Conflict,
     /// RBAC forbids the request (403). Contains a description of the missing rule.
     Forbidden(String),
@@ -64,8 +67,8 @@ pub(super) const ADMISSION_DENIED_HINT: &str =
 pub(super) const WEBHOOK_UNAVAILABLE_HINT: &str =
     "check the webhook's pods; the API server rejects this request while they are down";
 
-/// Attaches the refusal class to an eviction or deletion error, and adjusts its kind and hint. `permission` describes
-/// the RBAC permission that the request needs.
+/// Attaches the refusal class to an eviction or deletion error, and adjusts its kind and hint. `permission`
+/// describes the RBAC permission that the request needs.
 pub(super) fn annotate_error(pod: &PodKey, permission: &str, status: &ApiStatus, mut error: Error) -> Error {
     let refusal = classify(pod, permission, status, &error);
     let (kind, hint) = match &refusal {
@@ -86,6 +89,7 @@ pub(super) fn annotate_error(pod: &PodKey, permission: &str, status: &ApiStatus,
         RefusalClass::Replaced | RefusalClass::Conflict => (FailureKind::Conflict, None),
         RefusalClass::Forbidden(_) | RefusalClass::Other => (error.kind, None),
     };
+
     error.kind = kind;
     if let Some(hint) = hint {
         error.hint = Some(hint.to_owned());
@@ -124,7 +128,8 @@ fn classify(pod: &PodKey, permission: &str, status: &ApiStatus, error: &Error) -
     }
 }
 
-/// Classifies a refusal with a `DisruptionBudget` cause. The server only sends `Retry-After` for a stale status.
+/// Classifies a refusal with a `DisruptionBudget` cause. The server only sends `Retry-After` for a stale
+/// status.
 fn classify_budget_cause(pod: &PodKey, cause: &StatusCause, has_retry_after: bool) -> RefusalClass {
     let tokens: Vec<&str> = cause.message.split_ascii_whitespace().collect();
     let budget = tokens.strip_prefix(&["The", "disruption", "budget"]).and_then(|rest| rest.first());
@@ -132,11 +137,13 @@ fn classify_budget_cause(pod: &PodKey, cause: &StatusCause, has_retry_after: boo
     if has_retry_after {
         return RefusalClass::BudgetStale { budget };
     }
+
     let number_after = |keyword: &str| {
         let index = tokens.iter().position(|token| *token == keyword)?;
         tokens.get(index + 1)?.parse::<i32>().ok()
     };
-    let (desired_healthy, current_healthy) = (number_after("needs"), number_after("has"));
+    let desired_healthy = number_after("needs");
+    let current_healthy = number_after("has");
     if desired_healthy.is_none() && current_healthy.is_none() && tokens.contains(&"sync:") {
         return RefusalClass::BudgetBroken { budget, reason: sanitize(&cause.message) };
     }
@@ -182,6 +189,7 @@ mod tests {
             None,
             &budget_status("The disruption budget web needs 2 healthy pods and has 2 currently", None),
         );
+
         let key = BudgetKey { namespace: "shop".into(), name: "web".into() };
         assert_eq!(
             error.refusal,
@@ -228,11 +236,13 @@ mod tests {
             class_of(500, "InternalError", "etcdserver: request timed out", Value::Null),
             Some(RefusalClass::Other)
         );
+
         let terminating = json!({"causes": [{"reason": "NamespaceTerminating", "message": "m", "field": "metadata.namespace"}]});
         assert_eq!(
             class_of(403, "Forbidden", "unable to create new content", terminating),
             Some(RefusalClass::NamespaceTerminating)
         );
+
         let negative = json!({"name": "web", "group": "policy", "kind": "poddisruptionbudgets"});
         assert!(matches!(
             class_of(403, "Forbidden", "pdb disruptions allowed is negative", negative),
@@ -241,13 +251,16 @@ mod tests {
         assert!(
             matches!(class_of(403, "Forbidden", "no", Value::Null), Some(RefusalClass::Forbidden(rule)) if rule.contains("pods/eviction"))
         );
+
         let denied = "admission webhook \"drain.strimzi.io\" denied the request: later";
         assert_eq!(
             class_of(403, "Forbidden", denied, Value::Null),
             Some(RefusalClass::Webhook { name: "drain.strimzi.io".into(), message: "later".into() })
         );
+
         let error = eviction_error(500, None, &status(500, "", denied, Value::Null));
         assert_eq!(error.kind, FailureKind::Refused, "a denial is recognized regardless of its status code");
+
         let policy = "pods \"web-1\" is forbidden: ValidatingAdmissionPolicy 'keep' with binding 'b' denied request: ask us";
         for code in [403, 422] {
             let error = eviction_error(code, None, &status(code, "Forbidden", policy, Value::Null));
@@ -255,6 +268,7 @@ mod tests {
             assert_eq!((error.refusal, error.kind), (Some(policy), FailureKind::Refused));
             assert!(error.hint.is_some_and(|hint| !hint.contains("grant this user")));
         }
+
         let failed = "Internal error occurred: failed calling webhook \"w.x\": connection refused";
         let error = eviction_error(500, None, &status(500, "InternalError", failed, Value::Null));
         assert_eq!(

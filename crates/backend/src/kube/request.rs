@@ -19,7 +19,8 @@ const UNPAGINATED_TIMEOUT: Duration = Duration::from_secs(65);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a read may be pending before it is hedged.
 pub(super) const READ_HEDGE_DELAY: Duration = Duration::from_secs(3);
-/// How long a write may be pending before it is hedged. This is longer because admission webhooks can be slow.
+/// How long a write may be pending before it is hedged. This is longer because admission webhooks can be
+/// slow.
 pub(super) const WRITE_HEDGE_DELAY: Duration = Duration::from_secs(8);
 
 /// A request to the API server, with the context needed to report its failure.
@@ -39,12 +40,14 @@ pub(super) struct ApiRequest {
     accept: &'static str,
     /// How long to wait for a response before sending a duplicate, or `None` to never hedge.
     ///
-    /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion` precondition.
+    /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion`
+    /// precondition.
     pub hedge_delay: Option<Duration>,
-    /// Whether an application responds through the API server's proxy, in which case a slow response does not mean that
-    /// the server is stalled.
+    /// Whether an application responds through the API server's proxy, in which case a slow response does not
+    /// mean that the server is stalled.
     pub is_proxied: bool,
-    /// Whether the caller handles `Retry-After` itself, because it must check its preconditions again after waiting.
+    /// Whether the caller handles `Retry-After` itself, because it must check its preconditions again after
+    /// waiting.
     pub is_retried_by_caller: bool,
     /// Whether to close the connection after this request.
     pub close_connection: bool,
@@ -58,6 +61,7 @@ impl ApiRequest {
             Method::POST => None,
             _ => Some(WRITE_HEDGE_DELAY),
         };
+
         Self {
             hedge_delay,
             op,
@@ -115,7 +119,8 @@ impl ApiRequest {
 
     /// Builds a server-side apply that creates the object if it does not exist.
     ///
-    /// Its path contains the object's name, so RBAC can allow it for that name alone, which is impossible for a POST.
+    /// Its path contains the object's name, so RBAC can allow it for that name alone, which is impossible for
+    /// a POST.
     pub(super) fn apply(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::merge_patch(op, target, path, body).json("application/apply-patch+yaml", body)
     }
@@ -172,8 +177,8 @@ impl ApiRequest {
         Self { hedge_delay: Some(delay), ..self }
     }
 
-    /// Creates a POST request for an authentication or authorization review, which has no side effects and is hedged
-    /// like a read.
+    /// Creates a POST request for an authentication or authorization review, which has no side effects and is
+    /// hedged like a read.
     pub(super) fn review(op: &'static str, path: String, body: &Value) -> Self {
         Self::post(op, "", path, body).with_hedge_delay(READ_HEDGE_DELAY)
     }
@@ -201,8 +206,8 @@ impl ApiRequest {
         self.path == "/metrics" || matches!(self.resource_attributes(), Some((_, _, "list")))
     }
 
-    /// Returns whether a slow response is only hedged if the server appears unhealthy. Bulk reads wait in the server's
-    /// queues and writes wait for admission webhooks, where a duplicate would only add load.
+    /// Returns whether a slow response is only hedged if the server appears unhealthy. Bulk reads wait in the
+    /// server's queues and writes wait for admission webhooks, where a duplicate would only add load.
     pub(super) fn may_be_slow(&self) -> bool {
         self.is_bulk_read() || self.is_write() && !self.is_timeout_fixed
     }
@@ -216,6 +221,7 @@ impl ApiRequest {
             "apis" => segments.next()?,
             _ => return None,
         };
+
         let rest: Vec<&str> = segments.skip(1).collect();
         let resource_path = match rest.as_slice() {
             ["namespaces", _, object @ ..] if !object.is_empty() => object,
@@ -227,6 +233,7 @@ impl ApiRequest {
             [kind, _] => ((*kind).to_owned(), true),
             [kind, _, subresource, ..] => (format!("{kind}/{subresource}"), true),
         };
+
         let verb = match self.method.as_str() {
             "GET" if query.split('&').any(|pair| pair == "watch=true") => "watch",
             "GET" if has_name => "get",
@@ -239,15 +246,16 @@ impl ApiRequest {
         Some((group, resource, verb))
     }
 
-    /// Returns `configured` (from `--request-timeout`) if it applies, or else the request's own timeout. Zero means no
-    /// timeout.
+    /// Returns `configured` (from `--request-timeout`) if it applies, or else the request's own timeout. Zero
+    /// means no timeout.
     pub fn effective_timeout(&self, configured: Option<Duration>) -> Duration {
         configured.filter(|_| !self.is_timeout_fixed).unwrap_or(self.timeout)
     }
 
     /// Returns the limit for the whole exchange, including retries, or `None` if there is none.
     ///
-    /// The default timeout of a read only limits how long the server may be silent, so that a slow link is no failure.
+    /// The default timeout of a read only limits how long the server may be silent, so that a slow link is no
+    /// failure.
     pub(super) fn total_timeout(&self, configured: Option<Duration>) -> Option<Duration> {
         let is_total = self.is_timeout_fixed || configured.is_some() || self.is_write();
         Some(self.effective_timeout(configured)).filter(|timeout| is_total && !timeout.is_zero())
@@ -260,6 +268,7 @@ impl ApiRequest {
         if self.close_connection {
             builder = builder.header(http::header::CONNECTION, "close");
         }
+
         let body = match &self.body {
             Some((content_type, bytes)) => {
                 builder = builder.header(http::header::CONTENT_TYPE, *content_type);
@@ -267,6 +276,7 @@ impl ApiRequest {
             }
             None => Body::empty(),
         };
+
         builder
             .body(body)
             .map_err(|error| self.error(FailureKind::Local, "could not build the request").because(error))
@@ -308,6 +318,7 @@ mod tests {
             rule(ApiRequest::post("evict", "", evict, &body)),
             "apiGroups: [\"\"], resources: [\"pods/eviction\"], verbs: [\"create\"]"
         );
+
         let budgets = || ApiRequest::list("list", "/apis/policy/v1/poddisruptionbudgets".into());
         assert!(rule(budgets().query("limit", "500")).ends_with("verbs: [\"list\"]"));
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Reads and writes the `pitstop-status` ConfigMap next to the maintenance lease, through which a Job reports its run
-//! and receives commands.
+//! Reads and writes the `pitstop-status` ConfigMap next to the maintenance lease, through which a Job reports
+//! its run and receives commands.
 //!
 //! Every write is conditional on the resource version that was read.
 
@@ -44,8 +44,8 @@ impl Cluster {
         Ok(StatusObject { version, entries: wire.data, view: view.unwrap_or_default() })
     }
 
-    /// Writes `entries`, removing those that are `None`, and replaces the view if one is given. Creates the ConfigMap
-    /// if `version` is `None`.
+    /// Writes `entries`, removing those that are `None`, and replaces the view if one is given. Creates the
+    /// ConfigMap if `version` is `None`.
     ///
     /// The status belongs to the maintenance lock and requires the same permit.
     pub async fn write_run_status(
@@ -62,7 +62,9 @@ impl Cluster {
         if let Some(view) = view {
             body["binaryData"] = json!({VIEW_KEY: STANDARD.encode(view)});
         }
-        let (op, url) = ("write ConfigMap", core_path(self.maintenance_namespace(), &["configmaps"]));
+
+        let op = "write ConfigMap";
+        let url = core_path(self.maintenance_namespace(), &["configmaps"]);
         let request = if version.is_some() {
             ApiRequest::merge_patch(op, NAME, format!("{url}/{NAME}"), &body)
         } else {

@@ -18,8 +18,8 @@ struct KindOnly {
 }
 
 impl Cluster {
-    /// Sends a GET for `path` to a Service, given as `name:port` or `https:name:port`. Returns the status code and up
-    /// to `max_bytes` of the body.
+    /// Sends a GET for `path` to a Service, given as `name:port` or `https:name:port`. Returns the status
+    /// code and up to `max_bytes` of the body.
     pub async fn proxy_get(
         &self,
         namespace: &str,
@@ -34,6 +34,7 @@ impl Cluster {
             .with_fixed_timeout(timeout);
         let mut request = request.with_hedge_delay(timeout / 2);
         request.is_proxied = true;
+
         let exchange = async {
             let (parts, mut body) = self.inner.send_request(&request).await?.into_parts();
             let mut bytes = Vec::new();
@@ -46,8 +47,8 @@ impl Cluster {
         self.inner.with_timeout(&request, exchange).await
     }
 
-    /// Sends a GET, POST or DELETE to a Service and returns its status code and body. A response from the API server
-    /// itself, such as an RBAC denial, is an error.
+    /// Sends a GET, POST or DELETE to a Service and returns its status code and body. A response from the API
+    /// server itself, such as an RBAC denial, is an error.
     pub(crate) async fn proxy_json(
         &self,
         op: &'static str,
@@ -58,13 +59,15 @@ impl Cluster {
         body: Option<&Value>,
     ) -> Result<(u16, Vec<u8>)> {
         let url = format!("/api/v1/namespaces/{namespace}/services/{service}/proxy{path}");
-        let (target, empty) = (format!("service://{namespace}/{service}"), serde_json::json!({}));
+        let target = format!("service://{namespace}/{service}");
+        let empty = serde_json::json!({});
         let mut request = match method {
             Method::POST => ApiRequest::post(op, target, url, body.unwrap_or(&empty)),
             Method::DELETE => ApiRequest::delete(op, target, url, body.unwrap_or(&empty)),
             _ => ApiRequest::get(op, target, url),
         };
         request.is_proxied = true;
+
         let (code, body) = self.inner.execute_raw(&request).await?;
         if code >= 400 && serde_json::from_slice::<KindOnly>(&body).is_ok_and(|json| json.kind == "Status") {
             return Err(api_error::from_response(&request, code, None, &body, &self.inner.identity));

@@ -1,8 +1,9 @@
 //! Partial Kubernetes objects for requests that do not need a row.
 //!
-//! Each type has only the fields that pitstop reads. A missing field is empty, and so is a list or an object that is `null`. The
-//! `k8s-openapi` types are stricter and take much longer to compile; large lists use `pitstop_rows`. Strings are not sanitized.
-//! Nothing here implements `Debug`, because arguments and environment variables can contain secrets.
+//! Each type has only the fields that pitstop reads. A missing field is empty, and so is a list or an object
+//! that is `null`. The `k8s-openapi` types are stricter and take much longer to compile; large lists use
+//! `pitstop_rows`. Strings are not sanitized. Nothing here implements `Debug`, because arguments and
+//! environment variables can contain secrets.
 
 use super::rows::{AffinityWire, Meta, PageMeta, TolerationWire, WireCondition, nullable, time};
 use pitstop_domain::{Labels, Stamp};
@@ -20,7 +21,8 @@ pub(super) struct Items<T> {
     pub(super) items: Vec<T>,
 }
 
-/// An object of any kind. `spec`, `status` and the annotations (`A`) are skipped unless a type is given for them.
+/// An object of any kind. `spec`, `status` and the annotations (`A`) are skipped unless a type is given for
+/// them.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 #[serde(

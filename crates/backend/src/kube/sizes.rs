@@ -56,8 +56,8 @@ fn listed_size(kind: &str, object: SizeWire) -> Option<AppSize> {
 }
 
 impl Cluster {
-    /// Lists the desired replicas and any `ReplicaFailure` of each Deployment, StatefulSet, Rollout and standalone ReplicaSet,
-    /// in one namespace or in all.
+    /// Lists the desired replicas and any `ReplicaFailure` of each Deployment, StatefulSet, Rollout and
+    /// standalone ReplicaSet, in one namespace or in all.
     pub async fn list_app_sizes(&self, namespace: Option<&str>) -> Result<Vec<AppSize>> {
         let list = |kind: &'static str, selector: &'static str| {
             let scope = namespace.map(|namespace| path(&["namespaces", namespace])).unwrap_or_default();
@@ -65,6 +65,7 @@ impl Cluster {
             let request = ApiRequest::list("list workloads", url).query_if_set("labelSelector", selector);
             async move { self.fetch_reduced(&request, |object| listed_size(kind, object)).await }
         };
+
         // Most ReplicaSets are revisions of Deployments, which are not needed.
         let (deployments, stateful_sets, replica_sets) = futures::join!(
             list("Deployment", ""),
@@ -74,6 +75,7 @@ impl Cluster {
         let mut sizes: Vec<AppSize> =
             [deployments?, stateful_sets?].into_iter().chain(replica_sets.ok()).flatten().collect();
         sizes.sort_by(|first, second| first.app.cmp(&second.app));
+
         // A Rollout has one ReplicaSet per revision.
         sizes.dedup_by(|revision, total| {
             let is_same = revision.app == total.app;
@@ -86,8 +88,9 @@ impl Cluster {
         Ok(sizes)
     }
 
-    /// Fetches the desired size of any application. It is zero if the application no longer exists, and `None` if its kind
-    /// has no size. `api_version` is required for a custom resource that controls its pods directly.
+    /// Fetches the desired size of any application. It is zero if the application no longer exists, and
+    /// `None` if its kind has no size. `api_version` is required for a custom resource that controls its pods
+    /// directly.
     pub async fn fetch_app_size(
         &self,
         app: &Application,
@@ -106,6 +109,7 @@ impl Cluster {
             (None, "Rollout") => return self.fetch_size_of_replica_sets(app).await.map(Some),
             (None, _) => return Ok(None),
         };
+
         match self.get_opt::<SizeWire>("read the size of", app, url).await? {
             // The name was inferred from the pods, whose ReplicaSets may have another owner or none.
             None if app.kind == "Deployment" => self.fetch_size_of_replica_sets(app).await.map(Some),

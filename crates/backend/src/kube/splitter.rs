@@ -13,10 +13,11 @@ pub(super) struct ListSplitter {
 }
 
 impl ListSplitter {
-    /// Moves at least `min_bytes` of complete items from `buffer`, the start of a list, into a list of their own.
+    /// Moves at least `min_bytes` of complete items from `buffer`, the start of a list, into a list of their
+    /// own.
     ///
-    /// Returns `None` if there are not enough yet. When the response ends, `buffer` is a valid list with the metadata and
-    /// the remaining items.
+    /// Returns `None` if there are not enough yet. When the response ends, `buffer` is a valid list with the
+    /// metadata and the remaining items.
     pub(super) fn next_page(&mut self, buffer: &mut Vec<u8>, min_bytes: usize) -> Option<Vec<u8>> {
         while let Some(&byte) = buffer.get(self.position) {
             self.position += 1;
@@ -62,8 +63,11 @@ mod tests {
             format!(r#"{{"metadata":{metadata},"other":[1,2],"items":{items}}}"#),
             format!(r#"{{ "items" : {items:#}, "metadata": {metadata:#} }}"#),
         ];
+
         for (text, size) in texts.iter().flat_map(|text| (1..text.len()).map(move |size| (text, size))) {
-            let (mut splitter, mut buffer, mut pages) = (ListSplitter::default(), Vec::new(), Vec::new());
+            let mut splitter = ListSplitter::default();
+            let mut buffer = Vec::new();
+            let mut pages = Vec::new();
             for chunk in text.as_bytes().chunks(size) {
                 buffer.extend_from_slice(chunk);
                 pages.extend(std::iter::from_fn(|| splitter.next_page(&mut buffer, 1)));

@@ -1,4 +1,5 @@
-//! Cluster-wide queries for the checks: the server's clock, leader elections, DNS, DaemonSets and flapping nodes.
+//! Cluster-wide queries for the checks: the server's clock, leader elections, DNS, DaemonSets and flapping
+//! nodes.
 
 use super::request::{ApiRequest, path};
 use super::rows::{Annotations, EventWire, LeaseWire, daemon_placement, sanitize_owned};
@@ -35,15 +36,16 @@ impl Cluster {
         Ok(response.date.unwrap_or_else(clock::now))
     }
 
-    /// Fetches the leaders of the controller manager and the scheduler. A component without a Lease is omitted.
+    /// Fetches the leaders of the controller manager and the scheduler. A component without a Lease is
+    /// omitted.
     pub async fn fetch_leaders(&self) -> Result<Vec<Leader>> {
         let [controller_manager, scheduler] = LEADER_ELECTED_COMPONENTS.map(|name| self.fetch_leader(name));
         let (controller_manager, scheduler) = futures::join!(controller_manager, scheduler);
         Ok([controller_manager?, scheduler?].into_iter().flatten().collect())
     }
 
-    /// Fetches a component's leader from its Lease in `kube-system`, or else from the newest Lease of that name in any
-    /// namespace. OpenShift's scheduler uses its own namespace.
+    /// Fetches a component's leader from its Lease in `kube-system`, or else from the newest Lease of that
+    /// name in any namespace. OpenShift's scheduler uses its own namespace.
     async fn fetch_leader(&self, component: &'static str) -> Result<Option<Leader>> {
         let op = "read the leader Lease of";
         let usual = format!("{}/{component}", lease::leases_path(SYSTEM_NAMESPACE));
@@ -66,7 +68,8 @@ impl Cluster {
             let request = ApiRequest::get("find the cluster DNS Service", "", "/api/v1/services".into());
             let list: Items<KubeObject> = self.fetch(&request.query("labelSelector", labels)).await?;
             if let Some(service) = list.items.first() {
-                let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
+                let namespace = &service.metadata.namespace;
+                let name = &service.metadata.name;
                 return Ok(Some(self.count_endpoints(namespace, name).await?.unwrap_or_default()));
             }
         }
@@ -116,7 +119,8 @@ impl Cluster {
         Ok((list.items.into_iter().map(DaemonWire::into_row).collect(), locks))
     }
 
-    /// Counts how often each node became NotReady according to the retained Events, in total and after `since`.
+    /// Counts how often each node became NotReady according to the retained Events, in total and after
+    /// `since`.
     pub async fn count_not_ready_events(&self, since: Stamp) -> Result<BTreeMap<NodeName, NotReadyCount>> {
         let request = ApiRequest::get("list node events", "", "/api/v1/events".into())
             .query("fieldSelector", "involvedObject.kind=Node,reason=NodeNotReady");
@@ -127,8 +131,8 @@ impl Cluster {
 
 /// Counts the NotReady transitions of each node.
 ///
-/// A transition may be reported by the node controller, the kubelet or, for a reboot, both. The highest count from any
-/// one source is used.
+/// A transition may be reported by the node controller, the kubelet or, for a reboot, both. The highest count
+/// from any one source is used.
 fn count_transitions(events: &[EventWire], since: Stamp) -> BTreeMap<NodeName, NotReadyCount> {
     let mut by_source: BTreeMap<(NodeName, &str), NotReadyCount> = BTreeMap::new();
     for event in events.iter().filter(|event| event.reason == "NodeNotReady") {
@@ -143,6 +147,7 @@ fn count_transitions(events: &[EventWire], since: Stamp) -> BTreeMap<NodeName, N
         entry.recent += recent;
         entry.last = entry.last.max(last);
     }
+
     let mut by_node: BTreeMap<NodeName, NotReadyCount> = BTreeMap::new();
     for ((node, _), counts) in by_source {
         let entry = by_node.entry(node).or_insert(counts);

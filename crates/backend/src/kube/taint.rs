@@ -1,5 +1,5 @@
-//! Adds and removes node taints, preserving all others: the soft taint on nodes that a roll has yet to process, and the
-//! out-of-service taint.
+//! Adds and removes node taints, preserving all others: the soft taint on nodes that a roll has yet to
+//! process, and the out-of-service taint.
 
 use super::Cluster;
 use super::request::{ApiRequest, node_path};
@@ -27,8 +27,8 @@ impl Cluster {
         retry_on_conflict(|| self.set_taint(op, node, &taint, present)).await
     }
 
-    /// Taints a dead node as out of service, so that its pods are force-deleted. Returns `false` if it was already
-    /// tainted.
+    /// Taints a dead node as out of service, so that its pods are force-deleted. Returns `false` if it was
+    /// already tainted.
     pub async fn taint_out_of_service(&self, node: &NodeName, permit: &Permit) -> Result<bool> {
         permit.check(&Change::OutOfService(node.clone()))?;
         let taint = json!({"key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"});
@@ -47,11 +47,13 @@ impl Cluster {
         if taints.iter().any(|existing| is_same_taint(existing, taint)) == present {
             return Ok(false);
         }
+
         if present {
             taints.push(taint.clone());
         } else {
             taints.retain(|existing| !is_same_taint(existing, taint));
         }
+
         // A merge patch replaces the whole list, so it must be conditional on the version that was read.
         let metadata = &object["metadata"];
         let body = json!({

@@ -45,7 +45,8 @@ where
     let log = RequestLog::default();
     let shared_log = log.clone();
     let router = axum::Router::new().fallback(move |request: axum::extract::Request| {
-        let (handler, shared_log) = (handler.clone(), shared_log.clone());
+        let handler = handler.clone();
+        let shared_log = shared_log.clone();
         async move {
             let (parts, body) = request.into_parts();
             let bytes = axum::body::to_bytes(body, 1 << 20).await.unwrap();
@@ -110,6 +111,7 @@ pub(super) fn resolve_permit(
         healthy: None,
         pending: pitstop_domain::remedy::PendingNodes::default(),
     };
+
     let request = Request { resolve: Some(resolution), ..Request::new(Kind::Resolve, Vec::new()) };
     let input = GuardInput::default();
     grant(&Policy::default(), &request, input, Confirmation::Flag { context: None }).unwrap()

@@ -13,10 +13,12 @@ use pitstop_domain::cluster::usage::{NodeUsage, POLL_INTERVAL};
 impl Cluster {
     /// Lists the usage of the nodes that have a recent sample, sorted by name. Fails if no node has one.
     pub async fn fetch_node_usage(&self) -> Result<Vec<NodeUsage>> {
-        // The API server only proxies this request, so a slow response is no reason to switch to another server.
+        // The API server only proxies this request, so a slow response is no reason to switch to another
+        // server.
         let url = "/apis/metrics.k8s.io/v1beta1/nodes".to_owned();
         let mut request = ApiRequest::list("list node metrics", url).with_fixed_timeout(POLL_INTERVAL);
         request.hedge_delay = None;
+
         let response = self.inner.execute(&request).await.map_err(|error| match error.code {
             Some(404) => request.error(error.kind, "the metrics API is not installed").with_code(404),
             Some(503) => request.error(error.kind, "the metrics API is unavailable"),
@@ -29,6 +31,7 @@ impl Cluster {
         if nodes.is_empty() {
             return Err(request.error(FailureKind::NotFound, "the metrics API has no recent samples"));
         }
+
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
         Ok(nodes)
     }

@@ -37,8 +37,8 @@ fn image_tag(containers: &[ContainerWire]) -> String {
 const DNS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Fetches the component versions, kubeadm's configured version, version-specific webhooks and deprecated API
-    /// usage.
+    /// Fetches the component versions, kubeadm's configured version, version-specific webhooks and deprecated
+    /// API usage.
     pub async fn fetch_versions(&self, nodes: &[NodeRow]) -> Result<Versions> {
         let (components, dns, configured, webhooks, deprecated) = futures::join!(
             self.list_components(nodes),
@@ -49,6 +49,7 @@ impl Cluster {
         );
         let mut components = components?;
         components.extend(dns?);
+
         Ok(Versions {
             components,
             configured: configured?.map(|config| config.version),
@@ -75,6 +76,7 @@ impl Cluster {
             let name = "kube-apiserver".to_owned();
             components.push(Component { name, node: None, version, is_running: true });
         }
+
         components.extend(nodes.iter().map(|row| Component {
             name: "kubelet".to_owned(),
             node: Some(row.name.clone()),
@@ -116,8 +118,8 @@ impl Cluster {
         Ok(found.and_then(|map| KubeadmConfig::parse(map.data.get("ClusterConfiguration")?)))
     }
 
-    /// Returns the addresses of kubeadm's `controlPlaneEndpoint`, or its name if that has a single label or does not resolve.
-    /// Returns nothing if the cluster has no such endpoint.
+    /// Returns the addresses of kubeadm's `controlPlaneEndpoint`, or its name if that has a single label or
+    /// does not resolve. Returns nothing if the cluster has no such endpoint.
     pub async fn locate_control_plane_endpoint(&self) -> Result<Vec<String>> {
         let Some(host) = self.fetch_kubeadm_config().await?.and_then(|config| config.endpoint) else {
             return Ok(Vec::new());
@@ -143,22 +145,25 @@ impl Cluster {
         Ok(names)
     }
 
-    /// Returns the deprecated APIs that clients have requested, and the number of API servers that could not be
-    /// queried.
+    /// Returns the deprecated APIs that clients have requested, and the number of API servers that could not
+    /// be queried.
     ///
-    /// Each server only counts its own requests since it started. Behind a load balancer, new connections are used to
-    /// reach the other servers.
+    /// Each server only counts its own requests since it started. Behind a load balancer, new connections are
+    /// used to reach the other servers.
     async fn fetch_deprecated_apis(&self) -> Result<(Vec<DeprecatedApi>, usize)> {
         let request = ApiRequest::get("read API server metrics", "", "/metrics".to_owned())
             .with_fixed_timeout(METRICS_TIMEOUT);
         let count = self.discover_endpoints().await.map_or(1, |listed| listed.len().max(1));
-        let (inner, mut by_server) = (&self.inner, BTreeMap::new());
+        let inner = &self.inner;
+
+        let mut by_server = BTreeMap::new();
         let mut record = |response: ApiResponse| {
             let text = String::from_utf8_lossy(&response.body).into_owned();
             let start = text.lines().find(|line| line.starts_with("process_start_time_seconds"));
             by_server.insert(start.unwrap_or_default().to_owned(), parse_deprecated_apis(&text));
             by_server.len() >= count
         };
+
         let mut is_complete = record(inner.execute(&request).await?);
         for route in inner.routes.reachable().await {
             is_complete |= !is_complete && inner.execute_on(&request, &route).await.is_ok_and(&mut record);
@@ -167,6 +172,7 @@ impl Cluster {
             is_complete |=
                 !is_complete && inner.execute_on_new_connection(&request).await.is_ok_and(&mut record);
         }
+
         let unreached = count.saturating_sub(by_server.len());
         Ok((by_server.into_values().flatten().collect::<BTreeSet<_>>().into_iter().collect(), unreached))
     }
@@ -194,8 +200,8 @@ mod tests {
     use crate::kube::testing::json_response;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// Queries three API servers, of which only the last saw a deprecated request. The load balancer rotates over the
-    /// first `reachable` of them.
+    /// Queries three API servers, of which only the last saw a deprecated request. The load balancer rotates
+    /// over the first `reachable` of them.
     async fn query_through_load_balancer(reachable: usize) -> (Vec<DeprecatedApi>, usize) {
         let next = AtomicUsize::new(0);
         let connect = move || {

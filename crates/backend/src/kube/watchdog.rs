@@ -7,7 +7,8 @@ use crate::{Result, clock};
 use pitstop_domain::{Change, LeaseRow, Permit, PodKey};
 use serde_json::{Value, json};
 
-/// The annotation on the lock that has the time of the last renewal, once the lack of further ones was reported.
+/// The annotation on the lock that has the time of the last renewal, once the lack of further ones was
+/// reported.
 const REPORTED: &str = "pitstop.dev/reported";
 
 fn last_renewal(lock: &LeaseRow) -> String {
@@ -15,9 +16,11 @@ fn last_renewal(lock: &LeaseRow) -> String {
 }
 
 impl Cluster {
-    /// Marks a runner's pod as failed by a disruption, so that its Job starts a successor and counts no failure.
+    /// Marks a runner's pod as failed by a disruption, so that its Job starts a successor and counts no
+    /// failure.
     ///
-    /// Deleting the pod would not do, because the Job waits for a final phase, which a lost kubelet never reports.
+    /// Deleting the pod would not do, because the Job waits for a final phase, which a lost kubelet never
+    /// reports.
     pub async fn fail_runner_pod(&self, pod: &PodKey, message: &str, permit: &Permit) -> Result<()> {
         // The successor takes over the lock, so this requires the same permit.
         permit.check(&Change::TakeLock)?;
@@ -41,7 +44,8 @@ impl Cluster {
         Ok(lease.is_some_and(|lease| lease["metadata"]["annotations"][REPORTED] == last_renewal(lock)))
     }
 
-    /// Records that `lock` was reported as abandoned. The record expires with any renewal, so the write needs no condition.
+    /// Records that `lock` was reported as abandoned. The record expires with any renewal, so the write needs
+    /// no condition.
     pub async fn mark_lock_reported(&self, lock: &LeaseRow, permit: &Permit) -> Result<()> {
         permit.check(&Change::TakeLock)?;
         let body = json!({"metadata": {"annotations": {REPORTED: last_renewal(lock)}}});

@@ -21,7 +21,8 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// Fills in the placeholders. A name or an address must be a valid host name, so that it cannot pass for an option.
+    /// Fills in the placeholders. A name or an address must be a valid host name, so that it cannot pass for
+    /// an option.
     pub fn fill(&self, template: &[String]) -> Result<Vec<String>> {
         let mut values = vec![("context", self.context)];
         let Some(node) = self.node else { return Ok(placeholder::fill_all(template, &values)) };
@@ -57,7 +58,8 @@ impl LocalCommand {
         Ok(Self { argv: subject.fill(template)?, target })
     }
 
-    /// Returns a command that pitstop has composed. It has no placeholders, and selects its cluster with flags.
+    /// Returns a command that pitstop has composed. It has no placeholders, and selects its cluster with
+    /// flags.
     pub fn plain(args: &[impl AsRef<str>]) -> Self {
         Self { argv: args.iter().map(|arg| arg.as_ref().to_owned()).collect(), target: Arc::default() }
     }

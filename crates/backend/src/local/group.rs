@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 /// How long a command has to exit after SIGTERM before it is killed.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-/// Reads the ID of a group, and ends that group unless a second line arrives. `$0` is the grace period in seconds.
+/// Reads the ID of a group, and ends that group unless a second line arrives. `$0` is the grace period in
+/// seconds.
 const REAPER_SCRIPT: &str = r#"
 trap '' HUP INT TERM
 read -r group || exit
@@ -35,21 +36,25 @@ done
 pub(super) struct Reaper(PipeWriter);
 
 impl Reaper {
-    /// Waits for the commands of killed pitstop processes to end, and starts a reaper. Returns `None` without a shell.
+    /// Waits for the commands of killed pitstop processes to end, and starts a reaper. Returns `None` without
+    /// a shell.
     pub(super) async fn start(state_dir: Option<&Path>, kubeconfig: &CommandKubeconfig) -> Option<Self> {
         let directory = state_dir.map(|dir| dir.join("commands"));
         if let Some(directory) = &directory {
             wait_for_orphans(directory).await;
         }
+
         let lock = directory.and_then(|directory| lock_own_marker(&directory).ok());
         let (input, pipe) = io::pipe().ok()?;
         let mut shell = process::command("/bin/sh");
         shell.args(["-c", REAPER_SCRIPT, &GRACE_PERIOD.as_secs().to_string()]);
         // The shell prints nothing. It has the file only so that the lock lasts as long as it does.
         shell.stdin(input).stdout(lock.map_or_else(Stdio::null, Stdio::from));
+
         // A command that cleans up after SIGTERM still needs its kubeconfig.
         let keepalive = kubeconfig.directory.as_ref().and_then(PrivateDir::keepalive);
         shell.stderr(keepalive.map_or_else(Stdio::null, Stdio::from));
+
         let started = shell.kill_on_drop(false).process_group(0).spawn();
         started
             .inspect_err(|error| tracing::warn!("a command may outlive a crash: /bin/sh: {error}"))

@@ -32,7 +32,8 @@ const MAX_SECRET_BYTES: u64 = 4096;
 /// How long to keep reading output after a command has exited.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the advice for a program that was not found, if its name suggests a whole command line in one string.
+/// Returns the advice for a program that was not found, if its name suggests a whole command line in one
+/// string.
 pub fn advice_for_missing(program: &str) -> Option<&'static str> {
     program
         .contains(char::is_whitespace)
@@ -42,9 +43,9 @@ pub fn advice_for_missing(program: &str) -> Option<&'static str> {
 /// Runs a command to completion and returns its exit code. Sanitized lines from stdout and stderr are sent to
 /// `output_tx` as they arrive.
 ///
-/// If the timeout expires, the future is dropped or pitstop is killed, the process group receives SIGTERM, which lets a
-/// provisioner record what it has created. A command that still does not exit is killed. `limit` is called again when it
-/// expires, because it may have been extended.
+/// If the timeout expires, the future is dropped or pitstop is killed, the process group receives SIGTERM,
+/// which lets a provisioner record what it has created. A command that still does not exit is killed. `limit`
+/// is called again when it expires, because it may have been extended.
 pub async fn run(
     local: &LocalCommand,
     limit: impl Fn() -> Duration + Send,
@@ -54,11 +55,13 @@ pub async fn run(
     if let Some(substitute) = crate::substitute::start(&prepared.command) {
         return Ok(substitute.await.status.code().unwrap_or(1));
     }
+
     let fail = |kind, reason: String| Error::new(kind, "run", local.program(), reason);
     let (mut child, group) = local.spawn(prepared).await?;
     let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
     };
+
     let mut forwarding = pin!(forward_output(stdout, stderr, output_tx).fuse());
     let outcome = tokio::select! {
         exit_status = wait_for_exit(&mut child, forwarding.as_mut()) => Ok(exit_status),
@@ -70,6 +73,7 @@ pub async fn run(
             Err(error.hint("make it run without a prompt, for example with sudo -n or an SSH agent"))
         }
     };
+
     if outcome.is_err() {
         group.signal(Signal::TERM);
         group.signal(Signal::CONT);
@@ -77,11 +81,13 @@ pub async fn run(
             group.signal(Signal::KILL);
         }
     }
+
     group.release().await;
     if !forwarding.is_terminated() {
         // A background process may still hold the output pipes open.
         let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
     }
+
     let status = outcome?.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     status
         .code()
@@ -140,7 +146,8 @@ async fn forward_output(
     stderr: impl AsyncRead + Unpin,
     output_tx: mpsc::Sender<String>,
 ) {
-    let (mut stdout, mut stderr) = (OutputLines::new(stdout), OutputLines::new(stderr));
+    let mut stdout = OutputLines::new(stdout);
+    let mut stderr = OutputLines::new(stderr);
     while !(stdout.is_eof && stderr.is_eof) {
         let line = tokio::select! {
             line = stdout.next(), if !stdout.is_eof => line,
@@ -232,10 +239,12 @@ mod tests {
         let mut lines: Vec<String> = std::iter::from_fn(|| output_rx.try_recv().ok()).collect();
         lines.sort();
         assert_eq!((status.expect("ended"), lines), (3, vec!["one".into(), "three".into(), "two".into()]));
+
         let timed_out =
             run(&LocalCommand::plain(&["sleep", "60"]), || Duration::from_millis(50), output_tx.clone())
                 .await;
         assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
+
         let missing =
             run(&LocalCommand::plain(&["/no/such/program"]), || Duration::from_secs(1), output_tx).await;
         assert_eq!(missing.expect_err("none").kind, FailureKind::Local);
@@ -253,6 +262,7 @@ mod tests {
         .await;
         assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
         assert_eq!(output_rx.recv().await.as_deref(), Some("saved"));
+
         // A background child that holds the output open does not delay the result.
         let detached = run(
             &LocalCommand::plain(&["sh", "-c", "sleep 20 & exit 0"]),

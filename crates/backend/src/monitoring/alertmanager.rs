@@ -65,7 +65,8 @@ impl From<Term> for SilenceMatcher {
 
 impl From<&SilenceMatcher> for Term {
     fn from(matcher: &SilenceMatcher) -> Self {
-        let (label, value) = (matcher.name.clone(), matcher.value.clone());
+        let label = matcher.name.clone();
+        let value = matcher.value.clone();
         Self { label, value, is_regex: matcher.is_regex, is_negated: !matcher.is_equal }
     }
 }
@@ -103,7 +104,8 @@ struct AlertWire {
 }
 
 impl Silence {
-    /// Returns the silences that cover the alerts of one node: one for the label `node` and one for `instance`.
+    /// Returns the silences that cover the alerts of one node: one for the label `node` and one for
+    /// `instance`.
     pub fn for_node(row: &NodeRow, run: &RunId, holder: &str) -> [Self; 2] {
         let name = row.name.as_str();
         let hosts = std::iter::once(name).chain(row.address.as_deref());
@@ -120,7 +122,8 @@ impl Silence {
         })
     }
 
-    /// Returns the silence that `rule` describes for one node, or `None` if it needs an address and the node has none.
+    /// Returns the silence that `rule` describes for one node, or `None` if it needs an address and the node
+    /// has none.
     pub fn for_rule(rule: &SilenceRule, row: &NodeRow, run: &RunId, holder: &str) -> Option<Self> {
         Some(Self::new(rule.expand(row.name.as_str(), row.address.as_deref())?, row, run, holder))
     }
@@ -141,7 +144,8 @@ impl Silence {
         includes(self, other) && includes(other, self)
     }
 
-    /// Returns `None` if the matchers cannot be evaluated here, in which case the silence excuses no pending alert.
+    /// Returns `None` if the matchers cannot be evaluated here, in which case the silence excuses no pending
+    /// alert.
     fn compile(&self) -> Option<Matchers> {
         let terms: Vec<Term> = self.matchers.iter().map(Term::from).collect();
         Matchers::compile("", &terms, Matchers::MAX_MEMORY).ok().filter(|_| !terms.is_empty())
@@ -164,12 +168,14 @@ impl Alertmanager<'_> {
 
     /// Lists the silences that any process has created for `run`, including expired ones.
     pub async fn list_silences_of(&self, run: &RunId) -> Result<Vec<Silence>> {
-        let (mut all, suffix) = (self.list_silences().await?, format!(", run {run}"));
+        let mut all = self.list_silences().await?;
+        let suffix = format!(", run {run}");
         all.retain(|silence| silence.created_by == CREATOR && silence.comment.ends_with(&suffix));
         Ok(all)
     }
 
-    /// Creates or extends a silence of `node` so that it lasts until `end`. Returns its ID, which may be a new one.
+    /// Creates or extends a silence of `node` so that it lasts until `end`. Returns its ID, which may be a
+    /// new one.
     pub async fn put_silence(
         &self,
         permit: &Permit,
@@ -178,6 +184,7 @@ impl Alertmanager<'_> {
         end: Stamp,
     ) -> Result<String> {
         const OP: &str = "create a silence at";
+
         permit.check(&Change::Silence(node.clone()))?;
         let mut body = json!({
             "matchers": silence.matchers, "startsAt": silence.starts_at, "endsAt": rfc3339_micro(end),
@@ -186,6 +193,7 @@ impl Alertmanager<'_> {
         if !silence.id.is_empty() {
             body["id"] = json!(silence.id);
         }
+
         let response =
             self.endpoint.send(self.cluster, OP, Method::POST, "/api/v2/silences", Some(&body)).await?;
         let response: Value = self.endpoint.decode(OP, &response)?;
@@ -210,13 +218,15 @@ impl Alertmanager<'_> {
         let listed = self.list_silences().await;
         let mut foreign = listed.as_ref().map_or_else(|_| Vec::new(), |all| all.iter().collect());
         foreign.retain(|silence| silence.created_by != CREATOR && silence.status.state == "active");
+
         let ids: BTreeSet<&String> = foreign.iter().map(|silence| &silence.id).collect();
         let read = || async {
             let alerts: Vec<AlertWire> =
                 self.endpoint.get(self.cluster, READ_ALERTS, "/api/v2/alerts").await?;
             let mut received = ReceivedAlerts::default();
             for AlertWire { labels, starts_at, status } in alerts {
-                let (silenced_by, since) = (status.silenced_by.unwrap_or_default(), Stamp::parse(&starts_at));
+                let silenced_by = status.silenced_by.unwrap_or_default();
+                let since = Stamp::parse(&starts_at);
                 if silenced_by.iter().any(|id| ids.contains(id)) {
                     received.silenced.push(Alert { labels, since });
                 } else if monitoring.blocks(&labels) {
@@ -228,6 +238,7 @@ impl Alertmanager<'_> {
             }
             Ok(received)
         };
+
         let is_clear = |received: &ReceivedAlerts| received.blocking.is_empty();
         let received = coverage.read(&|| read().boxed(), &|| self.fetch_start().boxed(), is_clear).await?;
         Ok(ReceivedAlerts {

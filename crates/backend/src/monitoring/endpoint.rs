@@ -89,7 +89,8 @@ impl Endpoint {
         })
     }
 
-    /// Sends a request and returns the body of a successful response. An error has a `code` if the server responded.
+    /// Sends a request and returns the body of a successful response. An error has a `code` if the server
+    /// responded.
     pub(super) async fn send(
         &self,
         cluster: &Cluster,
@@ -101,7 +102,8 @@ impl Endpoint {
         let exchange = Box::pin(async {
             match &self.address.0 {
                 ProbeTarget::Service { namespace, name, port, path: prefix } => {
-                    let (service, prefix) = (format!("{name}:{port}"), prefix.trim_end_matches('/'));
+                    let service = format!("{name}:{port}");
+                    let prefix = prefix.trim_end_matches('/');
                     cluster
                         .proxy_json(op, method, namespace, &service, &format!("{prefix}{path}"), body)
                         .await
@@ -109,6 +111,7 @@ impl Endpoint {
                 _ => self.send_directly(op, method, path, body).await,
             }
         });
+
         let late = |_| Error::timeout(op, &self.address, "no response", REQUEST_TIMEOUT);
         let (code, response) = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.map_err(late)??;
         let kind = match code {
@@ -119,6 +122,7 @@ impl Endpoint {
             500.. => FailureKind::Unreachable,
             _ => FailureKind::Refused,
         };
+
         let error = Error::new(kind, op, &self.address, format!("HTTP {code}")).with_code(code);
         Err(match kind {
             // The response could repeat the token.
@@ -144,6 +148,7 @@ impl Endpoint {
             let builder = config_builder().map_err(|error| local(error.to_string()))?;
             builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth()
         };
+
         let mut request = Request::builder()
             .method(method)
             .uri(url)
@@ -152,6 +157,7 @@ impl Endpoint {
         if let Some(file) = &self.token_file {
             request = request.header(header::AUTHORIZATION, read_token(file).map_err(local)?);
         }
+
         let request = request.body(body.map(Value::to_string).unwrap_or_default().into());
         let request = request.map_err(|error| local(error.to_string()))?;
         let client = PooledClient::new(tls);

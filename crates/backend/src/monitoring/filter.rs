@@ -3,7 +3,8 @@
 use super::{Alert, Labels, Matchers, Monitoring};
 use std::collections::HashMap;
 
-/// Finds the alerts in Alertmanager that correspond to one in Prometheus, without comparing it with all of them.
+/// Finds the alerts in Alertmanager that correspond to one in Prometheus, without comparing it with all of
+/// them.
 pub(super) struct AlertIndex<'a>(HashMap<(&'a str, &'a str), Vec<&'a Labels>>);
 
 impl<'a> AlertIndex<'a> {
@@ -17,8 +18,9 @@ impl<'a> AlertIndex<'a> {
         Self(by_label)
     }
 
-    /// Returns whether an alert has all of `labels`. It may have more, but one with other `external` labels belongs to
-    /// another cluster. An external label can be absent, because the one that names the replica is usually dropped.
+    /// Returns whether an alert has all of `labels`. It may have more, but one with other `external` labels
+    /// belongs to another cluster. An external label can be absent, because the one that names the replica is
+    /// usually dropped.
     pub(super) fn contains(&self, labels: &Labels, external: &Labels) -> bool {
         let is_same = |sent: &&Labels| {
             let agrees =
@@ -31,13 +33,15 @@ impl<'a> AlertIndex<'a> {
     }
 }
 
-/// Applies `block_on`, `ignore` and other people's silences to alerts that have not been sent to Alertmanager.
+/// Applies `block_on`, `ignore` and other people's silences to alerts that have not been sent to
+/// Alertmanager.
 pub(super) struct AlertFilter<'a> {
     pub(super) monitoring: &'a Monitoring,
     /// The labels that Prometheus adds to the alerts that it sends, or `None` if it does not report them.
     pub(super) external: Option<Labels>,
     pub(super) silences: &'a [Matchers],
-    /// The alerts that Alertmanager reports as silenced. Relabeling may have given them labels that a silence needs.
+    /// The alerts that Alertmanager reports as silenced. Relabeling may have given them labels that a silence
+    /// needs.
     pub(super) silenced: AlertIndex<'a>,
 }
 

@@ -34,7 +34,8 @@ pub struct Monitoring {
     pub ignore: Vec<Matchers>,
     /// Whether to silence the alerts of the node under maintenance.
     pub silence: bool,
-    /// Which alerts those are. If this is empty, they are the ones whose `node` or `instance` label is the node.
+    /// Which alerts those are. If this is empty, they are the ones whose `node` or `instance` label is the
+    /// node.
     pub silence_rules: Vec<SilenceRule>,
     /// How long a run waits for blocking alerts to resolve.
     pub timeout: Duration,
@@ -71,8 +72,8 @@ impl Monitoring {
         any(&self.block_on) && !any(&self.ignore) && !is_permanent
     }
 
-    /// Fetches the firing alerts that block maintenance. An alert that a person has silenced does not, but one that
-    /// only pitstop has silenced does.
+    /// Fetches the firing alerts that block maintenance. An alert that a person has silenced does not, but
+    /// one that only pitstop has silenced does.
     ///
     /// Fails if a server is unavailable, or if it reports no such alert but its data may be incomplete.
     pub async fn fetch_blocking_alerts(&self, cluster: &Cluster, coverage: Coverage) -> Result<Vec<Alert>> {
@@ -83,7 +84,9 @@ impl Monitoring {
         };
         // Once an alert blocks, the other replicas cannot change the result.
         let coverage = if blocking.is_empty() { coverage } else { Coverage::AnyReplica };
-        let (mut rules, mut external) = (None, None);
+
+        let mut rules = None;
+        let mut external = None;
         if let Some(prometheus) = self.prometheus(cluster) {
             external = prometheus.fetch_external_labels().await?;
             let silenced = AlertIndex::new(&silenced);
@@ -91,11 +94,14 @@ impl Monitoring {
                 AlertFilter { monitoring: self, external: external.clone(), silences: &silences, silenced };
             rules = prometheus.fetch_alerts(&filter, coverage).await?;
         }
+
         if let Some(rules) = &mut rules {
-            let (received, external) = (AlertIndex::new(&blocking), external.unwrap_or_default());
+            let received = AlertIndex::new(&blocking);
+            let external = external.unwrap_or_default();
             rules.firing.retain(|alert| !received.contains(&alert.labels, &external));
             blocking.append(&mut rules.firing);
         }
+
         if blocking.is_empty() {
             match (rules, alertmanager) {
                 (Some(rules), _) => rules.incomplete.map_or(Ok(()), Err)?,
@@ -110,6 +116,7 @@ impl Monitoring {
                 }
             }
         }
+
         blocking.sort_by(|a, b| a.labels.cmp(&b.labels));
         Ok(blocking)
     }

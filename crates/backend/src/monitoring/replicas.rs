@@ -1,7 +1,8 @@
 //! Reads from every replica behind an address.
 //!
-//! A Service or load balancer picks a replica for each request, and responses do not identify it. Replicas disagree, for
-//! example after a drain has restarted one. A clear result therefore counts only if many requests in a row return one.
+//! A Service or load balancer picks a replica for each request, and responses do not identify it. Replicas
+//! disagree, for example after a drain has restarted one. A clear result therefore counts only if many
+//! requests in a row return one.
 
 use crate::Result;
 use futures::future::BoxFuture;
@@ -54,7 +55,8 @@ impl Coverage {
         futures::stream::iter(requests).buffer_unordered(CONCURRENCY).try_collect().await.map(Starts)
     }
 
-    /// Repeats `read` until every replica has responded, or until `is_clear` rejects a response. Returns the last one.
+    /// Repeats `read` until every replica has responded, or until `is_clear` rejects a response. Returns the
+    /// last one.
     pub(super) async fn read<T: Send>(
         self,
         read: &Read<'_, T>,
@@ -70,6 +72,7 @@ impl Coverage {
         if is_costly && self.survey(fetch_start).await?.is_single_server() {
             return Ok(last);
         }
+
         let requests: Vec<_> = (1..self.requests()).map(|_| read()).collect();
         let mut responses = futures::stream::iter(requests).buffer_unordered(CONCURRENCY);
         while let Some(response) = responses.next().await {

@@ -1,4 +1,5 @@
-//! The matchers of a configured silence, in which `{node}` and `{address}` stand for the node under maintenance.
+//! The matchers of a configured silence, in which `{node}` and `{address}` stand for the node under
+//! maintenance.
 
 use super::Labels;
 use super::matcher::{Matchers, Term, describe_invalid, parse_terms};
@@ -43,6 +44,7 @@ impl SilenceRule {
         let sample = Matchers::compile(text, &terms, Matchers::MAX_MEMORY)?;
         let watchdog = [("alertname", "Watchdog"), ("severity", "none")];
         let watchdog: Labels = watchdog.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+
         if !sample.is_selective() {
             return Err(
                 "it would silence nearly every alert; add a matcher that names a label's value".to_owned()

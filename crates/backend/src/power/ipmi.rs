@@ -1,5 +1,5 @@
-//! Power control over IPMI using `ipmitool`. The password is passed in the environment (`-E`), never on the command
-//! line.
+//! Power control over IPMI using `ipmitool`. The password is passed in the environment (`-E`), never on the
+//! command line.
 
 use super::{Machine, PowerAction, Protocol};
 use crate::process::{self, ProcessError};
@@ -14,8 +14,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// The `ipmitool` error for a privilege level that the user or the BMC does not have.
 const UNAUTHORIZED_ROLE: &str = "unauthorized role";
-/// The `ipmitool` errors for an unsupported power action. They count only after "failed:", because `ipmitool` also
-/// prints them for its own internal queries.
+/// The `ipmitool` errors for an unsupported power action. They count only after "failed:", because `ipmitool`
+/// also prints them for its own internal queries.
 const UNSUPPORTED_ACTION_ERRORS: [&str; 3] =
     ["failed: Invalid data field", "failed: Invalid command", "failed: Command not supported"];
 
@@ -32,8 +32,8 @@ pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState
     }
 }
 
-/// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle (IPMI 2.0,
-/// section 28.3).
+/// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle
+/// (IPMI 2.0, section 28.3).
 pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) -> Result<bool> {
     let verb = match action {
         PowerAction::On => "on",
@@ -54,14 +54,15 @@ pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> R
 
 /// Runs `ipmitool` and returns its stdout.
 ///
-/// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR if that
-/// level is unavailable.
+/// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR
+/// if that level is unavailable.
 async fn execute(machine: Machine<'_>, op: &'static str, args: &[&str]) -> Result<String> {
     let mut output = run_ipmitool(machine, op, "OPERATOR", args).await?;
     if !output.status.success() && stderr_text(&output).contains(UNAUTHORIZED_ROLE) {
         output = run_ipmitool(machine, op, "ADMINISTRATOR", args).await?;
     }
-    let (request, response) = (args.join(" "), format!("{}{}", output.status, last_line(&output)));
+    let request = args.join(" ");
+    let response = format!("{}{}", output.status, last_line(&output));
     tracing::info!(node = %machine.node, bmc = machine.bmc.host, request, response, "ipmi");
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
@@ -70,15 +71,18 @@ async fn execute(machine: Machine<'_>, op: &'static str, args: &[&str]) -> Resul
 }
 
 async fn run_ipmitool(machine: Machine<'_>, op: &'static str, level: &str, args: &[&str]) -> Result<Output> {
-    let (bmc, fail) = (machine.bmc, |kind, reason: &str| machine.error(kind, op, reason));
+    let bmc = machine.bmc;
+    let fail = |kind, reason: &str| machine.error(kind, op, reason);
     let Protocol::Ipmi { program, interface } = &bmc.protocol else {
         return Err(fail(FailureKind::Unexpected, "not configured for IPMI"));
     };
+
     let password = machine.read_password().await?;
     let mut command = process::command(program);
     // Without -v, a wrong password and an unreachable BMC produce the same error. -vvv would print keys.
     command.args(["-I", interface, "-H", &bmc.host, "-U", &bmc.user, "-E", "-v", "-N", "1", "-R", "3"]);
     command.args(["-L", level]);
+
     if let Some(port) = bmc.port {
         command.arg("-p").arg(port.to_string());
     }
@@ -86,6 +90,7 @@ async fn run_ipmitool(machine: Machine<'_>, op: &'static str, level: &str, args:
     if let Some(substitute) = crate::substitute::start(&command) {
         return Ok(substitute.await);
     }
+
     process::output(&mut command, TIMEOUT).await.map_err(|error| match error {
         ProcessError::Io(error) => {
             fail(FailureKind::Local, &format!("{}: {error}", program.display())).hint("install ipmitool")
@@ -106,7 +111,8 @@ fn last_line(output: &Output) -> String {
         .map_or_else(String::new, |line| format!(": {}", sanitize(line)))
 }
 
-/// Converts the output of a failed `ipmitool` call into a one-line error. `ipmitool` does not print the password.
+/// Converts the output of a failed `ipmitool` call into a one-line error. `ipmitool` does not print the
+/// password.
 fn classify_failure(machine: Machine<'_>, op: &'static str, output: &Output) -> Error {
     let stderr = stderr_text(output);
     let contains_any = |text: &[&str]| text.iter().any(|pattern| stderr.contains(pattern));
@@ -118,6 +124,7 @@ fn classify_failure(machine: Machine<'_>, op: &'static str, output: &Output) -> 
         "password invalid",
         "Invalid authentication",
     ];
+
     if contains_any(&auth_errors) {
         return machine.authentication_error();
     }
@@ -126,6 +133,7 @@ fn classify_failure(machine: Machine<'_>, op: &'static str, output: &Output) -> 
         return fail(FailureKind::Forbidden, &text)
             .hint("power control requires the OPERATOR privilege level");
     }
+
     if contains_any(&["nsufficient resources"]) {
         return fail(FailureKind::Throttled, "session limit reached").hint("retry in a minute");
     }
@@ -133,6 +141,7 @@ fn classify_failure(machine: Machine<'_>, op: &'static str, output: &Output) -> 
         return fail(FailureKind::Refused, "no cipher suite in common with ipmitool")
             .hint("enable cipher suite 17 (requires ipmitool 1.8.19 or later) or 3 on the BMC");
     }
+
     let network_errors = [
         "Get Auth Capabilities error",
         "Unable to establish",
@@ -140,6 +149,7 @@ fn classify_failure(machine: Machine<'_>, op: &'static str, output: &Output) -> 
         "Address lookup",
         "Could not open socket",
     ];
+
     if contains_any(&network_errors) {
         return fail(FailureKind::Unreachable, "no IPMI response");
     }

@@ -1,8 +1,8 @@
-//! Out-of-band power control through a machine's baseboard management controller (BMC), over IPMI or Redfish. Requests
-//! and responses are logged.
+//! Out-of-band power control through a machine's baseboard management controller (BMC), over IPMI or Redfish.
+//! Requests and responses are logged.
 //!
-//! Passwords are read from a file or a command on each use and zeroized afterwards. They never appear in command
-//! arguments, errors or logs.
+//! Passwords are read from a file or a command on each use and zeroized afterwards. They never appear in
+//! command arguments, errors or logs.
 
 mod ipmi;
 mod redfish;
@@ -46,8 +46,8 @@ pub enum Protocol {
         ca: Option<PathBuf>,
         /// The hex-encoded SHA-256 fingerprint of the BMC's certificate, used instead of a CA.
         fingerprint: Option<String>,
-        /// The path of the system resource, such as `/redfish/v1/Systems/1`. If `None`, the BMC must manage exactly one
-        /// system.
+        /// The path of the system resource, such as `/redfish/v1/Systems/1`. If `None`, the BMC must manage
+        /// exactly one system.
         system: Option<String>,
         /// Whether to use session authentication instead of sending the password with each request.
         session: bool,
@@ -111,8 +111,8 @@ impl Bmc {
         Ok(previous)
     }
 
-    /// Verifies that the password file, if there is one, is readable and not empty. A pipe is not read, because that
-    /// would consume the password.
+    /// Verifies that the password file, if there is one, is readable and not empty. A pipe is not read,
+    /// because that would consume the password.
     pub fn check_password_file(&self, node: &NodeName) -> Result<()> {
         if let PasswordSource::File(path) = &self.password
             && (path.is_file() || path.is_dir() || !path.exists())
@@ -155,8 +155,9 @@ impl Machine<'_> {
         }
     }
 
-    /// Reads the power state, awaits `before_send` and sets the device for the next boot, if one is given. Call this
-    /// right before changing power, because many BMCs discard the setting if no power change follows.
+    /// Reads the power state, awaits `before_send` and sets the device for the next boot, if one is given.
+    /// Call this right before changing power, because many BMCs discard the setting if no power change
+    /// follows.
     async fn prepare(
         self,
         boot_device: Option<NextBoot>,
@@ -207,7 +208,8 @@ impl Machine<'_> {
         })
     }
 
-    /// Emulates a power cycle by powering off and then on. Powering on is retried for up to `POWER_CHANGE_TIMEOUT`.
+    /// Emulates a power cycle by powering off and then on. Powering on is retried for up to
+    /// `POWER_CHANGE_TIMEOUT`.
     async fn emulate_power_cycle(self) -> Result<()> {
         self.power_off_and_wait().await?;
         let deadline = Instant::now() + POWER_CHANGE_TIMEOUT;

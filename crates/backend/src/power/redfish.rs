@@ -1,5 +1,5 @@
-//! A minimal Redfish (DSP0266) client for power control: reads a system's `PowerState`, overrides its boot source and
-//! invokes `ComputerSystem.Reset`.
+//! A minimal Redfish (DSP0266) client for power control: reads a system's `PowerState`, overrides its boot
+//! source and invokes `ComputerSystem.Reset`.
 
 use super::{Machine, PowerAction, Protocol, tls};
 use crate::http::send;
@@ -49,18 +49,20 @@ pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> R
         NextBoot::Cdrom => "Cd",
         NextBoot::Bios => "BiosSetup",
     };
+
     let patch = json!({"Boot": {"BootSourceOverrideTarget": target, "BootSourceOverrideEnabled": "Once"}});
     let client = RedfishClient::connect(machine).await?;
     let result = match client.fetch_system().await {
         Ok((path, _)) => client.send("set the next boot device on", Method::PATCH, &path, Some(&patch)).await,
         Err(error) => Err(error),
     };
+
     client.close().await;
     result.map(drop)
 }
 
-/// Selects the first `ResetType` that performs `action` and is listed in `allowed`. If `allowed` is `None`, every type
-/// is assumed to be supported.
+/// Selects the first `ResetType` that performs `action` and is listed in `allowed`. If `allowed` is `None`,
+/// every type is assumed to be supported.
 ///
 /// `ForceRestart` does not cut the power, so it is selected only if the power cannot be cut.
 fn select_reset_type(action: PowerAction, allowed: Option<&[String]>) -> Option<&'static str> {
@@ -111,7 +113,8 @@ impl RedfishResponse {
     }
 }
 
-/// Extracts the path from a `Location` value, discarding any host. Returns `None` for paths outside `/redfish/`.
+/// Extracts the path from a `Location` value, discarding any host. Returns `None` for paths outside
+/// `/redfish/`.
 fn redfish_path(location: &str) -> Option<&str> {
     let path = match location.split_once("://") {
         Some((_, rest)) => &rest[rest.find('/')?..],
@@ -127,11 +130,15 @@ fn format_authority(host: &str, port: u16) -> String {
 
 impl<'a> RedfishClient<'a> {
     async fn connect(machine: Machine<'a>) -> Result<Self> {
-        let (bmc, password) = (machine.bmc, machine.read_password().await?);
+        let bmc = machine.bmc;
+        let password = machine.read_password().await?;
         let Protocol::Redfish { ca, fingerprint, system, session } = &bmc.protocol else {
             return Err(machine.error(FailureKind::Unexpected, "connect to", "not configured for Redfish"));
         };
-        let (ca, fingerprint, system) = (ca.as_deref(), fingerprint.as_deref(), system.as_deref());
+
+        let ca = ca.as_deref();
+        let fingerprint = fingerprint.as_deref();
+        let system = system.as_deref();
         let basic = Zeroizing::new(format!("{}:{}", bmc.user, password.as_str()));
         let basic = Zeroizing::new(format!("Basic {}", BASE64.encode(basic.as_bytes())));
         let mut client =
@@ -167,6 +174,7 @@ impl<'a> RedfishClient<'a> {
     /// Fetches the configured system, or the only one, and returns its path and body.
     async fn fetch_system(&self) -> Result<(String, Value)> {
         const OP: &str = "read the power state from";
+
         let path = if let Some(path) = self.system {
             path.to_owned()
         } else {
@@ -183,10 +191,12 @@ impl<'a> RedfishClient<'a> {
                 }
             }
         };
+
         // The path may come from the BMC and must not point to another host.
         if !path.starts_with("/redfish/") {
             return Err(self.error(FailureKind::Unexpected, OP, "invalid system path"));
         }
+
         let body = self.send(OP, Method::GET, &path, None).await?.body;
         Ok((path, body))
     }
@@ -207,7 +217,8 @@ impl<'a> RedfishClient<'a> {
         }
     }
 
-    /// Returns the allowed reset types, from the action itself or from the `ActionInfo` resource that it references.
+    /// Returns the allowed reset types, from the action itself or from the `ActionInfo` resource that it
+    /// references.
     async fn allowed_reset_types(&self, action: &Value) -> Option<Vec<String>> {
         let to_strings = |values: &Value| -> Option<Vec<String>> {
             Some(values.as_array()?.iter().filter_map(Value::as_str).map(str::to_owned).collect())
@@ -227,8 +238,8 @@ impl<'a> RedfishClient<'a> {
         self.machine.error(kind, op, reason)
     }
 
-    /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never leave the
-    /// host.
+    /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never
+    /// leave the host.
     async fn send(
         &self,
         op: &'static str,
@@ -242,9 +253,12 @@ impl<'a> RedfishClient<'a> {
             let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
             let response =
                 response.map_err(|_| self.error(FailureKind::Timeout, op, "request timed out"))??;
-            let (bmc, request) = (&self.machine.bmc.host, format!("{method} {path}"));
-            let (kind, status) = (body.and_then(|body| body["ResetType"].as_str()), response.status.as_u16());
+            let bmc = &self.machine.bmc.host;
+            let request = format!("{method} {path}");
+            let kind = body.and_then(|body| body["ResetType"].as_str());
+            let status = response.status.as_u16();
             tracing::info!(node = %self.machine.node, bmc, request, kind, status, "redfish");
+
             match response.redirect_path() {
                 Some(location) if location != path => path = location,
                 _ => return self.check_status(op, response),
@@ -290,11 +304,13 @@ impl<'a> RedfishClient<'a> {
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
             self.error(FailureKind::Identity, op, &format!("certificate mismatch or TLS failure: {error}"))
         })?;
+
         let text = Zeroizing::new(body.map(Value::to_string).unwrap_or_default());
         let (header_name, value) = &self.credentials;
         let mut value = http::HeaderValue::from_str(value)
             .map_err(|_| self.error(FailureKind::Local, op, "the password contains invalid characters"))?;
         value.set_sensitive(true);
+
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -305,6 +321,7 @@ impl<'a> RedfishClient<'a> {
             .header(*header_name, value)
             .body(Bytes::copy_from_slice(text.as_bytes()))
             .map_err(|error| self.error(FailureKind::Unexpected, op, &error.to_string()))?;
+
         let response = send(Box::new(stream), request).await.map_err(|error| unreachable(&error))?;
         let (parts, body) = response.into_parts();
         let body = body.read(MAX_BODY_BYTES).await.map_err(|error| unreachable(&error))?;
@@ -327,6 +344,7 @@ mod tests {
             select(PowerAction::Cycle, &["On", "ForceOff", "ForceRestart", "PowerCycle"]),
             Some("PowerCycle")
         );
+
         // The cycle is emulated by powering off and on.
         assert_eq!(select(PowerAction::Cycle, &["On", "ForceOff", "ForceRestart"]), None);
         assert_eq!(select(PowerAction::Cycle, &["On", "ForceRestart"]), Some("ForceRestart"));

@@ -1,7 +1,7 @@
 //! TLS configuration for BMCs.
 //!
-//! BMC certificates are rarely signed by a CA that the system trusts, so the configuration must provide either a CA or
-//! a certificate fingerprint.
+//! BMC certificates are rarely signed by a CA that the system trusts, so the configuration must provide
+//! either a CA or a certificate fingerprint.
 
 use crate::http::tls::{config_builder, load_roots};
 use crate::{Error, Result};
@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Builds a client configuration that trusts the pinned `fingerprint` or, if there is none, `ca`. Fails if neither is
-/// set.
+/// Builds a client configuration that trusts the pinned `fingerprint` or, if there is none, `ca`. Fails if
+/// neither is set.
 pub(super) fn client_config(
     ca: Option<&Path>,
     fingerprint: Option<&str>,
@@ -31,6 +31,7 @@ pub(super) fn client_config(
         let verifier = Arc::new(PinnedCertVerifier { expected, algorithms });
         return Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth());
     }
+
     let Some(path) = ca else {
         let command =
             "openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256";
@@ -38,6 +39,7 @@ pub(super) fn client_config(
             fail("cannot verify the certificate without ca or fingerprint in the configuration".to_owned());
         return Err(error.hint(format!("{command}  # for {label}, over a trusted network")));
     };
+
     let roots = load_roots(path).map_err(|error| fail(format!("{}: {error}", path.display())))?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
@@ -51,7 +53,8 @@ pub(super) fn fingerprint(certificate: &[u8]) -> String {
     crate::store::part::hex(&Sha256::digest(certificate))
 }
 
-/// A verifier that trusts exactly one certificate. The handshake still proves that the server holds its private key.
+/// A verifier that trusts exactly one certificate. The handshake still proves that the server holds its
+/// private key.
 #[derive(Debug)]
 struct PinnedCertVerifier {
     expected: String,

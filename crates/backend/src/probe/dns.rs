@@ -11,8 +11,8 @@ const RECURSION_DESIRED: u16 = 0x0100;
 const HEADER_LEN: usize = 12;
 const MAX_MESSAGE_LEN: usize = 4096;
 
-/// Checks that `name` resolves to an address, using `server` or else the system resolver. The caller must apply a
-/// timeout.
+/// Checks that `name` resolves to an address, using `server` or else the system resolver. The caller must
+/// apply a timeout.
 pub(super) async fn resolve(server: Option<&str>, name: &str) -> Result<(), FailureReason> {
     let Some(server) = server else {
         let address = lookup_host((name, 0)).await.map_err(|error| describe_io_error(&error))?.next();
@@ -56,6 +56,7 @@ fn encode_query(id: u16, name: &str, record_type: u16) -> Vec<u8> {
         message.push(u8::try_from(label.len()).unwrap_or(0));
         message.extend(label.as_bytes());
     }
+
     message.push(0);
     for field in [record_type, CLASS_IN] {
         message.extend(field.to_be_bytes());
@@ -63,8 +64,8 @@ fn encode_query(id: u16, name: &str, record_type: u16) -> Vec<u8> {
     message
 }
 
-/// Returns whether a response contains answer records, or an error for a non-zero response code. Returns `None` if
-/// `message` is not a response to query `id`.
+/// Returns whether a response contains answer records, or an error for a non-zero response code. Returns
+/// `None` if `message` is not a response to query `id`.
 fn parse_response(id: u16, message: &[u8]) -> Option<Result<bool, FailureReason>> {
     let read_u16 =
         |offset: usize| Some(u16::from_be_bytes([*message.get(offset)?, *message.get(offset + 1)?]));
@@ -73,6 +74,7 @@ fn parse_response(id: u16, message: &[u8]) -> Option<Result<bool, FailureReason>
     if read_u16(0)? != id || !is_response || message.len() < HEADER_LEN {
         return None;
     }
+
     Some(match flags & 0x000f {
         // A truncated response still reports its answers.
         0 => Ok(read_u16(6)? > 0),

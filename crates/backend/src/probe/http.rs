@@ -16,7 +16,8 @@ use std::sync::Arc;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
-/// The request and connection settings of an HTTP probe. Never displayed, because the URL may contain a token.
+/// The request and connection settings of an HTTP probe. Never displayed, because the URL may contain a
+/// token.
 pub(super) struct HttpTarget {
     dialer: Dialer,
     /// `host:port`.
@@ -81,6 +82,7 @@ impl HttpTarget {
                 Box::new(tls.connect(name.clone(), stream).await.map_err(|error| describe_io_error(&error))?)
             }
         };
+
         let closed = || "connection closed".to_owned();
         let response = send(stream, self.build_request()?).await.map_err(|_| closed())?;
         match (response.status().as_u16(), response.into_body().read(MAX_BODY_BYTES).await) {

@@ -1,9 +1,9 @@
 //! Executes availability probes, one request per sample, with a timeout.
 //!
-//! Each request opens a new connection, as a new client would: a reused connection would stick to one backend of a
-//! Service and hide the others. Failed requests are recorded and never retried. Requests ignore the machine's proxy
-//! settings. Names are resolved by the system, except that `dns://SERVER/NAME` queries the given server directly over
-//! UDP.
+//! Each request opens a new connection, as a new client would: a reused connection would stick to one backend
+//! of a Service and hide the others. Failed requests are recorded and never retried. Requests ignore the
+//! machine's proxy settings. Names are resolved by the system, except that `dns://SERVER/NAME` queries the
+//! given server directly over UDP.
 
 mod dns;
 mod http;
@@ -61,21 +61,25 @@ impl Prober {
             ProbeTarget::Tcp { address } => {
                 let dialer = dialer.clone();
                 Arc::new(move || {
-                    let (dialer, address) = (dialer.clone(), address.clone());
+                    let dialer = dialer.clone();
+                    let address = address.clone();
                     Box::pin(async move {
                         dialer.dial(&address).await.map(drop).map_err(|error| Some(describe_io_error(&error)))
                     })
                 })
             }
             ProbeTarget::Dns { server, name } => Arc::new(move || {
-                let (server, name) = (server.clone(), name.clone());
+                let server = server.clone();
+                let name = name.clone();
                 Box::pin(async move { dns::resolve(server.as_deref(), &name).await.map_err(Some) })
             }),
             ProbeTarget::Service { namespace, name, port, path } => {
                 let cluster = cluster.clone();
                 Arc::new(move || {
-                    let (cluster, object) = (cluster.clone(), format!("{name}:{port}"));
-                    let (namespace, path) = (namespace.clone(), path.clone());
+                    let cluster = cluster.clone();
+                    let object = format!("{name}:{port}");
+                    let namespace = namespace.clone();
+                    let path = path.clone();
                     Box::pin(
                         async move { probe_service(&cluster, &namespace, &object, &path, timeout).await },
                     )
@@ -138,6 +142,7 @@ async fn probe_service(
 /// Describes a connection error using text that is stable across attempts.
 fn describe_io_error(error: &io::Error) -> FailureReason {
     use io::ErrorKind as E;
+
     let inner = error.get_ref().map(ToString::to_string);
     match error.kind() {
         E::ConnectionRefused => "connection refused".to_owned(),

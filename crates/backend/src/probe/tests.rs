@@ -18,8 +18,8 @@ fn prober_with_timeout(url: &str, timeout: Duration) -> Prober {
     Prober::new(&spec, &cluster(), &Dialer::tcp()).expect("an asker")
 }
 
-/// Starts a server that replies to every request with `response`, or hangs if it is empty. Returns its address and a
-/// receiver for the requests.
+/// Starts a server that replies to every request with `response`, or hangs if it is empty. Returns its
+/// address and a receiver for the requests.
 async fn spawn_server(response: &'static str) -> (String, tokio::sync::mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -60,6 +60,7 @@ async fn reports_stable_failure_reasons() {
         spawn_server("HTTP/1.1 302 Found\r\nlocation: /x\r\ncontent-length: 0\r\n\r\n").await;
     let (silent, _keep) = spawn_server("").await;
     let (truncated, _keep) = spawn_server("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nshort").await;
+
     let (plain, _keep) = spawn_server("I speak no TLS").await;
     let closed = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("an address");
     for (url, expected) in [
@@ -75,6 +76,7 @@ async fn reports_stable_failure_reasons() {
         let sample = prober(&url).probe().await;
         assert_eq!(sample.failure.as_deref(), expected, "{url}");
     }
+
     let sample = prober_with_timeout(&format!("http://{silent}/x"), Duration::from_millis(300)).probe().await;
     assert_eq!(sample.failure.as_deref(), Some("no response within 300ms"));
     let sample = prober(&format!("https://{plain}/")).probe().await;
@@ -95,6 +97,7 @@ async fn dns_probe_queries_given_server() {
         }
     });
     assert_eq!(prober(&format!("dns://{server}/web.shop")).probe().await.failure, None);
+
     let sample = prober(&format!("dns://{server}/other.shop")).probe().await;
     assert_eq!(sample.failure.as_deref(), Some("no such host (NXDOMAIN)"));
 }
@@ -110,6 +113,7 @@ async fn service_probe_uses_api_server_proxy() {
             _ => (axum::http::StatusCode::NOT_FOUND, ""),
         }
     });
+
     let client = kube::Client::new(axum::Router::new().fallback(proxy), "default");
     let cluster = Cluster::from_client(client, "none");
     for (url, expected) in [

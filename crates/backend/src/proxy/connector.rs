@@ -1,7 +1,7 @@
 //! A connector for pitstop's HTTP clients that connects directly or through the proxy set in the environment.
 //!
-//! HTTPS is tunneled with CONNECT, so the proxy sees only the server's name. Plain HTTP requests are forwarded by the
-//! proxy. Credentials in the proxy URL never appear in errors.
+//! HTTPS is tunneled with CONNECT, so the proxy sees only the server's name. Plain HTTP requests are
+//! forwarded by the proxy. Credentials in the proxy URL never appear in errors.
 
 use super::{ProxyEnv, normalize_proxy_url};
 use crate::error::root_cause;
@@ -96,7 +96,8 @@ async fn connect_direct(mut tcp: HttpConnector, server: Uri) -> io::Result<Proxi
     Ok(ProxiedStream { stream, is_proxied: false })
 }
 
-/// Returns the root cause of `error`, preserving its I/O error kind so that callers can detect a refused connection.
+/// Returns the root cause of `error`, preserving its I/O error kind so that callers can detect a refused
+/// connection.
 fn root_cause_message(error: &(dyn std::error::Error + 'static)) -> io::Error {
     let cause = root_cause(error);
     match cause.downcast_ref::<io::Error>() {

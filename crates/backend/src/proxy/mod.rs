@@ -1,5 +1,5 @@
-//! Selects a proxy from the environment, following the rules of Go's `httpproxy` package as kubectl does, and connects
-//! through it.
+//! Selects a proxy from the environment, following the rules of Go's `httpproxy` package as kubectl does, and
+//! connects through it.
 
 mod connector;
 
@@ -50,6 +50,7 @@ impl ProxyEnv {
         if host == "localhost" || address.is_some_and(|address| address.is_loopback()) {
             return true;
         }
+
         self.no_proxy
             .split(',')
             .map(|entry| entry.trim().to_lowercase())
@@ -61,10 +62,12 @@ impl ProxyEnv {
                 if let Ok(network) = entry.parse::<IpNet>() {
                     return address.is_some_and(|address| network.contains(&address));
                 }
+
                 let (name, entry_port) = split_port(&entry);
                 if entry_port.is_some_and(|entry_port| entry_port != port) {
                     return false;
                 }
+
                 match (address, name.parse::<IpAddr>()) {
                     (Some(address), Ok(other)) => address == other,
                     (None, Err(_)) => matches_domain(&host, name),
@@ -84,7 +87,8 @@ fn matches_domain(host: &str, name: &str) -> bool {
     host == suffix || host.strip_suffix(suffix).is_some_and(|rest| rest.ends_with('.'))
 }
 
-/// Adds `http://` to a bare `host:port`, and rewrites `socks5h` to `socks5`, which the client treats the same way.
+/// Adds `http://` to a bare `host:port`, and rewrites `socks5h` to `socks5`, which the client treats the same
+/// way.
 pub(crate) fn normalize_proxy_url(proxy: &str) -> String {
     match proxy.split_once("://") {
         None => format!("http://{proxy}"),
@@ -105,6 +109,7 @@ mod tests {
             no_proxy: "example.org, .corp,*.lab,10.0.0.0/8,192.0.2.7,host.only:6443,[fd00::1]:443,,".into(),
         };
         let direct = |server: &str| environment.proxy_for(&server.parse().unwrap()).is_none();
+
         for server in [
             "https://127.0.0.1:6443",
             "https://localhost",
@@ -121,6 +126,7 @@ mod tests {
         ] {
             assert!(direct(server), "{server}");
         }
+
         for server in [
             "https://elsewhere.net",
             "https://badexample.org",

@@ -84,8 +84,8 @@ impl<'de> Deserialize<'de> for Recipient {
     }
 }
 
-/// The sidecar's description of the plaintext in an encrypted file. The sidecar's own digest and size describe the
-/// ciphertext.
+/// The sidecar's description of the plaintext in an encrypted file. The sidecar's own digest and size
+/// describe the ciphertext.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncryptionMeta {
     /// The hex-encoded SHA-256 digest of the plaintext.
@@ -111,8 +111,8 @@ pub fn plaintext_path(path: &Path) -> PathBuf {
 
 /// Encrypts a verified stored file to `NAME.age` and removes the plaintext.
 ///
-/// The encrypted file is readable only by its owner, is flushed and read back, and has its own sidecar. If encryption
-/// fails, the plaintext is kept.
+/// The encrypted file is readable only by its owner, is flushed and read back, and has its own sidecar. If
+/// encryption fails, the plaintext is kept.
 pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf> {
     permit.check(&Change::File(format!("encrypt {}", file.display())))?;
     let fail = |reason: String| Error::local(OP, file.display(), reason);
@@ -122,15 +122,19 @@ pub async fn encrypt_file(file: &Path, recipients: &[Recipient], permit: &Permit
     let mut part = PartFile::create(dir, &format!("{name}.{ENCRYPTED_EXTENSION}")).await?;
     let encrypted = SharedBuffer::default();
     let mut encryptor = encrypting_writer(recipients, encrypted.clone()).map_err(fail)?;
+
     let io = |error: io::Error| fail(error.to_string());
     let mut source = tokio::fs::File::open(file).await.map_err(io)?;
-    let (mut checksum, mut size, mut buffer) = (Checksum::default(), 0_u64, vec![0; CHUNK_SIZE]);
+    let mut checksum = Checksum::default();
+    let mut size = 0_u64;
+    let mut buffer = vec![0; CHUNK_SIZE];
     while let count @ 1.. = source.read(&mut buffer).await.map_err(io)? {
         checksum.update(&buffer[..count]);
         size += count as u64;
         encryptor.write_all(&buffer[..count]).map_err(io)?;
         part.write(&encrypted.take()).await?;
     }
+
     encryptor.finish().map_err(io)?;
     part.write(&encrypted.take()).await?;
 
@@ -222,6 +226,7 @@ mod tests {
         let path = encrypt_file(&plain, &[text.parse().expect("reader")], &permit()).await.expect("sealed");
         assert_eq!(path, dir.join("etcd-ab-1.db.age"));
         assert!(!plain.exists() && !sidecar_path(&plain).exists(), "the plain one is gone");
+
         let actual = newest_verified(dir, Some("ab")).expect("read").expect("found");
         let encryption = actual.meta.sealed.clone().expect("sealed");
         assert_eq!(
@@ -229,6 +234,7 @@ mod tests {
             (path.clone(), before.sha256, before.size)
         );
         assert_eq!(encryption.recipients, [text]);
+
         let mut bytes = std::fs::read(&path).expect("read");
         assert!(bytes.starts_with(b"age-encryption.org/v1\n-> X25519 "));
         bytes[6000] ^= 1;

@@ -27,8 +27,8 @@ impl SnapshotEntry {
     }
 }
 
-/// Lists the snapshots in `dir`, newest first, followed by invalid files. Partial (`.part`) files are skipped, and a
-/// missing directory is treated as empty.
+/// Lists the snapshots in `dir`, newest first, followed by invalid files. Partial (`.part`) files are
+/// skipped, and a missing directory is treated as empty.
 pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>> {
     let fail = |error: io::Error| Error::local("list", dir.display(), error);
     let entries = match std::fs::read_dir(dir) {
@@ -36,6 +36,7 @@ pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(fail(error)),
     };
+
     let mut listed = Vec::new();
     for entry in entries {
         let path = entry.map_err(fail)?.path();
@@ -48,6 +49,7 @@ pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>> {
             _ => {}
         }
     }
+
     listed.sort_by_key(|item| match item {
         SnapshotEntry::Snapshot(file) => (0, std::cmp::Reverse(file.meta.taken), file.path.clone()),
         SnapshotEntry::Invalid(path, _) => {
@@ -84,6 +86,7 @@ pub(super) mod tests {
         part.write(&bytes).await.expect("write");
         let mut check = Box::new(verify::SnapshotVerifier::default());
         check.update(&bytes);
+
         let sha256 = check.finish().expect("whole");
         let describe = |size, sha256| SnapshotMeta {
             cluster_id: "ab".into(),

@@ -1,4 +1,5 @@
-//! Detects whether a backup directory is on the machine that is about to be rebooted, where a backup would be useless.
+//! Detects whether a backup directory is on the machine that is about to be rebooted, where a backup would be
+//! useless.
 
 use std::path::Path;
 
@@ -20,7 +21,8 @@ pub fn boot_id() -> Option<String> {
     Some(text.trim().to_owned()).filter(|id| !id.is_empty())
 }
 
-/// Returns whether `dir`, which need not exist yet, is on a local file system of the machine with the given boot ID.
+/// Returns whether `dir`, which need not exist yet, is on a local file system of the machine with the given
+/// boot ID.
 ///
 /// The boot ID belongs to the kernel, so this also works inside a container on the node.
 pub fn is_on_machine(dir: &Path, machine_boot_id: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Verified on-disk storage for etcd snapshots and archives.
 //!
-//! A file is written as `NAME.part` and renamed to `NAME` only after it has been flushed and read back. It is removed
-//! if anything fails. Its metadata is stored in a sidecar file, `NAME.json`.
+//! A file is written as `NAME.part` and renamed to `NAME` only after it has been flushed and read back. It is
+//! removed if anything fails. Its metadata is stored in a sidecar file, `NAME.json`.
 
 pub mod encryption;
 pub mod list;
@@ -39,8 +39,8 @@ pub struct SnapshotMeta {
     /// The file size in bytes, including the 32-byte digest that follows the database.
     pub size: u64,
     pub taken: Stamp,
-    /// Whether the cluster had quorum when the snapshot was taken. Without quorum, the member may have missed the
-    /// latest writes.
+    /// Whether the cluster had quorum when the snapshot was taken. Without quorum, the member may have missed
+    /// the latest writes.
     #[serde(default = "yes")]
     pub has_quorum: bool,
     /// The members when the snapshot was taken. A restore needs them if no member is reachable.
@@ -48,7 +48,8 @@ pub struct SnapshotMeta {
     pub members: Vec<MemberMeta>,
     #[serde(default)]
     pub place: Option<EtcdLocation>,
-    /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted file.
+    /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted
+    /// file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<EncryptionMeta>,
 }
@@ -109,7 +110,8 @@ pub struct ArchiveMeta {
     /// Size of the file in bytes.
     pub size: u64,
     pub taken: Stamp,
-    /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted file.
+    /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted
+    /// file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<EncryptionMeta>,
 }
@@ -127,8 +129,8 @@ pub fn format_file_timestamp(stamp: Stamp) -> String {
         .map_or_else(|_| stamp.0.to_string(), |time| time.strftime("%Y%m%dT%H%M%SZ").to_string())
 }
 
-/// Makes untrusted text safe for use in a file name by replacing everything except ASCII letters, digits, `-` and `.`
-/// with `_`.
+/// Makes untrusted text safe for use in a file name by replacing everything except ASCII letters, digits, `-`
+/// and `.` with `_`.
 pub(crate) fn sanitize_file_name(text: &str) -> String {
     let safe = |c: char| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' };
     let name: String = text.chars().take(100).map(safe).collect();

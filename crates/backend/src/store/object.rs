@@ -23,8 +23,8 @@ pub fn to_manifest(namespace: &str, name: &str, data: &BTreeMap<String, String>)
     format!("{object:#}\n")
 }
 
-/// Stores a ConfigMap manifest as a standalone file, for when there is no archive to add it to. The file is readable
-/// only by its owner, is verified after writing, and has a sidecar.
+/// Stores a ConfigMap manifest as a standalone file, for when there is no archive to add it to. The file is
+/// readable only by its owner, is verified after writing, and has a sidecar.
 pub async fn store(
     dir: &Path,
     node: &NodeName,
@@ -34,10 +34,12 @@ pub async fn store(
 ) -> Result<ArchiveFile> {
     permit.check(&Change::File("save an API object".to_owned()))?;
     let taken = clock::now();
-    let (host, stamp) = (sanitize_file_name(node.as_str()), format_file_timestamp(taken));
+    let host = sanitize_file_name(node.as_str());
+    let stamp = format_file_timestamp(taken);
     let file = format!("{host}-{}-{stamp}.config", sanitize_file_name(name));
     let mut part = PartFile::create(dir, &file).await?;
     part.write(text.as_bytes()).await?;
+
     let describe = |size, sha256| ArchiveMeta {
         node: node.0.clone().into(),
         node_uid: String::new(),

@@ -1,8 +1,8 @@
 //! Extracts the etcd member list from the database pages of a snapshot as it is streamed.
 //!
-//! The database is a bbolt file (`internal/common/page.go`, `bucket.go`), with one page tree per bucket and a root tree
-//! that lists the buckets. Only pages that may belong to a small bucket are retained. Pages with Kubernetes objects,
-//! which make up nearly all of the file, are discarded immediately.
+//! The database is a bbolt file (`internal/common/page.go`, `bucket.go`), with one page tree per bucket and a
+//! root tree that lists the buckets. Only pages that may belong to a small bucket are retained. Pages with
+//! Kubernetes objects, which make up nearly all of the file, are discarded immediately.
 
 use super::verify::{MAGIC, MAX_PAGE_SIZE};
 use pitstop_domain::base::text::sanitize;
@@ -46,7 +46,8 @@ struct Member {
 }
 
 impl MemberScanner {
-    /// Consumes the next chunk of the file. Returns the members once all pages that describe them have arrived.
+    /// Consumes the next chunk of the file. Returns the members once all pages that describe them have
+    /// arrived.
     pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<Option<StoredMembers>, ParseError> {
         self.partial_page.extend_from_slice(bytes);
         if self.page_size == 0 {
@@ -55,9 +56,11 @@ impl MemberScanner {
             }
             self.parse_meta_page()?;
         }
+
         let bytes = std::mem::take(&mut self.partial_page);
         let pages = bytes.chunks_exact(self.page_size);
         self.partial_page = pages.remainder().to_owned();
+
         let mut is_new = false;
         for page in pages {
             is_new |= self.retain_page(page);
@@ -73,7 +76,9 @@ impl MemberScanner {
         // The file uses the byte order of the member's machine.
         self.is_big_endian = self.partial_page[HEADER_SIZE..HEADER_SIZE + 4] == MAGIC.to_be_bytes();
         let number = |offset, length| self.read_uint(&self.partial_page, offset, length).unwrap_or_default();
-        let (magic, size, root) = (number(16, 4), number(24, 4), number(32, 8));
+        let magic = number(16, 4);
+        let size = number(24, 4);
+        let root = number(32, 8);
         if magic != u64::from(MAGIC) || !(512..=MAX_PAGE_SIZE).contains(&size) {
             return Err("not an etcd database file");
         }
@@ -88,11 +93,13 @@ impl MemberScanner {
         Some(if self.is_big_endian { bytes.iter().fold(0, join) } else { bytes.iter().rev().fold(0, join) })
     }
 
-    /// Retains `page` if it may belong to a small bucket or is an overflow page of such a page, and returns whether it
-    /// did. A free page can look like one in use, so each page is evaluated independently.
+    /// Retains `page` if it may belong to a small bucket or is an overflow page of such a page, and returns
+    /// whether it did. A free page can look like one in use, so each page is evaluated independently.
     fn retain_page(&mut self, page: &[u8]) -> bool {
         let number = |offset, length| self.read_uint(page, offset, length).unwrap_or_default();
-        let (kind, count, overflow) = (number(8, 2), number(10, 2), number(12, 4));
+        let kind = number(8, 2);
+        let count = number(10, 2);
+        let overflow = number(12, 4);
         let first_key = number(HEADER_SIZE + if kind == LEAF_PAGE { 8 } else { 4 }, 4);
         let is_tree = number(0, 8) == self.next_page && matches!(kind, BRANCH_PAGE | LEAF_PAGE);
         if is_tree && (count == 0 || first_key <= MAX_SHORT_KEY_LEN) {
@@ -113,8 +120,9 @@ impl MemberScanner {
             if !is_members && name != b"members_removed" {
                 continue;
             }
-            // The bucket header holds a root page ID and a sequence number. An inline bucket has no root page, and its
-            // data follows the header.
+
+            // The bucket header holds a root page ID and a sequence number. An inline bucket has no root
+            // page, and its data follows the header.
             let entries = match self.read_uint(bucket, 0, 8) {
                 Some(0) => self.leaf_entries(&bucket[HEADER_SIZE.min(bucket.len())..])?,
                 Some(root) => match self.tree_entries(root)? {
@@ -123,6 +131,7 @@ impl MemberScanner {
                 },
                 None => return Err("truncated bucket"),
             };
+
             for (key, value) in entries {
                 let id = String::from_utf8(key).ok().and_then(|text| u64::from_str_radix(&text, 16).ok());
                 let id = id.ok_or("member has no ID")?;
@@ -140,7 +149,9 @@ impl MemberScanner {
 
     /// Returns all entries of the tree at `root`, or `None` if some of its pages have not arrived yet.
     fn tree_entries(&self, root: u64) -> Result<Option<Vec<PageEntry>>, ParseError> {
-        let (mut pages, mut entries, mut visited) = (vec![root], Vec::new(), 0);
+        let mut pages = vec![root];
+        let mut entries = Vec::new();
+        let mut visited = 0;
         while let Some(page) = pages.pop() {
             let Some(bytes) = self.page_with_overflow(page) else { return Ok(None) };
             visited += 1;
@@ -178,7 +189,9 @@ impl MemberScanner {
         let mut entry = |element: usize| {
             let number =
                 |offset| usize::try_from(self.read_uint(page, element * HEADER_SIZE + offset, 4)?).ok();
-            let (key, key_len, value_len) = (element * HEADER_SIZE + number(4)?, number(8)?, number(12)?);
+            let key = element * HEADER_SIZE + number(4)?;
+            let key_len = number(8)?;
+            let value_len = number(12)?;
             length += key_len + value_len;
             let value = key + key_len;
             // bbolt never writes entries that exceed their page.
@@ -193,7 +206,8 @@ impl MemberScanner {
 mod tests {
     use super::*;
 
-    /// The database of a real member that etcd 3.4 restored from a snapshot. It still lists the two previous members.
+    /// The database of a real member that etcd 3.4 restored from a snapshot. It still lists the two previous
+    /// members.
     const RESTORED: &[u8] = include_bytes!("../../../../tests/servers/etcd/restored-by-3.4.db");
 
     fn scan(file: &[u8], chunk_size: usize) -> Result<Option<StoredMembers>, ParseError> {
@@ -227,6 +241,7 @@ mod tests {
         }
         assert_eq!(scan(&RESTORED[..8192], 4096), Ok(None));
         assert!(scan(&[7; 8192], 4096).unwrap_err().contains("not an etcd database file"));
+
         // A branch page that points to itself.
         let mut file = RESTORED.to_vec();
         let root = usize::from(file[32]) * 4096;

@@ -1,5 +1,5 @@
-//! Atomic file creation. Data is written to an owner-only `.part` file, which is renamed on success and removed on
-//! failure.
+//! Atomic file creation. Data is written to an owner-only `.part` file, which is renamed on success and
+//! removed on failure.
 
 use super::verify::{Checksum, Verifier};
 use super::writer::Writer;
@@ -59,14 +59,15 @@ pub(super) fn read_sidecar<M: DeserializeOwned>(path: &Path) -> Result<M, String
     serde_json::from_slice(&text).map_err(|error| format!("metadata file: {error}"))
 }
 
-/// Creates an owner-only file that stays locked while it is open, which protects it from `remove_stale_parts`.
+/// Creates an owner-only file that stays locked while it is open, which protects it from
+/// `remove_stale_parts`.
 fn create_private(path: &Path) -> io::Result<std::fs::File> {
     let mut options = std::fs::OpenOptions::new();
     options.read(true).write(true).create_new(true).mode(0o600);
     loop {
         let file = options.open(path)?;
-        // Another process may be removing this file as stale. Wait for its lock, then check that the file still exists.
-        // Without lock support, nothing is removed as stale.
+        // Another process may be removing this file as stale. Wait for its lock, then check that the file
+        // still exists. Without lock support, nothing is removed as stale.
         let _ = file.lock();
         let is_linked = file.metadata()?.nlink() > 0;
         if is_linked {
@@ -135,8 +136,8 @@ fn remove_stale_parts(dir: &Path, kind: &str) {
 impl PartFile {
     /// Starts writing `dir/name`, creating the directory with owner-only access if needed.
     ///
-    /// An existing file, complete or partial, is never overwritten; the new name gets a number instead. Stale partial
-    /// files of the same kind (`KIND-STAMP.EXTENSION`) left by a killed process are removed.
+    /// An existing file, complete or partial, is never overwritten; the new name gets a number instead. Stale
+    /// partial files of the same kind (`KIND-STAMP.EXTENSION`) left by a killed process are removed.
     pub(crate) async fn create(dir: &Path, name: &str) -> Result<Self> {
         let part = Self::create_with_verifier(dir, name, Box::new(Checksum::default())).await?;
         Ok(Self { written: Some(Checksum::default()), ..part })
@@ -150,7 +151,8 @@ impl PartFile {
     ) -> Result<Self> {
         let target = dir.join(name);
         let kind = name.rsplit_once('-').map_or(name, |(kind, _)| kind);
-        let (dir, kind) = (dir.to_owned(), kind.to_owned());
+        let dir = dir.to_owned();
+        let kind = kind.to_owned();
         let requested = target.clone();
         let (path, file, lock) = run_blocking(&target, move || {
             create_private_dir(&dir)?;
@@ -173,7 +175,8 @@ impl PartFile {
         if free >= needed {
             return Ok(());
         }
-        let (needed, free) = (format_bytes(needed), format_bytes(free));
+        let needed = format_bytes(needed);
+        let free = format_bytes(free);
         let message = format!("{needed} required, only {free} free in {}", dir.display());
         Err(Error::local("write", self.path.display(), message)
             .hint("free up space, or use another directory"))
@@ -210,12 +213,14 @@ impl PartFile {
         self.finish(sha256, describe).await
     }
 
-    /// Returns the hex-encoded SHA-256 digest of the data written so far. It is empty if there is a custom verifier.
+    /// Returns the hex-encoded SHA-256 digest of the data written so far. It is empty if there is a custom
+    /// verifier.
     pub(crate) fn sha256(&self) -> String {
         self.written.as_ref().map(Checksum::hex).unwrap_or_default()
     }
 
-    /// Closes the file and publishes it, provided that the data read back has the hex-encoded digest `sha256`.
+    /// Closes the file and publishes it, provided that the data read back has the hex-encoded digest
+    /// `sha256`.
     pub(crate) async fn finish<M: Serialize>(
         self,
         sha256: String,
@@ -240,8 +245,8 @@ pub(crate) struct WrittenFile {
 }
 
 impl WrittenFile {
-    /// Writes the sidecar and renames the file to its final name. `describe` builds the sidecar's metadata from the
-    /// file's size and digest.
+    /// Writes the sidecar and renames the file to its final name. `describe` builds the sidecar's metadata
+    /// from the file's size and digest.
     pub(crate) async fn publish<M: Serialize>(
         self,
         sha256: String,
@@ -275,11 +280,15 @@ fn publish(path: &Path, meta: &[u8]) -> io::Result<()> {
     file.write_all(meta)?;
     file.write_all(b"\n")?;
     file.sync_all()?;
-    // No other pitstop process writes these names, because the `.part` file was created exclusively and is locked.
+
+    // No other pitstop process writes these names, because the `.part` file was created exclusively and is
+    // locked.
     std::fs::rename(&sidecar_part, &sidecar)?;
     cleanup.keep();
+
     let sidecar_cleanup = RemoveOnDrop(Some(sidecar));
     std::fs::rename(&part, path)?;
+
     let file_cleanup = RemoveOnDrop(Some(path.to_owned()));
     std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()?;
     sidecar_cleanup.keep();
@@ -319,13 +328,16 @@ mod tests {
         part.write(b"hello ").await.expect("write");
         part.write(b"world").await.expect("write");
         assert_eq!(file_names(&into), ["a.db.part"]);
+
         let (path, meta) = part
             .finish(sha256(b"hello world"), |size, sha| format!("{size} {}", &sha[..8]))
             .await
             .expect("finish");
+
         assert_eq!(file_names(&into), ["a.db", "a.db.json"]);
         assert_eq!(meta, "11 b94d27b9");
         assert_eq!(std::fs::read(&path).expect("read"), b"hello world");
+
         for path in [path.clone(), sidecar_path(&path)] {
             assert_eq!(path.metadata().expect("meta").permissions().mode() & 0o777, 0o600);
         }
@@ -359,6 +371,7 @@ mod tests {
         for name in ["etcd-c1-20260101T000000Z.db.part", "other-20260101T000000Z.tar.part"] {
             std::fs::write(dir.path().join(name), "half").expect("write");
         }
+
         let alive = PartFile::create(dir.path(), "etcd-c1-20260101T000001Z.db").await.expect("create");
         let next = PartFile::create(dir.path(), "etcd-c1-20260101T000002Z.db").await.expect("create");
         assert_eq!(
@@ -369,6 +382,7 @@ mod tests {
                 "other-20260101T000000Z.tar.part"
             ]
         );
+
         let (path, _) = alive.finish(sha256(b""), |size, _| size).await.expect("finish");
         assert!(path.exists(), "the file was not removed");
         drop(next);
@@ -405,17 +419,20 @@ mod tests {
     async fn detects_corruption_on_disk() {
         let dir = tempfile::tempdir().expect("dir");
         let mut part = PartFile::create(dir.path(), "a.db").await.expect("create");
-        let (contents, path) = (vec![7; 1024 * 1024], dir.path().join("a.db.part"));
+        let contents = vec![7; 1024 * 1024];
+        let path = dir.path().join("a.db.part");
         part.write(&contents).await.expect("write");
         while path.metadata().expect("meta").len() < contents.len() as u64 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         std::fs::OpenOptions::new()
             .write(true)
             .open(&path)
             .expect("open")
             .write_all(b"trash")
             .expect("write");
+
         let error = part.finish(sha256(&contents), |size, _| size).await.expect_err("changed");
         assert!(error.to_string().contains("differs from what was written"), "{error}");
         assert!(file_names(dir.path()).is_empty());

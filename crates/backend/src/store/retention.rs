@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 /// Returns a cluster's snapshots beyond the newest `keep`, newest first. A `keep` of 0 retains all of them.
 ///
-/// `verified` is a snapshot that was just verified. If it is not among the retained snapshots, those are verified until
-/// a valid one is found; if none is valid, nothing is returned.
+/// `verified` is a snapshot that was just verified. If it is not among the retained snapshots, those are
+/// verified until a valid one is found; if none is valid, nothing is returned.
 ///
-/// Files with a missing sidecar or a mismatched size need manual inspection and are neither counted nor returned. The
-/// same applies to snapshots taken without quorum, which may hold less data than an older snapshot and must not
-/// displace it.
+/// Files with a missing sidecar or a mismatched size need manual inspection and are neither counted nor
+/// returned. The same applies to snapshots taken without quorum, which may hold less data than an older
+/// snapshot and must not displace it.
 pub fn surplus_snapshots(
     dir: &Path,
     cluster_id: &str,
@@ -24,6 +24,7 @@ pub fn surplus_snapshots(
     if keep == 0 {
         return Ok(Vec::new());
     }
+
     // Clusters whose members have the same addresses have the same ID, and can share the directory.
     let own = verified.and_then(|path| read_sidecar::<SnapshotMeta>(path).ok());
     let is_own = |meta: &SnapshotMeta| {
@@ -33,6 +34,7 @@ pub fn surplus_snapshots(
         SnapshotEntry::Snapshot(file) if is_own(&file.meta) && file.meta.has_quorum => Some(file.path),
         _ => None,
     });
+
     let candidates: Vec<PathBuf> = candidates.collect();
     let (retained, surplus) = candidates.split_at(keep.min(candidates.len()));
     let is_verified = |path: &PathBuf| Some(path.as_path()) == verified;
@@ -111,6 +113,7 @@ mod tests {
         for age in 1..=4 {
             files.push(write_snapshot(dir, &format!("{age}.db"), age).await);
         }
+
         let prunable =
             |keep, verified: Option<&Path>| surplus_snapshots(dir, "ab", keep, verified).expect("surplus");
         assert_eq!(prunable(0, None), Vec::<PathBuf>::new(), "0 keeps all");
@@ -121,6 +124,7 @@ mod tests {
             Vec::<PathBuf>::new(),
             "another cluster's"
         );
+
         corrupt(&files[3]);
         assert_eq!(prunable(2, None).len(), 2, "the third is valid");
         corrupt(&files[2]);

@@ -1,8 +1,8 @@
 //! Verifies etcd snapshots, both while they are streamed and when they are read from disk.
 //!
 //! A snapshot is a member's bbolt file followed by the SHA-256 digest of that file (see
-//! `server/etcdserver/api/v3rpc/maintenance.go` in etcd). Unlike `etcdctl snapshot status`, this module checks the
-//! digest.
+//! `server/etcdserver/api/v3rpc/maintenance.go` in etcd). Unlike `etcdctl snapshot status`, this module
+//! checks the digest.
 
 use super::part::{hex, read_sidecar};
 use super::writer::drop_page_cache;
@@ -69,6 +69,7 @@ impl Verifier for SnapshotVerifier {
         self.size += bytes.len() as u64;
         let missing = (HEADER_LEN - self.head.len()).min(bytes.len());
         self.head.extend_from_slice(&bytes[..missing]);
+
         if bytes.len() >= TRAILER_LEN {
             let (body, tail) = bytes.split_at(bytes.len() - TRAILER_LEN);
             self.hash.update(&self.tail);
@@ -88,7 +89,9 @@ impl Verifier for SnapshotVerifier {
         else {
             return Err(format!("file ends after {} bytes", self.size));
         };
-        // The file uses the byte order of the member's machine, which may differ from ours (s390x is big-endian).
+
+        // The file uses the byte order of the member's machine, which may differ from ours (s390x is
+        // big-endian).
         let bytes = |offset: usize| [0, 1, 2, 3].map(|index| self.head[offset + index]);
         let orders: [fn([u8; 4]) -> u32; 2] = [u32::from_le_bytes, u32::from_be_bytes];
         let order = orders.into_iter().find(|decode| decode(bytes(16)) == MAGIC);
@@ -96,6 +99,7 @@ impl Verifier for SnapshotVerifier {
         if !page_size.is_power_of_two() || page_size > MAX_PAGE_SIZE {
             return Err("not an etcd database file".to_owned());
         }
+
         if !size.is_multiple_of(page_size) {
             return Err(format!(
                 "size ({} bytes) is not a whole number of pages plus a digest; the file is truncated or the digest \
@@ -103,12 +107,15 @@ impl Verifier for SnapshotVerifier {
                 self.size
             ));
         }
-        let (digest, expected) = (self.hash.hex(), hex(&self.tail));
+
+        let digest = self.hash.hex();
+        let expected = hex(&self.tail);
         if digest != expected {
             return Err(format!(
                 "digest is {digest}, expected {expected}; the data was corrupted in transit or on disk"
             ));
         }
+
         self.hash.update(&self.tail);
         Ok(self.hash.hex())
     }
@@ -123,17 +130,21 @@ pub fn verify(path: &Path) -> Result<SnapshotFile> {
     let meta: SnapshotMeta = read_sidecar(path).map_err(fail)?;
     let mut file = std::fs::File::open(path).map_err(io)?;
     drop_page_cache(&file, 0, 0);
+
     // The contents were verified before encryption, and only a recipient can verify them again.
     let mut verifier: Box<dyn Verifier> = if meta.sealed.is_some() {
         Box::new(Checksum::default())
     } else {
         Box::new(SnapshotVerifier::default())
     };
-    let (mut size, mut buffer) = (0_u64, vec![0; 256 * 1024]);
+
+    let mut size = 0_u64;
+    let mut buffer = vec![0; 256 * 1024];
     while let count @ 1.. = file.read(&mut buffer).map_err(io)? {
         size += count as u64;
         verifier.update(&buffer[..count]);
     }
+
     let sha256 = verifier.finish().map_err(fail)?;
     if (size, &sha256) != (meta.size, &meta.sha256) {
         return Err(fail(format!("the snapshot is valid, but does not match its metadata file ({sha256})")));
@@ -198,6 +209,7 @@ pub(super) mod tests {
         );
         assert!(verify_chunks(&valid[..20], 4096).expect_err("short").contains("ends after 20"));
         assert!(verify_chunks(&[], 1).expect_err("empty").contains("ends after 0"));
+
         let mut foreign = valid;
         foreign[17] ^= 1;
         assert!(verify_chunks(&foreign, 4096).expect_err("foreign").contains("database file"));

@@ -1,7 +1,7 @@
 //! Writes a file on a dedicated thread and reads it back from disk while data is still arriving.
 //!
-//! One thread writes blocks. After `SEGMENT_SIZE` bytes, a second thread flushes each completed segment, drops it from
-//! the page cache and reads it back, so little work remains after the last byte.
+//! One thread writes blocks. After `SEGMENT_SIZE` bytes, a second thread flushes each completed segment,
+//! drops it from the page cache and reads it back, so little work remains after the last byte.
 
 use super::verify::Verifier;
 use std::fs::File;
@@ -28,8 +28,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Starts the writer thread. `file` must be empty and open for both reading and writing. The data read back is
-    /// passed to `verifier`.
+    /// Starts the writer thread. `file` must be empty and open for both reading and writing. The data read
+    /// back is passed to `verifier`.
     pub(super) fn new(file: File, verifier: Box<dyn Verifier>) -> Self {
         let (blocks, incoming) = sync_channel(MAX_QUEUED_BLOCKS);
         let thread = thread::spawn(move || write_blocks(file, verifier, &incoming));
@@ -123,6 +123,7 @@ impl ReaderThread {
                 (sender, thread::spawn(read_segments))
             }
         };
+
         // If the reader has failed, `finish` returns its error.
         let _ = sender.send(size);
         Self::Running(sender, thread)
@@ -172,8 +173,8 @@ impl TrailingReader {
     }
 }
 
-/// Advises the kernel to drop a file's clean pages from the page cache, so that the next read comes from disk. The
-/// kernel may ignore the advice.
+/// Advises the kernel to drop a file's clean pages from the page cache, so that the next read comes from
+/// disk. The kernel may ignore the advice.
 pub(super) fn drop_page_cache(file: &File, offset: u64, length: u64) {
     #[cfg(target_os = "linux")]
     let _ =

@@ -38,7 +38,8 @@ pub(super) struct MemberCache {
 }
 
 impl MemberCache {
-    /// Builds the view for one round of replies. Fails if no member list is known, from this round or an earlier one.
+    /// Builds the view for one round of replies. Fails if no member list is known, from this round or an
+    /// earlier one.
     pub(super) fn build_view(
         &mut self,
         replies: &[MemberReply],
@@ -49,6 +50,7 @@ impl MemberCache {
         if self.members.is_empty() {
             return Err(no_members_error(replies));
         }
+
         let responses = replies.iter().filter_map(|reply| reply.response.as_ref().ok());
         let responses = responses.filter(|response| Some(response.cluster_id) == self.cluster_id);
         let responses: BTreeMap<_, _> = responses.map(|response| (response.member_id, response)).collect();
@@ -57,6 +59,7 @@ impl MemberCache {
         self.statuses.retain(|id, _| known.contains(id));
         self.nodes.retain(|id, _| known.contains(id));
         self.locate_unreachable_members(replies);
+
         let to_row = |member: &Member| {
             let response = responses.get(&member.id).copied();
             let node = self.nodes.get(&member.id).cloned();
@@ -75,6 +78,7 @@ impl MemberCache {
         };
         let mut rows: Vec<MemberRow> = self.members.iter().map(to_row).collect();
         rows.sort_by(|a, b| (&a.node, &a.name, a.id).cmp(&(&b.node, &b.name, b.id)));
+
         Ok(EtcdView {
             at: now,
             cluster_id: self.cluster_id,
@@ -96,11 +100,12 @@ impl MemberCache {
             let parts: Vec<_> = parts.collect();
             conflicts.push(format!("members belong to different clusters: {}", parts.join("; ")));
         }
+
         let (majority_id, count) = clusters.first().map(|(id, nodes)| (*id, nodes.len()))?;
         let cluster_id = match self.cluster_id {
             Some(known) if clusters.iter().any(|(id, _)| *id == known) => known,
-            // A single stray response does not indicate a new cluster. A majority does, as after a restore from a
-            // snapshot.
+            // A single stray response does not indicate a new cluster. A majority does, as after a restore
+            // from a snapshot.
             Some(known) if majority_id != known && count * 2 <= self.members.len() => {
                 conflicts.push(format!("the cluster ID changed from {known:x} to {majority_id:x}"));
                 known
@@ -112,6 +117,7 @@ impl MemberCache {
             _ => majority_id,
         };
         self.cluster_id = Some(cluster_id);
+
         let in_cluster: Vec<_> =
             responses.into_iter().filter(|(_, response)| response.cluster_id == cluster_id).collect();
         let lists = group_nodes_by(&in_cluster, |response| response.members.as_deref().map(membership_key));
@@ -121,12 +127,14 @@ impl MemberCache {
                 .map(|(list, nodes)| format!("member count on {} is {}", nodes.join(", "), list.len()));
             conflicts.push(format!("member lists differ: {}", parts.collect::<Vec<_>>().join("; ")));
         }
+
         if let Some((chosen, _)) = lists.first() {
             let list = in_cluster.iter().filter_map(|(_, response)| response.members.as_ref());
             if let Some(list) = list.into_iter().find(|list| membership_key(list) == *chosen) {
                 self.members.clone_from(list);
             }
         }
+
         let mut member_nodes: BTreeMap<u64, &NodeName> = BTreeMap::new();
         for (node, response) in &in_cluster {
             if let Some(other) = member_nodes.insert(response.member_id, node) {
@@ -141,12 +149,14 @@ impl MemberCache {
 
     /// Finds the nodes of members that have never responded, by name or else by advertised URL.
     ///
-    /// A URL that matches several nodes is ignored, because k0s advertises the loopback address for every member.
+    /// A URL that matches several nodes is ignored, because k0s advertises the loopback address for every
+    /// member.
     fn locate_unreachable_members(&mut self, replies: &[MemberReply]) {
         for member in &self.members {
             if self.nodes.contains_key(&member.id) {
                 continue;
             }
+
             let is_unassigned = |reply: &&MemberReply| {
                 reply.response.is_err() && !self.nodes.values().any(|node| *node == reply.node)
             };
@@ -191,6 +201,7 @@ fn member_health(
     if member.name.is_empty() {
         return MemberHealth::Unstarted;
     }
+
     let reply = node.and_then(|node| replies.iter().find(|reply| reply.node == *node));
     MemberHealth::Silent(match reply.map(|reply| &reply.response) {
         Some(Err(error)) if error.is_port_closed => return MemberHealth::Stopped(error.to_failure()),
@@ -209,13 +220,14 @@ fn member_health(
     })
 }
 
-/// Returns the problems of a member that responded. An alarm applies to the member that it names, or to all if it names
-/// none.
+/// Returns the problems of a member that responded. An alarm applies to the member that it names, or to all
+/// if it names none.
 fn member_problems(response: &MemberResponse) -> Vec<String> {
     let mut problems = Vec::new();
     if response.status.leader == 0 {
         problems.push("has no leader".to_owned());
     }
+
     for error in &response.status.errors {
         match Alarm::parse(error) {
             Some(alarm) if alarm.applies_to(response.member_id) => {

@@ -52,7 +52,8 @@ pub(in super::super) fn row(name: &str, address: &str) -> NodeRow {
 }
 
 fn reply(node: u64, result: Result<MemberResponse, Error>) -> MemberReply {
-    let (name, address) = (format!("n{node}"), format!("10.0.0.{node}"));
+    let name = format!("n{node}");
+    let address = format!("10.0.0.{node}");
     let row = Some(row(&name, &address));
     MemberReply { node: name.into(), row, address: format!("{address}:2379"), response: result }
 }
@@ -72,17 +73,20 @@ fn unreachable_member_keeps_status_and_node() {
     let first = view(&mut cache, ids.map(|id| reply(id, Ok(response(id, &ids)))));
     assert_eq!(first.quorum().expect("quorum").describe(), "etcd 3/3, can lose 1");
     assert_eq!(first.leader().map(|leader| leader.id), Some(1));
+
     let second = view(
         &mut cache,
         vec![reply(1, Ok(response(1, &ids))), reply(2, timed_out()), reply(3, Ok(response(3, &ids)))],
     );
     assert_eq!(second.quorum().expect("quorum").describe(), "etcd 2/3, can lose 0");
+
     let unreachable = second.member_on(&"n2".into()).expect("still there");
     assert!(
         matches!(&unreachable.health, MemberHealth::Silent(report) if report.kind == FailureKind::Timeout)
     );
     assert_eq!(unreachable.status.as_ref().map(|status| status.at), Some(Stamp(1)));
     assert_eq!(unreachable.lag, None);
+
     let third = view(&mut cache, ids.map(|id| reply(id, timed_out())));
     assert_eq!(third.quorum().expect("quorum").describe(), "etcd 0/3, QUORUM LOST");
 }
@@ -121,6 +125,7 @@ fn ignores_address_advertised_by_all_members() {
         }
         reply
     };
+
     let three = reply(1, Ok(response(1, &[1, 2, 3])));
     let view =
         view(&mut MemberCache::default(), [three, reply(2, timed_out()), reply(3, timed_out())].map(local));

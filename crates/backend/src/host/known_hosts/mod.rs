@@ -1,7 +1,8 @@
 //! Verifies host keys against known hosts files, following OpenSSH.
 //!
-//! See `hostfile.c` (`hostkeys_foreach`, `check_hostkeys_by_key_or_type`) and `sshconnect.c` (`check_host_key`) in
-//! OpenSSH. This implementation is stricter in one respect: a matching line that cannot be parsed rejects the host.
+//! See `hostfile.c` (`hostkeys_foreach`, `check_hostkeys_by_key_or_type`) and `sshconnect.c`
+//! (`check_host_key`) in OpenSSH. This implementation is stricter in one respect: a matching line that cannot
+//! be parsed rejects the host.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -35,7 +36,8 @@ pub(super) struct HostNames {
 }
 
 impl HostNames {
-    /// Returns the names for an address: `host` on port 22, otherwise `[host]:port` with `host` as the fallback.
+    /// Returns the names for an address: `host` on port 22, otherwise `[host]:port` with `host` as the
+    /// fallback.
     pub(super) fn from_address(host: &str, port: u16) -> Self {
         let host = host.to_ascii_lowercase();
         let (recorded, without_port) =
@@ -148,8 +150,8 @@ impl KnownHosts {
         all.find(|algorithms| !algorithms.is_empty()).unwrap_or_default()
     }
 
-    /// Checks a host key. If there is no entry for the host with its port, a key recorded without the port is accepted
-    /// too.
+    /// Checks a host key. If there is no entry for the host with its port, a key recorded without the port is
+    /// accepted too.
     pub(super) fn check(&self, names: &HostNames, key: HostKey<'_>) -> KeyVerdict {
         let verdict = self.check_name(&names.recorded, key);
         let Some(without_port) = names.without_port.as_ref().filter(|_| verdict == KeyVerdict::Unknown)
@@ -165,7 +167,8 @@ impl KnownHosts {
         }
     }
 
-    /// Returns whether a certificate authority is recorded for the host. Only then is a certificate requested.
+    /// Returns whether a certificate authority is recorded for the host. Only then is a certificate
+    /// requested.
     pub(super) fn has_authority<'a>(&self, names: impl IntoIterator<Item = &'a HostNames>) -> bool {
         let mut entries =
             names.into_iter().flat_map(HostNames::all).flat_map(|name| self.entries(name)).flatten();
@@ -174,8 +177,9 @@ impl KnownHosts {
 
     /// Checks a host certificate.
     ///
-    /// Neither its key nor its authority may be revoked, an authority recorded for the host must have signed it, and it
-    /// must list the host as a principal. A certificate from an unknown authority is checked as a plain key.
+    /// Neither its key nor its authority may be revoked, an authority recorded for the host must have signed
+    /// it, and it must list the host as a principal. A certificate from an unknown authority is checked as a
+    /// plain key.
     pub(super) fn check_certificate(
         &self,
         names: &HostNames,
@@ -186,6 +190,7 @@ impl KnownHosts {
                 Ok(entries) => entries,
                 Err(verdict) => return verdict,
             };
+
             let is_presented = |entry: &&HostEntry| {
                 entry.blob == certificate.key.blob || entry.blob == certificate.authority
             };
@@ -194,9 +199,11 @@ impl KnownHosts {
             {
                 return KeyVerdict::Revoked(entry.location.clone());
             }
+
             let is_issuer =
                 |entry: &&HostEntry| entry.marker == Marker::Authority && entry.blob == certificate.authority;
             let Some(entry) = entries.iter().find(is_issuer) else { continue };
+
             let host = &names.host;
             let matches_host = |pattern: &String| matches_glob(&pattern.to_ascii_lowercase(), host);
             return match certificate.problem {
@@ -221,6 +228,7 @@ impl KnownHosts {
         if let Some(entry) = with_marker(Marker::Revoked).find(|entry| entry.blob == key.blob) {
             return KeyVerdict::Revoked(entry.location.clone());
         }
+
         if with_marker(Marker::None).any(|entry| entry.blob == key.blob) {
             return KeyVerdict::Known;
         }
@@ -230,6 +238,7 @@ impl KnownHosts {
         if let Some(entry) = with_marker(Marker::None).next() {
             return KeyVerdict::OtherAlgorithm(entry.location.clone(), entry.algorithm.clone());
         }
+
         match with_marker(Marker::Authority).next() {
             Some(entry) => KeyVerdict::AuthorityOnly(entry.location.clone()),
             None => KeyVerdict::Unknown,
@@ -278,9 +287,11 @@ fn parse_line(line: &str, name: &str) -> Option<KeyLine> {
         _ if first.starts_with('@') => (Err(format!("unknown marker {first}")), fields.next()?),
         _ => (Ok(Marker::None), first),
     };
+
     if !matches_patterns(patterns, name) {
         return None;
     }
+
     Some(marker.and_then(|marker| {
         let algorithm = fields.next().ok_or("missing key")?;
         let blob = BASE64.decode(fields.next().ok_or("missing key")?).map_err(|error| error.to_string())?;
@@ -300,6 +311,7 @@ fn matches_patterns(patterns: &str, name: &str) -> bool {
     if let Some(hashed) = patterns.strip_prefix("|1|") {
         return matches_hashed_name(hashed, name);
     }
+
     let mut matched = false;
     for pattern in patterns.split(',') {
         let (negated, pattern) = pattern.strip_prefix('!').map_or((false, pattern), |rest| (true, rest));
@@ -313,7 +325,8 @@ fn matches_patterns(patterns: &str, name: &str) -> bool {
     matched
 }
 
-/// Checks a hashed host name of the form `salt|hash`: the HMAC-SHA-1 of the name keyed with the salt, both in base64.
+/// Checks a hashed host name of the form `salt|hash`: the HMAC-SHA-1 of the name keyed with the salt, both in
+/// base64.
 fn matches_hashed_name(hashed: &str, name: &str) -> bool {
     let Some((salt, hash)) = hashed.split_once('|') else { return false };
     let (Ok(salt), Ok(hash)) = (BASE64.decode(salt), BASE64.decode(hash)) else { return false };

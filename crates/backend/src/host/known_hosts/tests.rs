@@ -140,7 +140,8 @@ fn lists_algorithms_of_first_matching_name() {
 fn check_certificate(text: &str, principals: &[&str], signed_by: u8, problem: Option<&str>) -> KeyVerdict {
     let known_hosts = KnownHosts { files: vec![(PathBuf::from("f"), text.to_owned())] };
     let principals: Vec<String> = principals.iter().map(|name| (*name).to_owned()).collect();
-    let (key, authority) = (blob(ED25519, 7), blob(ED25519, signed_by));
+    let key = blob(ED25519, 7);
+    let authority = blob(ED25519, signed_by);
     let key = HostKey { algorithm: ED25519, blob: &key };
     let certificate = HostCertificate { key, authority: &authority, principals: &principals, problem };
     known_hosts.check_certificate(&HostNames::from_address("a.lab", 22), &certificate)

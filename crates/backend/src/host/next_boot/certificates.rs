@@ -35,8 +35,8 @@ const AUTHORITIES: [&str; 3] = [
     "/etc/kubernetes/pki/front-proxy-ca.crt",
 ];
 
-/// Certificates that are checked if they exist, even if no command line that can be read names them. The first
-/// column is the suffix of the kubelet's version, which excludes the leftovers of other distributions.
+/// Certificates that are checked if they exist, even if no command line that can be read names them. The
+/// first column is the suffix of the kubelet's version, which excludes the leftovers of other distributions.
 const WELL_KNOWN: [(&str, &str, Renewal); 15] = [
     ("", "/var/lib/kubelet/pki/kubelet-client-current.pem", ByKubelet),
     ("", "/var/lib/kubelet/pki/kubelet.crt", Never),
@@ -163,6 +163,7 @@ pub(super) fn compare_file(
         out.skip(path);
         return true;
     };
+
     let all = Certificate::parse_all(text.as_bytes());
     // A chain starts with its leaf. A bundle of CAs works as long as one of them does.
     let deciding = if key.is_some() { all.first() } else { all.iter().max_by_key(|it| it.expires) };
@@ -191,6 +192,7 @@ pub(super) fn compare_file(
     let Some(key_file) = out.host.stat(key).found().filter(|file| file.size > 0) else {
         return is_issued_here;
     };
+
     if out.host.is_root && !(component.has_accepted(file) && component.has_accepted(key_file)) {
         let public_key = out.host.get("key", key).unwrap_or_default();
         if out.host.status("key", key).is_some() && !certificate.has_public_key(public_key) {
@@ -202,6 +204,7 @@ pub(super) fn compare_file(
             );
         }
     }
+
     if !is_issued_here && component.predates(file) && !certificate.has_issued(certificate) {
         out.warn(
             Topic::Certificate,

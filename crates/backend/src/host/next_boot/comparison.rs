@@ -49,7 +49,8 @@ impl<'a> Comparison<'a> {
         Self { host, node, is_over_ssh, now, units, kubelet, data, result: NextBoot::default() }
     }
 
-    /// Returns whether the host's own files are all that configures it. Providers and distributions have agents.
+    /// Returns whether the host's own files are all that configures it. Providers and distributions have
+    /// agents.
     pub(super) fn is_hand_made(&self) -> bool {
         self.kubelet.is_some() && self.node.managed_group().is_none()
     }

@@ -65,7 +65,8 @@ impl Component {
         self.started.is_some_and(|started| file.modified > started + CLOCK_SLACK_SECONDS)
     }
 
-    /// Returns whether the component has started with this very file. It then works, whatever a parser here says.
+    /// Returns whether the component has started with this very file. It then works, whatever a parser here
+    /// says.
     pub(super) fn has_accepted(&self, file: File<'_>) -> bool {
         self.started.is_some_and(|started| file.modified.max(file.touched) <= started + CLOCK_SLACK_SECONDS)
     }

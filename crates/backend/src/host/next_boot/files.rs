@@ -227,7 +227,8 @@ fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &st
     has_credentials && trusts_cluster && reaches_server
 }
 
-/// Returns whether a new connection from the host reaches the server. The component's own may be older than a fault.
+/// Returns whether a new connection from the host reaches the server. The component's own may be older than a
+/// fault.
 fn compare_server(
     out: &mut Comparison<'_>,
     component: &Component,
@@ -254,6 +255,7 @@ fn compare_server(
     if !NO_CONNECTION.contains(&status) {
         return true;
     }
+
     let problem = if status == NO_CONNECTION[0] { "resolve" } else { "reach" };
     let text = format!("points {} to {address}, which the host cannot {problem}", component.name);
     let path_there =

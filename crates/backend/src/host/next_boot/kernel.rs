@@ -13,7 +13,8 @@ const NETWORK_SYSCTLS: [&str; 3] =
 /// With `protectKernelDefaults`, the kubelet requires their values instead of setting them.
 const KUBELET_SYSCTLS: [&str; 3] = ["vm.overcommit_memory", "kernel.panic", "kernel.panic_on_oops"];
 
-/// Returns the lines of the drop-ins of `name` and of `legacy`, each with its file, in the order of application.
+/// Returns the lines of the drop-ins of `name` and of `legacy`, each with its file, in the order of
+/// application.
 fn configured<'a>(host: &'a Reading, name: &str, legacy: &str) -> Vec<(String, &'a str)> {
     let mut paths = host.drop_ins(&[&format!("/usr/lib/{name}"), &format!("/etc/{name}")]);
     // A link among the drop-ins gives the older file its place.
@@ -110,6 +111,7 @@ pub(super) fn compare_sysctls(out: &mut Comparison<'_>) {
                 .replace("ipv4.conf.all.forwarding", "ipv4.ip_forward");
             (key == name).then_some((path, value.trim()))
         });
+
         let hint = format!("set it to {current} in /etc/sysctl.d");
         match next {
             Some((path, value)) if value != current => {

@@ -117,6 +117,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
         );
         out.report(missing.fatal_if(is_certain));
     }
+
     let is_runtime_up = out.units.in_use(&super::RUNTIME_UNITS).is_some_and(super::units::Unit::is_active);
     if let Some(socket) = next.flag("container-runtime-endpoint").and_then(|it| it.strip_prefix("unix://"))
         && is_runtime_up
@@ -129,6 +130,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
             "correct the kubelet's runtime endpoint",
         );
     }
+
     if let Some(path) = next.flag("image-credential-provider-bin-dir") {
         require(out, next, path, out.host.stat(path));
     }
@@ -155,7 +157,8 @@ fn compare_checkpoints(out: &mut Comparison<'_>, kubelet: &Kubelet) {
     }
 }
 
-/// Returns a field whose value cannot be decoded, and what it must be. The API's conventions tie a type to a name.
+/// Returns a field whose value cannot be decoded, and what it must be. The API's conventions tie a type to a
+/// name.
 fn mistyped_field(config: &Value) -> Option<(String, &'static str)> {
     for (field, value) in config.as_object()?.iter().filter(|(_, value)| !value.is_null()) {
         let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| field.ends_with(suffix));
@@ -178,6 +181,7 @@ fn mistyped_field(config: &Value) -> Option<(String, &'static str)> {
         } else {
             None
         };
+
         if let Some(expected) = expected {
             return Some((field.clone(), expected));
         }
@@ -191,10 +195,12 @@ fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet) {
     let Some((program, arguments)) = command.argv.split_first() else {
         return out.skip("the kubelet's flags");
     };
+
     let before: BTreeSet<_> = running.flags().collect();
     let after: BTreeSet<_> = command.flags().collect();
     let changed: BTreeSet<String> =
         before.symmetric_difference(&after).map(|(flag, _)| format!("--{flag}")).collect();
+
     if running.flag("kubeconfig").is_some() && command.flag("kubeconfig").is_none() {
         out.stop(
             Topic::Unit,
@@ -203,6 +209,7 @@ fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet) {
             "restore the drop-in of its unit",
         );
     }
+
     if !running.argv.is_empty() && !changed.is_empty() {
         out.warn(
             Topic::Change,
@@ -218,6 +225,7 @@ fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet) {
     if !is_from_unit || command.flag("version").is_some() || (changed.is_empty() && !is_replaced) {
         return;
     }
+
     let line = format!("{} --version {}", shell::quote(program), shell::join(arguments));
     let answer = out.host.get("kubelet", &line).unwrap_or_default();
     if let Some(error) =
@@ -251,8 +259,8 @@ fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet) {
     }
 }
 
-/// The kubelet checks its gates after `--version`, but before it loads its configuration. A configuration that
-/// cannot exist therefore makes it judge them and exit.
+/// The kubelet checks its gates after `--version`, but before it loads its configuration. A configuration
+/// that cannot exist therefore makes it judge them and exit.
 fn compare_feature_gates(out: &mut Comparison<'_>, kubelet: &Kubelet) {
     let Kubelet { running, command, .. } = kubelet;
     if kubelet.unit.command().as_ref() != Some(&command.argv) {
@@ -299,10 +307,12 @@ pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
         |name: &str| out.kubelet.as_ref().and_then(|kubelet| kubelet.next.flag(name).map(str::to_lowercase));
     let node = out.node.name.as_str();
     let hint = format!("change it back to {node}");
+
     // A provider inside the kubelet chooses the name itself.
     if flag("cloud-provider").is_some_and(|provider| provider != "external") {
         return;
     }
+
     if let Some(name) = flag("hostname-override") {
         if name != node {
             out.stop(

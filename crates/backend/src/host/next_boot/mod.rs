@@ -53,7 +53,8 @@ const FACTS: [fn(&mut Comparison<'_>); 14] = [
     kernel::compare_sysctls,
 ];
 
-/// What the rows look up later on most hosts. Sending these at once leaves a round trip for an unusual layout.
+/// What the rows look up later on most hosts. Sending these at once leaves a round trip for an unusual
+/// layout.
 const LIKELY_QUERIES: [&str; 20] = [
     "process:kubelet",
     "process:etcd",

@@ -151,7 +151,8 @@ impl Reading {
         Some(answer.lines().map(|name| format!("{directory}/{name}")).collect())
     }
 
-    /// Returns the `.conf` files of `directories` in the order of their names. A later directory overrides a name.
+    /// Returns the `.conf` files of `directories` in the order of their names. A later directory overrides a
+    /// name.
     pub(super) fn drop_ins(&self, directories: &[&str]) -> Vec<String> {
         let paths = directories.iter().filter_map(|directory| self.list(directory)).flatten();
         let by_name: BTreeMap<String, String> = paths

@@ -30,6 +30,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
         _ => (vec!["/etc/docker/daemon.json".to_owned()], "/var/lib/docker"),
     };
     out.data.insert(data.to_owned(), Data::Cache);
+
     if runtime.argv.first().is_some_and(|program| file_name(program) == "containerd") {
         compare_containerd(out, &runtime, &configs[0], file.variables.contains_key("PATH"));
     }
@@ -67,6 +68,7 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
         }
         _ => return out.skip(path),
     }
+
     // With Docker, containerd runs without serving the kubelet.
     let Some(kubelet) = out
         .kubelet
@@ -85,12 +87,14 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
             "remove cri from disabled_plugins",
         );
     }
+
     let driver = if values("SystemdCgroup").any(|value| value == "true") { "systemd" } else { "cgroupfs" };
     let is_kubelet_edited = kubelet
         .next
         .flag("config")
         .and_then(|it| host.stat(it).found())
         .is_some_and(|it| kubelet.next.predates(it));
+
     if let Some(other) = kubelet
         .next
         .flag("cgroup-driver")
@@ -99,6 +103,7 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
         let text = format!("will be {driver} in containerd, but {other} in the kubelet, so pods may not run");
         out.warn(Topic::File, "the cgroup driver", &text, "make SystemdCgroup and cgroupDriver agree");
     }
+
     for image in values("sandbox_image").chain(values("sandbox")) {
         compare_image(out, image, "any pod");
     }
@@ -115,6 +120,7 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
             "reinstall its package",
         );
     }
+
     compare_runtime_programs(out, dump, values("default_runtime_name").next_back().unwrap_or("runc"));
     if values("conf_dir").any(|directory| directory == CNI_CONFIG)
         && let Some(directory) = values("bin_dir").next()
@@ -123,7 +129,8 @@ fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str,
     }
 }
 
-/// Reports a missing program of the default runtime. Other runtimes are often configured without being installed.
+/// Reports a missing program of the default runtime. Other runtimes are often configured without being
+/// installed.
 fn compare_runtime_programs(out: &mut Comparison<'_>, dump: &str, default: &str) {
     let mut runtime = "";
     for line in dump.lines().map(str::trim) {
@@ -143,6 +150,7 @@ pub(super) fn compare_image(out: &mut Comparison<'_>, image: &str, user: &str) {
     if !out.host.is_root || out.units.in_use(&RUNTIME_UNITS).is_none_or(|unit| unit.name() != "containerd") {
         return;
     }
+
     let present = out.host.get("images", "").unwrap_or_default();
     // The runtime adds a default registry and tag, and lists a digest without the tag.
     let wanted = image.rsplit('@').next().unwrap_or(image);

@@ -1,4 +1,5 @@
-//! The free space for the node's data, and in `/boot`, where a kernel that was installed without any does not boot.
+//! The free space for the node's data, and in `/boot`, where a kernel that was installed without any does not
+//! boot.
 
 use super::comparison::Comparison;
 use pitstop_domain::base::text::format_bytes;

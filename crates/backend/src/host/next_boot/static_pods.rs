@@ -69,6 +69,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     } else {
         out.skip(directory);
     }
+
     if !is_readable && out.node.is_control_plane() {
         // The command lines are public, and kubeadm mounts these directories at their own paths.
         let volumes = ["/etc/kubernetes/pki", "/var/lib/etcd"]

@@ -111,6 +111,7 @@ impl Host {
             round_trips: 0,
             now: Stamp(self.clock * 1000),
         };
+
         loop {
             let queries = match survey.advance() {
                 ControlFlow::Break(result) => return result,
@@ -152,6 +153,7 @@ fn an_untouched_or_normally_renewed_host_has_no_difference() {
             )
         },
     ];
+
     for change in harmless {
         assert_eq!(change(&mut Host::captured()).compare().differences, []);
     }

@@ -130,6 +130,7 @@ impl UnitFile {
                 );
             }
         }
+
         if self.is_complete && self.all("ExecStart").count() > 1 && self.all("Type").last() != Some("oneshot")
         {
             out.stop(
@@ -139,6 +140,7 @@ impl UnitFile {
                 "put an empty ExecStart= before the new one",
             );
         }
+
         for required in self.all("Requires").flat_map(str::split_whitespace).filter(|it| is_literal(it)) {
             if Unit::query(host, required)
                 .is_some_and(|unit| matches!(unit.get("LoadState"), "not-found" | "masked"))

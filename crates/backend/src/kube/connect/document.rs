@@ -1,5 +1,5 @@
-//! Parses one kubeconfig file as leniently as kubectl does: `null` is an empty value, and the last of duplicate keys
-//! wins. An invalid entry is an error only if it is selected.
+//! Parses one kubeconfig file as leniently as kubectl does: `null` is an empty value, and the last of
+//! duplicate keys wins. An invalid entry is an error only if it is selected.
 
 use super::token_store::{KUBECONFIG_PATH_KEY, USER_NAME_KEY};
 use crate::input_file;
@@ -21,7 +21,8 @@ pub(super) fn check_entry(fields: &BTreeMap<String, Value>) -> Result<(), (Strin
     Err((problem.to_owned(), "correct the entry, or select another with --context".to_owned()))
 }
 
-/// Loads a kubeconfig file, resolving relative paths against its directory. Returns `None` if the file does not exist.
+/// Loads a kubeconfig file, resolving relative paths against its directory. Returns `None` if the file does
+/// not exist.
 pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
     let bytes = match input_file::read(path, input_file::KUBECONFIG) {
         Ok(bytes) => bytes,
@@ -69,6 +70,7 @@ fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
         let line = error.location().map(|location| usize::try_from(location.line()).unwrap_or(usize::MAX));
         line.map_or_else(|| "invalid YAML".to_owned(), |line| describe_syntax_error(text, line))
     })?;
+
     let deserialize = |mut document: Value| {
         repair_entries::<NamedContext>(&mut document, "contexts", "context");
         repair_entries::<NamedCluster>(&mut document, "clusters", "cluster");
@@ -77,6 +79,7 @@ fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
             // pitstop uses neither.
             fields.retain(|key, _| key != "preferences" && key != "extensions");
         }
+
         serde_path_to_error::deserialize(document).map_err(|error| {
             // The parser's own message could quote a secret.
             match error.path().to_string().as_str() {
@@ -102,7 +105,8 @@ fn describe_syntax_error(text: &str, line_number: usize) -> String {
     }
 }
 
-/// Makes every entry of `list` a valid `T`. An entry that cannot be repaired becomes a placeholder that keeps its name.
+/// Makes every entry of `list` a valid `T`. An entry that cannot be repaired becomes a placeholder that keeps
+/// its name.
 fn repair_entries<T: DeserializeOwned>(document: &mut Value, list: &str, body: &str) {
     let entries = document.get_mut(list).and_then(Value::as_array_mut);
     for (index, entry) in entries.into_iter().flatten().enumerate() {
@@ -137,7 +141,8 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-/// Fills in the fields that are optional for kubectl but required by kube-rs, and drops incomplete extensions.
+/// Fills in the fields that are optional for kubectl but required by kube-rs, and drops incomplete
+/// extensions.
 fn fill_defaults(entry: &mut Value, body: &str) {
     let require = |object: Option<&mut Value>, key: &str| {
         if let Some(fields) = object.and_then(Value::as_object_mut) {
@@ -148,6 +153,7 @@ fn fill_defaults(entry: &mut Value, body: &str) {
     require(entry.get_mut("context"), "cluster");
     require(entry.pointer_mut("/user/auth-provider"), "name");
     drop_incomplete_extensions(entry.pointer_mut(&format!("/{body}/extensions")));
+
     let Some(exec) = entry.pointer_mut("/user/exec").and_then(Value::as_object_mut) else { return };
     exec.retain(|key, value| key != "interactiveMode" || *value != "");
     if let Some(Value::Array(variables)) = exec.get_mut("env") {
@@ -175,15 +181,18 @@ fn resolve_paths(config: &mut Kubeconfig, file: &Path) {
     for cluster in config.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
         resolve(&mut cluster.certificate_authority);
     }
+
     for named in &mut config.auth_infos {
         let Some(user) = &mut named.auth_info else { continue };
         resolve(&mut user.client_certificate);
         resolve(&mut user.client_key);
         resolve(&mut user.token_file);
+
         if let Some(provider) = &mut user.auth_provider {
             provider.config.insert(KUBECONFIG_PATH_KEY.to_owned(), file.to_string_lossy().into_owned());
             provider.config.insert(USER_NAME_KEY.to_owned(), named.name.clone());
         }
+
         // A bare command name is searched for on `PATH`.
         if let Some(exec) = &mut user.exec
             && exec.command.as_ref().is_some_and(|command| command.contains(MAIN_SEPARATOR))
@@ -219,6 +228,7 @@ mod tests {
                 "{incomplete}"
             );
         }
+
         let two = "contexts: [{name: a, context: {cluster: c}}, {name: a, context: {cluster: d}}]\n";
         assert!(parse(two).expect_err("a guess").starts_with("two contexts are named \"a\""));
         let twice = "users: [{name: u, user: {token: first, token: last}}]\n";

@@ -23,8 +23,8 @@ pub(super) enum KubeconfigSource {
     InCluster,
 }
 
-/// Loads the configuration from `--kubeconfig`, `$KUBECONFIG`, `~/.kube/config` or the pod's service account, in that
-/// order.
+/// Loads the configuration from `--kubeconfig`, `$KUBECONFIG`, `~/.kube/config` or the pod's service account,
+/// in that order.
 pub(super) fn find(options: &KubeOptions) -> Result<KubeconfigSource> {
     let home = std::env::home_dir().map(|home| home.join(".kube").join("config"));
     find_in(options, std::env::var_os("KUBECONFIG"), home, is_running_in_pod())
@@ -40,6 +40,7 @@ pub(super) fn find_in(
     if let Some(file) = &options.kubeconfig {
         return load_merged(std::slice::from_ref(file), true);
     }
+
     let files = list.iter().flat_map(std::env::split_paths);
     let files: Vec<PathBuf> = files.filter(|file| !file.as_os_str().is_empty()).collect();
     if !files.is_empty() {
@@ -51,6 +52,7 @@ pub(super) fn find_in(
     if is_pod {
         return Ok(KubeconfigSource::InCluster);
     }
+
     Err(Error::local(OP, "", "$KUBECONFIG is not set and ~/.kube/config does not exist")
         .hint("use --kubeconfig FILE, or try `pitstop demo`"))
 }
@@ -60,8 +62,8 @@ fn is_running_in_pod() -> bool {
         && Path::new("/var/run/secrets/kubernetes.io/serviceaccount/token").exists()
 }
 
-/// Reads and merges kubeconfig files. As in kubectl, missing files are skipped unless `must_exist` is set, but at least
-/// one must exist.
+/// Reads and merges kubeconfig files. As in kubectl, missing files are skipped unless `must_exist` is set,
+/// but at least one must exist.
 fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource> {
     let mut merged: Option<Kubeconfig> = None;
     let mut names = Vec::new();
@@ -74,6 +76,7 @@ fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource> 
             }
             continue;
         };
+
         // Treat an empty name as unset, so that a later file can set it.
         let current_context = config.current_context.filter(|name| !name.is_empty());
         let config = Kubeconfig { current_context, ..config };
@@ -83,6 +86,7 @@ fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource> 
         });
         names.push(name);
     }
+
     let Some(config) = merged else {
         let list: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         return Err(Error::local(OP, list.join(", "), "no such file")
@@ -99,7 +103,8 @@ pub struct KubeconfigNames {
     pub users: Vec<String>,
 }
 
-/// Lists the contexts, clusters and users in the kubeconfig. All lists are empty for an in-cluster configuration.
+/// Lists the contexts, clusters and users in the kubeconfig. All lists are empty for an in-cluster
+/// configuration.
 pub fn kubeconfig_names(options: &KubeOptions) -> Result<KubeconfigNames> {
     let KubeconfigSource::Files { config, .. } = find(options)? else {
         return Ok(KubeconfigNames::default());
@@ -148,6 +153,7 @@ pub(super) fn select_context(
             return Err(("no current context is set".to_owned(), hint));
         }
     };
+
     let cluster_name = options.cluster.as_ref().or(context.map(|context| &context.cluster));
     let cluster_name = cluster_name.cloned().unwrap_or_default();
     if cluster_name.is_empty() {
@@ -155,8 +161,10 @@ pub(super) fn select_context(
         let hint = format!("use --cluster; {}", describe_choices("", &clusters));
         return Err((format!("context \"{name}\" has no cluster"), hint));
     }
+
     let cluster = config.clusters.iter().find(|cluster| cluster.name == cluster_name);
     cluster.map_or(Ok(()), |entry| document::check_entry(&entry.other))?;
+
     let cluster = cluster.and_then(|cluster| cluster.cluster.clone());
     let cluster = cluster.ok_or_else(|| not_found("cluster", &cluster_name, &clusters))?;
     let user_name =
@@ -168,6 +176,7 @@ pub(super) fn select_context(
         }
         None => return Err(not_found("user", &user_name, &users)),
     };
+
     let namespace = context.and_then(|context| context.namespace.clone()).filter(|name| !name.is_empty());
     let context_name = requested.unwrap_or_else(|| cluster_name.clone());
     Ok(SelectedContext { context_name, cluster_name, user_name, namespace, cluster, user })

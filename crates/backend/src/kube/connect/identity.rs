@@ -7,8 +7,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use secrecy::ExposeSecret;
 
-/// Reads a field from its inline base64 data, which may span lines, or else from its file. Returns `None` if neither is
-/// set.
+/// Reads a field from its inline base64 data, which may span lines, or else from its file. Returns `None` if
+/// neither is set.
 fn read_field(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
     if let Some(data) = data.filter(|data| !data.trim().is_empty()) {
         let data: String = data.split_whitespace().collect();
@@ -21,12 +21,13 @@ fn read_field(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Opt
 /// Loads the cluster's CA certificates as DER, or `None` if none are configured.
 pub(super) fn load_ca_certificates(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
     let field = "certificate-authority";
-    let (data, file) =
-        (cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
+    let data = cluster.certificate_authority_data.as_deref();
+    let file = cluster.certificate_authority.as_deref();
     let Some(pem) = read_field(field, data, file)? else { return Ok(None) };
     if cluster.insecure_skip_tls_verify == Some(true) {
         return Err(format!("{field} and insecure-skip-tls-verify are mutually exclusive; remove one"));
     }
+
     let mut certificates = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
         certificates.push(certificate.map_err(|_| format!("{field} is not valid PEM"))?.to_vec());
@@ -39,16 +40,19 @@ pub(super) fn load_ca_certificates(cluster: &Cluster) -> Result<Option<Vec<Vec<u
 
 /// Validates the user's client certificate and key, and replaces file references with inline data.
 pub(super) fn inline_client_certificate(user: &mut AuthInfo) -> Result<(), String> {
-    let (data, file) = (user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
+    let data = user.client_certificate_data.as_deref();
+    let file = user.client_certificate.as_deref();
     let certificate = read_field("client-certificate", data, file)?;
     let secret = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
     let key = read_field("client-key", secret, user.client_key.as_deref())?;
     if let (Some(_), None) = (&certificate, &key) {
         return Err("client-certificate requires client-key".to_owned());
     }
+
     // A key is useless without a certificate.
     let key = key.filter(|_| certificate.is_some());
-    (user.client_certificate, user.client_key) = (None, None);
+    user.client_certificate = None;
+    user.client_key = None;
     user.client_certificate_data = certificate.map(|pem| STANDARD.encode(pem));
     user.client_key_data = key.map(|pem| STANDARD.encode(pem).into());
     Ok(())

@@ -25,8 +25,8 @@ pub fn observe_logins(observer: fn(LoginEvent<'_>)) {
     OBSERVER.get_or_init(|| observer);
 }
 
-/// Detaches credential plugins from the terminal, and returns a channel that receives their stderr lines and other
-/// messages about logins.
+/// Detaches credential plugins from the terminal, and returns a channel that receives their stderr lines and
+/// other messages about logins.
 pub fn capture_plugin_output() -> mpsc::Receiver<String> {
     let (tx, rx) = mpsc::channel(64);
     *CONSOLE_SENDER.lock() = Some(tx);

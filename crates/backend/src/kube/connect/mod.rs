@@ -1,5 +1,5 @@
-//! Builds an API client from kubeconfig files, resolving the context, cluster, user, proxy and credentials as kubectl
-//! does.
+//! Builds an API client from kubeconfig files, resolving the context, cluster, user, proxy and credentials as
+//! kubectl does.
 
 mod document;
 mod files;
@@ -40,8 +40,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const OP: &str = "read the kubeconfig";
 
 impl Cluster {
-    /// Loads the kubeconfig and creates a client. Does not contact the API server, although obtaining credentials may
-    /// use the network.
+    /// Loads the kubeconfig and creates a client. Does not contact the API server, although obtaining
+    /// credentials may use the network.
     pub async fn connect(options: &KubeOptions) -> Result<Self> {
         // The crypto provider is process-wide. If one is already installed, it is this one.
         let _ = crate::http::tls::crypto_provider().install_default();
@@ -78,7 +78,8 @@ impl CredentialOrigin {
         Self { options, server: config.cluster_url.clone(), logins: login::PendingLogins::default() }
     }
 
-    /// Reloads the user from the kubeconfig. Returns `None` if it cannot be read or now points to another server.
+    /// Reloads the user from the kubeconfig. Returns `None` if it cannot be read or now points to another
+    /// server.
     pub(super) fn reload_user(&self) -> Option<AuthInfo> {
         let (config, _) = load_config(&self.options).ok()?;
         (config.cluster_url == self.server).then_some(config.auth_info)
@@ -100,8 +101,8 @@ pub(super) struct AuthenticatedClient {
 
 /// Builds a client that does not retry on its own. Only a credential plugin may read from the terminal.
 ///
-/// `rejected_since` is when the credentials that the server rejected were first used, if any. Older cached credentials
-/// are not reused.
+/// `rejected_since` is when the credentials that the server rejected were first used, if any. Older cached
+/// credentials are not reused.
 pub(super) async fn build_client(
     mut config: Config,
     rejected_since: Option<Instant>,
@@ -112,13 +113,16 @@ pub(super) async fn build_client(
     config.read_timeout = None;
     // An audit log then shows which tool made a change.
     config.headers.push((http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT)));
+
     let local_error = |message| Error::local("connect", "", message);
     prefer_token_file(&mut config.auth_info);
+
     let mut expires_at = None;
     if let Some(credential) = plugin::obtain_credential(&config.auth_info, rejected_since).await? {
         expires_at = credential.expires_at;
         credential.apply(&mut config.auth_info);
     }
+
     if let Some(token) = &config.auth_info.token {
         let text = token.expose_secret().trim().to_owned();
         if http::HeaderValue::from_str(&text).is_err() {
@@ -127,6 +131,7 @@ pub(super) async fn build_client(
         }
         config.auth_info.token = Some(text.into());
     }
+
     // Building a client blocks: it reads files, and a legacy auth provider runs a program.
     let factory: ClientFactory = Arc::new(move || Ok(ClientBuilder::try_from(config.clone())?.build()));
     let connect = factory.clone();
@@ -141,8 +146,8 @@ pub(super) async fn build_client(
 
 /// Prefers `tokenFile` over an inline token, which may be stale.
 ///
-/// A token with surrounding whitespace, such as a trailing newline, is trimmed and inlined. kubectl accepts such a
-/// file, but a header cannot contain it.
+/// A token with surrounding whitespace, such as a trailing newline, is trimmed and inlined. kubectl accepts
+/// such a file, but a header cannot contain it.
 fn prefer_token_file(user: &mut AuthInfo) {
     let text =
         user.token_file.as_ref().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
@@ -177,11 +182,13 @@ fn resolve_config(
     let mut selection =
         files::select_context(kubeconfig, options).map_err(|(message, hint)| invalid(message).hint(hint))?;
     options.overrides.apply(&mut selection);
+
     let SelectedContext { context_name, cluster_name, user_name, namespace, cluster, mut user } = selection;
     let server = cluster.server.as_deref().unwrap_or_default();
     if server.is_empty() {
         return Err(invalid(format!("cluster \"{cluster_name}\" has no server")));
     }
+
     let is_insecure = cluster.insecure_skip_tls_verify.unwrap_or(false);
     let has_ca = cluster.certificate_authority.is_some() || cluster.certificate_authority_data.is_some();
     let scheme = if has_ca || is_insecure { "https" } else { "http" };
@@ -199,6 +206,7 @@ fn resolve_config(
     config.tls_server_name = cluster.tls_server_name.clone().filter(|name| !name.is_empty());
     config.root_cert = identity::load_ca_certificates(&cluster)
         .map_err(|reason| invalid(format!("cluster \"{cluster_name}\": {reason}")))?;
+
     let configured = cluster.proxy_url.clone().filter(|proxy| !proxy.is_empty());
     if let Some(proxy) = configured.or_else(|| proxy::ProxyEnv::from_env().proxy_for(&config.cluster_url)) {
         let uri = proxy::normalize_proxy_url(&proxy).parse();
@@ -206,11 +214,13 @@ fn resolve_config(
     }
     identity::inline_client_certificate(&mut user)
         .map_err(|reason| invalid(format!("user \"{user_name}\": {reason}")))?;
+
     if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
         let message = "could not pass the cluster info to the credential plugin";
         exec.cluster = Some((&cluster).try_into().map_err(|error| invalid(message.into()).because(error))?);
     }
     apply_impersonation(&mut user, options);
+
     let identity = ClientIdentity {
         user: user_name,
         context: context_name,
@@ -221,6 +231,7 @@ fn resolve_config(
             .and_then(|data| Some(crate::certificate::Certificate::parse_base64(data).first()?.expires)),
         impersonating: user.impersonate.clone(),
     };
+
     config.auth_info = user;
     Ok((config, identity))
 }

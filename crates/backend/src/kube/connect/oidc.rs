@@ -1,7 +1,8 @@
-//! Authenticates `auth-provider: {name: oidc}` users as kubectl does: with the ID token until it expires, then with a
-//! new one obtained for the refresh token.
+//! Authenticates `auth-provider: {name: oidc}` users as kubectl does: with the ID token until it expires,
+//! then with a new one obtained for the refresh token.
 //!
-//! Many providers accept each refresh token only once, so the tokens are shared with kubectl through the kubeconfig.
+//! Many providers accept each refresh token only once, so the tokens are shared with kubectl through the
+//! kubeconfig.
 
 use super::plugin::{Credential, EXPIRY_MARGIN, OP};
 use super::token_store::{KUBECONFIG_PATH_KEY, TokenStore, USER_NAME_KEY};
@@ -64,7 +65,8 @@ pub(super) fn cache_key(settings: &OidcSettings) -> String {
     format!("{:?}", keys.map(|key| setting(settings, key)))
 }
 
-/// Returns a valid credential: the kubeconfig's current ID token, or else a refreshed one, which is saved there.
+/// Returns a valid credential: the kubeconfig's current ID token, or else a refreshed one, which is saved
+/// there.
 ///
 /// `last` is the credential that this process used before.
 pub(super) async fn authenticate(
@@ -80,6 +82,7 @@ pub(super) async fn authenticate(
         let remembered = last_refresh.clone().filter(|last| current.is_none() || last.stored == stored);
         remembered.unwrap_or_else(|| RefreshToken { latest: stored.to_owned(), stored: stored.to_owned() })
     };
+
     let valid_credential = |current: Option<&OidcSettings>| {
         let token = setting(current.unwrap_or(&settings), "id-token");
         let is_rejected = rejected.as_ref().is_some_and(|rejected| rejected.expose_secret() == token);
@@ -88,15 +91,18 @@ pub(super) async fn authenticate(
         let refresh_token = Some(refresh_token_of(current));
         Some(Credential { refresh_token, ..Credential::from_token(token.to_owned(), Some(expires_at)) })
     };
+
     let store = TokenStore::new(&settings);
     if let Some(credential) = valid_credential(store.read().as_ref()) {
         return Ok(credential);
     }
+
     let _exclusive = store.exclude_other_refreshes().await;
     let current = store.read_locked().await;
     if let Some(credential) = valid_credential(current.as_ref()) {
         return Ok(credential);
     }
+
     let mut refresh = refresh_token_of(current.as_ref());
     let tokens = match request_tokens(current.as_ref().unwrap_or(&settings), &refresh.latest).await {
         Ok(tokens) => tokens,
@@ -106,6 +112,7 @@ pub(super) async fn authenticate(
             return valid_credential(store.read_locked().await.as_ref()).ok_or(error);
         }
     };
+
     if !tokens.refresh_token.is_empty() {
         refresh.latest = tokens.refresh_token;
     }
@@ -115,6 +122,7 @@ pub(super) async fn authenticate(
             "could not save the refreshed tokens to the kubeconfig, so kubectl may need a new login: {error}"
         )),
     }
+
     let expires_at = token_expiry(&tokens.id_token);
     Ok(Credential { refresh_token: Some(refresh), ..Credential::from_token(tokens.id_token, expires_at) })
 }
@@ -125,6 +133,7 @@ async fn request_tokens(settings: &OidcSettings, refresh_token: &str) -> Result<
     if refresh_token.is_empty() {
         return Err(login_error(issuer, "the session has expired and the kubeconfig has no refresh-token"));
     }
+
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let (_, body) = send_request(settings, &url, None).await?;
     let metadata: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -147,10 +156,11 @@ fn token_expiry(token: &str) -> Option<jiff::Timestamp> {
 
 /// Exchanges a refresh token for new tokens.
 ///
-/// A client secret is sent with basic authentication first, then in the form. A public client sends only its ID.
+/// A client secret is sent with basic authentication first, then in the form. A public client sends only its
+/// ID.
 async fn refresh_tokens(settings: &OidcSettings, url: &str, refresh_token: &str) -> Result<OidcTokens> {
-    let (id, secret) =
-        (percent_encode(setting(settings, "client-id")), percent_encode(setting(settings, "client-secret")));
+    let id = percent_encode(setting(settings, "client-id"));
+    let secret = percent_encode(setting(settings, "client-secret"));
     let form = format!("grant_type=refresh_token&refresh_token={}", percent_encode(refresh_token));
     let header = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
     let attempts = if secret.is_empty() {
@@ -158,6 +168,7 @@ async fn refresh_tokens(settings: &OidcSettings, url: &str, refresh_token: &str)
     } else {
         vec![(form.clone(), Some(header)), (format!("{form}&client_id={id}&client_secret={secret}"), None)]
     };
+
     let mut code = StatusCode::OK;
     for attempt in attempts {
         let (status, body) = send_request(settings, url, Some(attempt)).await?;
@@ -169,7 +180,8 @@ async fn refresh_tokens(settings: &OidcSettings, url: &str, refresh_token: &str)
     Err(login_error(url, format!("the provider rejected the refresh-token ({})", code.as_u16())))
 }
 
-/// Sends a request to the provider: a POST if `form` has a body and optional `Authorization` header, otherwise a GET.
+/// Sends a request to the provider: a POST if `form` has a body and optional `Authorization` header,
+/// otherwise a GET.
 async fn send_request(
     settings: &OidcSettings,
     url: &str,
@@ -186,14 +198,18 @@ async fn send_request(
         ..Cluster::default()
     };
     config.root_cert = identity::load_ca_certificates(&trusted).map_err(failed)?;
+
     let proxy = proxy::ProxyEnv::from_env().proxy_for(&uri);
     config.proxy_url = proxy.and_then(|proxy| proxy::normalize_proxy_url(&proxy).parse().ok());
+
     // The base URL must not include the path, which is set on the request.
     let base =
         format!("{}://{}", uri.scheme_str().unwrap_or("https"), uri.authority().map_or("", |a| a.as_str()));
     config.cluster_url = base.parse().map_err(|_| failed("invalid URL".into()))?;
+
     let mut request = Request::builder().uri(uri.path_and_query().map_or("/", |path| path.as_str()));
     request = request.header(header::USER_AGENT, USER_AGENT);
+
     let mut body = Body::empty();
     if let Some((form, authorization)) = form {
         request = request.method("POST").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -202,6 +218,7 @@ async fn send_request(
             .fold(request, |request, authorization| request.header(header::AUTHORIZATION, authorization));
         body = Body::from(form.into_bytes());
     }
+
     let request = request.body(body).map_err(|error| failed(error.to_string()))?;
     let exchange = async {
         let client = Client::try_from(config)?;

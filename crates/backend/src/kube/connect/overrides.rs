@@ -41,6 +41,7 @@ impl KubeconfigOverrides {
             }
             false
         };
+
         set(&mut cluster.server, &self.server);
         set(&mut cluster.tls_server_name, &self.tls_server_name);
         if set(&mut cluster.certificate_authority, &self.certificate_authority)
@@ -48,8 +49,10 @@ impl KubeconfigOverrides {
         {
             cluster.certificate_authority_data = None;
         }
+
         if self.insecure_skip_tls_verify {
-            (cluster.insecure_skip_tls_verify, cluster.certificate_authority) = (Some(true), None);
+            cluster.insecure_skip_tls_verify = Some(true);
+            cluster.certificate_authority = None;
         }
         if let Some(token) = self.token.as_ref().filter(|token| !token.is_empty()) {
             selection.user = AuthInfo { token: Some(token.clone().into()), ..AuthInfo::default() };

@@ -1,8 +1,8 @@
 //! Runs the kubeconfig's exec credential plugins, which print a token or a client certificate.
 //!
-//! Credentials from plugins and OIDC providers are cached for the whole process until they expire or a server rejects
-//! them. A plugin's messages to the user, such as a device code, are shown immediately: on stderr, or in the log while
-//! the console is open.
+//! Credentials from plugins and OIDC providers are cached for the whole process until they expire or a server
+//! rejects them. A plugin's messages to the user, such as a device code, are shown immediately: on stderr, or
+//! in the log while the console is open.
 //!
 //! Each renewal runs in its own task, so that a login is not aborted when the request that needed it is.
 
@@ -27,7 +27,8 @@ use tokio::process::{ChildStderr, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The timeout for a plugin while the console is open, where Ctrl-C cannot end it. Device codes are valid for 15 minutes.
+/// The timeout for a plugin while the console is open, where Ctrl-C cannot end it. Device codes are valid for
+/// 15 minutes.
 const CONSOLE_TIMEOUT: Duration = Duration::from_mins(15);
 /// How long a plugin may run before it is assumed to be waiting for the user.
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
@@ -57,7 +58,8 @@ impl Credential {
 
     /// Replaces the user's plugin or auth provider with this credential.
     pub fn apply(self, user: &mut AuthInfo) {
-        (user.exec, user.auth_provider) = (None, None);
+        user.exec = None;
+        user.auth_provider = None;
         user.token = self.user.token;
         if self.user.client_certificate_data.is_some() {
             user.client_certificate_data = self.user.client_certificate_data;
@@ -78,8 +80,8 @@ static CACHE: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<CredentialSlot>>>> =
 
 /// Returns a cached or new credential from the user's plugin or OIDC provider.
 ///
-/// Returns `None` if the user has neither, or has a static credential that takes precedence. `rejected_since` is when a
-/// rejected credential was first used, and cached credentials older than that are discarded.
+/// Returns `None` if the user has neither, or has a static credential that takes precedence. `rejected_since`
+/// is when a rejected credential was first used, and cached credentials older than that are discarded.
 pub(super) async fn obtain_credential(
     user: &AuthInfo,
     rejected_since: Option<Instant>,
@@ -94,6 +96,7 @@ pub(super) async fn obtain_credential(
             "install gke-gcloud-auth-plugin, then run gcloud container clusters get-credentials CLUSTER",
         ));
     }
+
     let provider = user.auth_provider.as_ref().filter(|provider| provider.name == "oidc");
     let has_password = user.username.is_some() && user.password.is_some();
     let exec = user.exec.as_ref().filter(|_| {
@@ -133,6 +136,7 @@ async fn cached_or_renewed<F: Future<Output = Result<Credential>> + Send + 'stat
     if let Some((_, error)) = slot.failure.as_ref().filter(|(at, _)| at.elapsed() < FAILURE_TTL) {
         return Err(error.clone());
     }
+
     let renewal = renew(slot.credential.clone());
     let task = tokio::spawn(async move {
         let result = renewal.await;
@@ -166,6 +170,7 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
         .filter(|name| !name.is_empty())
         .ok_or_else(|| Error::local(OP, "", "exec.command is not set for the kubeconfig user"))?;
     let failure = |message: &str| Error::new(FailureKind::Unauthorized, OP, format!("with {name}"), message);
+
     let mode = exec.interactive_mode.as_ref();
     let is_interactive =
         sender.is_none() && mode != Some(&ExecInteractiveMode::Never) && std::io::stdin().is_terminal();
@@ -173,9 +178,11 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
         return Err(failure("the credential plugin requires an interactive terminal")
             .hint("log in with kubectl in a terminal first, then retry"));
     }
+
     let mut command = build_command(exec, name, is_interactive);
     command.stderr(if sender.is_some() { Stdio::piped() } else { Stdio::inherit() });
     let _terminal = sender.is_none().then(login::borrow_terminal);
+
     let mut child = command.spawn().map_err(|error| spawn_error(failure, exec, &error))?;
     let messages = Mutex::new(Vec::new());
     let collected = || messages.lock().clone();
@@ -185,6 +192,7 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
             forward_stderr(name, stderr, tx, &messages).await;
         }
     };
+
     let deadline = async {
         tokio::time::sleep(NOTICE_DELAY).await;
         let text = format!("waiting for your login (credential plugin {})", sanitize(name));
@@ -197,6 +205,7 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
             std::future::pending::<()>().await;
         }
     };
+
     let output = tokio::select! {
         (output, ()) = futures::future::join(child.wait_with_output(), forwarded) => output,
         () = deadline => {
@@ -204,12 +213,14 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
             return Err(timed_out.hint("log in with kubectl first, then retry"));
         }
     };
+
     let output = output.map_err(|error| failure("could not read the plugin's output").because(error))?;
     if !output.status.success() {
         let failed = failure(&format!("the credential plugin failed ({})", output.status));
         let failed = collected().iter().fold(failed, Error::because);
         return Err(failed.hint("log in with kubectl first, then retry"));
     }
+
     parse_credential(&output.stdout).map_err(|reason| match extract_message(&output.stdout) {
         None => failure(reason),
         Some(collected) => failure("the credential plugin returned no credentials").because(collected),
@@ -224,10 +235,12 @@ fn build_command(exec: &ExecConfig, name: &str, is_interactive: bool) -> Command
             command.env(name, value);
         }
     }
+
     let mut spec = serde_json::json!({ "interactive": is_interactive });
     if let Some(cluster) = exec.cluster.as_ref().filter(|_| exec.provide_cluster_info) {
         spec["cluster"] = serde_json::json!(cluster);
     }
+
     let info = serde_json::json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": spec });
     command.env("KUBERNETES_EXEC_INFO", info.to_string());
     command.stdin(if is_interactive { Stdio::inherit() } else { Stdio::null() });
@@ -264,8 +277,8 @@ async fn forward_stderr(
     }
 }
 
-/// Extracts a message such as `session expired, run ...` that a plugin printed instead of a credential. Output that is
-/// not prose may contain a token and is not returned.
+/// Extracts a message such as `session expired, run ...` that a plugin printed instead of a credential.
+/// Output that is not prose may contain a token and is not returned.
 fn extract_message(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;
@@ -281,6 +294,7 @@ fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
     let expires_at = expires_at
         .transpose()
         .map_err(|_| "the credential plugin returned an invalid expirationTimestamp")?;
+
     let token = status.token.filter(|token| !token.is_empty()).map(Into::into);
     let mut user = AuthInfo { token, ..AuthInfo::default() };
     if let (Some(certificate), Some(key)) = (status.client_certificate_data, status.client_key_data) {
@@ -316,6 +330,7 @@ mod tests {
         );
         let login = tokio::spawn(async move { run_plugin(&shell_plugin(&script), Some(tx)).await });
         assert_eq!(rx.recv().await.as_deref(), Some("sh: enter ABCD-1234"));
+
         tokio::task::spawn_blocking(move || std::fs::write(pipe, "go\n"))
             .await
             .expect("a task")
@@ -357,12 +372,15 @@ mod tests {
             message.contains("with sh") && message.contains("expired") && !message.contains("s3cret"),
             "{message}"
         );
+
         let message = fails(&shell_plugin("echo s3cret")).await;
         assert!(message.contains("invalid response") && !message.contains("s3cret"), "{message}");
         let message = fails(&shell_plugin("echo 'Session expired, run corp login --now'")).await;
         assert!(message.contains("Session expired, run corp login --now"), "{message}");
+
         let message = fails(&shell_plugin("echo '{}'")).await;
         assert!(message.contains("no status"), "{message}");
+
         let absent = ExecConfig { command: Some("no-such-login".to_owned()), ..shell_plugin("") };
         let message = fails(&absent).await;
         assert!(
@@ -380,16 +398,19 @@ mod tests {
             let exec = shell_plugin(&format!("echo run >> {}; echo '{response}'", count.display()));
             AuthInfo { exec: Some(exec), ..AuthInfo::default() }
         };
+
         let runs = || std::fs::read_to_string(&count).map_or(0, |text| text.lines().count());
         let exec = counted("2099-01-01T00:00:00Z");
         let (first, second) = tokio::join!(obtain_credential(&exec, None), obtain_credential(&exec, None));
         assert!(first.is_ok() && second.is_ok());
         assert_eq!(runs(), 1);
+
         let rejected_since = Instant::now();
         for _ in 0..2 {
             assert!(obtain_credential(&exec, Some(rejected_since)).await.is_ok());
             assert_eq!(runs(), 2, "other rejected requests reuse the newer credential");
         }
+
         let expired = counted("2001-01-01T00:00:00Z");
         for expected in [3, 4] {
             assert!(obtain_credential(&expired, None).await.is_ok());

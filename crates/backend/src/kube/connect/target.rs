@@ -8,7 +8,8 @@ use pitstop_domain::base::command::PinnedKubeconfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Returns what a pasted command needs in order to reach the cluster that `options` select. Reads the kubeconfig.
+/// Returns what a pasted command needs in order to reach the cluster that `options` select. Reads the
+/// kubeconfig.
 pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
     let source = files::find(options);
     let (current_context, known_contexts) = match &source {
@@ -31,12 +32,14 @@ pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
         ("--server", server),
         ("--as", options.as_user.clone()),
     ];
+
     let groups = options.as_groups.iter().map(|group| ("--as-group", Some(group.clone())));
     let kubeconfig = options.kubeconfig.as_deref().map(absolute);
     let kubeconfig = kubeconfig.filter(|path| Some(path) != default_kubeconfig().as_ref());
     let overrides = overrides.into_iter().chain(groups);
     let overrides =
         overrides.filter_map(|(flag, value)| Some((flag, value.filter(|value| !value.is_empty())?)));
+
     Arc::new(CommandTarget {
         kubeconfig: kubeconfig.map(|path| path.display().to_string()),
         context: options.context.clone().or_else(|| current_context.clone()).unwrap_or_default(),
@@ -75,6 +78,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config");
         std::fs::write(&path, "current-context: blue\n").unwrap();
+
         let mut options = KubeOptions {
             kubeconfig: Some(path.clone()),
             context: Some("blue".into()),
@@ -82,6 +86,7 @@ mod tests {
         };
         let file = format!("--kubeconfig {}", path.display());
         assert_eq!(command_target(&options).flags(), file);
+
         options.context = Some("green".into());
         options.overrides.server = Some("https://ann:secret@lab.test:6443".into());
         options.overrides.token = Some("secret".into());

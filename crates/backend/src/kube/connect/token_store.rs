@@ -1,7 +1,8 @@
 //! Reads and saves a user's OIDC tokens in the kubeconfig, which kubectl updates too.
 //!
-//! As in client-go, the file is changed in place while `FILE.lock` exists, which preserves its owner, mode and links.
-//! kubectl fails if it finds that lock, so the lock is never held during a request to the provider.
+//! As in client-go, the file is changed in place while `FILE.lock` exists, which preserves its owner, mode
+//! and links. kubectl fails if it finds that lock, so the lock is never held during a request to the
+//! provider.
 
 use super::document;
 use super::oidc::{OidcSettings, setting};
@@ -46,7 +47,8 @@ impl<'a> TokenStore<'a> {
         Self { path: Path::new(loaded.get(KUBECONFIG_PATH_KEY).map_or("", String::as_str)), loaded }
     }
 
-    /// Returns the user's current settings, or `None` if they are unreadable or now belong to another provider.
+    /// Returns the user's current settings, or `None` if they are unreadable or now belong to another
+    /// provider.
     pub(super) fn read(&self) -> Option<OidcSettings> {
         self.find_user(&decode(&self.read_bytes().ok()?).ok()?)
     }
@@ -57,8 +59,8 @@ impl<'a> TokenStore<'a> {
         self.read()
     }
 
-    /// Waits until no other pitstop process is refreshing tokens from this file, and keeps them waiting until the result
-    /// is dropped. This is an advisory lock, so it ends with the process.
+    /// Waits until no other pitstop process is refreshing tokens from this file, and keeps them waiting until
+    /// the result is dropped. This is an advisory lock, so it ends with the process.
     pub(super) async fn exclude_other_refreshes(&self) -> Option<File> {
         let file = self.path.is_file().then(|| File::open(self.path).ok())??;
         let started = Instant::now();
@@ -68,7 +70,8 @@ impl<'a> TokenStore<'a> {
         Some(file)
     }
 
-    /// Saves the user's tokens. Comments and formatting are kept if the old values can be replaced in the text.
+    /// Saves the user's tokens. Comments and formatting are kept if the old values can be replaced in the
+    /// text.
     pub(super) async fn save(&self, id_token: &str, refresh_token: &str) -> io::Result<()> {
         let _lock = self.lock().await?;
         let old = decode(&self.read_bytes()?).map_err(io::Error::other)?;
@@ -117,9 +120,11 @@ impl<'a> TokenStore<'a> {
         if is_json { Some(format!("{config:#}\n")) } else { serde_saphyr::to_string(&config).ok() }
     }
 
-    /// Takes client-go's lock. Returns `None` if the directory is read-only, where no other process can take it either.
+    /// Takes client-go's lock. Returns `None` if the directory is read-only, where no other process can take
+    /// it either.
     async fn lock(&self) -> io::Result<Option<LockFile>> {
-        let (path, started) = (self.path.with_added_extension("lock"), Instant::now());
+        let path = self.path.with_added_extension("lock");
+        let started = Instant::now();
         loop {
             match File::create_new(&path) {
                 Ok(_) => return Ok(Some(LockFile(path))),
@@ -148,8 +153,8 @@ fn replace_value(text: String, key: &str, old: &str, new: &str) -> String {
     }
 }
 
-/// Replaces a file's content in place. Blank lines pad the shorter version, so that the file is valid after every call,
-/// even if the disk is full or the process is killed.
+/// Replaces a file's content in place. Blank lines pad the shorter version, so that the file is valid after
+/// every call, even if the disk is full or the process is killed.
 fn overwrite(path: &Path, text: &str) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let old_length = file.metadata()?.len();
@@ -196,7 +201,9 @@ mod tests {
             let identity = || fs::metadata(&path).map(|file| (file.ino(), file.mode(), file.uid())).unwrap();
             let before = identity();
             store.save("new", "r2").await.unwrap();
-            let (saved, text) = (store.read().unwrap(), fs::read_to_string(&path).unwrap());
+
+            let saved = store.read().unwrap();
+            let text = fs::read_to_string(&path).unwrap();
             assert_eq!((setting(&saved, "id-token"), setting(&saved, "refresh-token")), ("new", "r2"));
             assert!(
                 text.contains("refresh-token: rb") && text.contains("# a comment") == keeps_comment,
@@ -209,12 +216,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn does_not_write_while_kubectl_holds_the_lock() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, lock) = (dir.path().join("config"), dir.path().join("config.lock"));
-        let (old, settings) = (kubeconfig("id-token: old, refresh-token: r1"), settings(&path));
+        let path = dir.path().join("config");
+        let lock = dir.path().join("config.lock");
+        let old = kubeconfig("id-token: old, refresh-token: r1");
+        let settings = settings(&path);
+
         fs::write(&path, &old).unwrap();
         fs::write(&lock, "").unwrap();
         let store = TokenStore::new(&settings);
         assert!(store.save("new", "r2").await.unwrap_err().to_string().contains("config.lock exists"));
+
         let release = async {
             sleep(Duration::from_secs(2)).await;
             assert_eq!(fs::read_to_string(&path).unwrap(), old);

@@ -24,6 +24,7 @@ impl From<PodObject> for ControlPod {
         let env = env.filter(|item| item.name.starts_with("ETCD_QUOTA"));
         let env = env.map(|item| (sanitize(&item.name), sanitize(&item.value))).collect();
         let args = spec.containers.into_iter().flat_map(|item| [item.command, item.args].concat());
+
         Self {
             namespace: sanitize(&metadata.namespace),
             name: sanitize(&metadata.name),

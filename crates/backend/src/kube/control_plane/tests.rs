@@ -65,6 +65,7 @@ fn kops_pod(cluster: &'static str, port: u16) -> impl Fn(&str, u8) -> Value {
              --backup-store=s3://state/backups/etcd/{cluster} --client-urls=https://__name__:{port} \
              --cluster-name=etcd-{cluster} --containerized=true > /tmp/pipe 2>&1"
         );
+
         json!({
             "metadata": {
                 "name": format!("etcd-manager-{cluster}-{node}"), "namespace": "kube-system", "uid": format!("uid-{cluster}-{n}"),
@@ -107,7 +108,8 @@ fn api_server_pod(urls: &'static str) -> impl Fn(&str, u8) -> Value {
 
 /// A test case: its name, nodes, pods and expected summary.
 ///
-/// The summary lists the distribution, port, node count, external member count, pod count, health port and CA path.
+/// The summary lists the distribution, port, node count, external member count, pod count, health port and CA
+/// path.
 type DiscoveryCase = (&'static str, Vec<NodeRow>, Value, &'static str);
 
 fn distributions() -> [DiscoveryCase; 8] {
@@ -211,12 +213,14 @@ fn explains_why_etcd_is_unavailable() {
             other => panic!("{version}: {other:?}"),
         }
     };
+
     assert!(reason_for("v1.34.2", &[], "Talos (v1.9.1)").contains("talosctl"));
     assert!(reason_for("v1.32.3", &[("microk8s.io/cluster", "true")], "Ubuntu 24.04").contains("dqlite"));
     assert!(
         reason_for("v1.33.1+k3s1", &[], "Ubuntu 24.04")
             .starts_with("no node runs etcd; this k3s cluster uses SQLite")
     );
+
     let managed = |version: &str, label: (&str, &str)| {
         let mut nodes = control_plane_nodes(version, &[label]);
         for row in &mut nodes {
@@ -227,6 +231,7 @@ fn explains_why_etcd_is_unavailable() {
             other => panic!("{version}: {other:?}"),
         }
     };
+
     assert!(managed("v1.31.2-eks-7f9249a", ("a", "b")).starts_with("EKS manages"));
     assert!(managed("v1.31.2-gke.100", ("a", "b")).starts_with("GKE manages"));
     assert!(managed("v1.31.2", ("kubernetes.azure.com/cluster", "x")).starts_with("AKS manages"));

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 impl Cluster {
     /// Marks a node unschedulable and records who did so, in one patch. Returns the updated node.
     ///
-    /// Fails with a conflict if the node's UID or schedulability differs from `node`. For a reboot, the node is also
-    /// protected from autoscalers until it is uncordoned.
+    /// Fails with a conflict if the node's UID or schedulability differs from `node`. For a reboot, the node
+    /// is also protected from autoscalers until it is uncordoned.
     pub async fn cordon(
         &self,
         node: &NodeRow,
@@ -35,6 +35,7 @@ impl Cluster {
             annotation::REASON: note.reason,
             annotation::PRIOR: prior,
         });
+
         let annotations = |wire: &NodeWire| {
             let guards = if permit.kind() == Kind::Reboot { add_autoscaler_guards(wire) } else { Map::new() };
             merged(&cordon_annotations, guards)
@@ -42,8 +43,8 @@ impl Cluster {
         retry_on_conflict(|| self.patch_cordon(node, true, annotations, cancel)).await
     }
 
-    /// Marks a node schedulable and removes pitstop's annotations and load balancer label. Fails with a conflict if it
-    /// has since been cordoned by someone else.
+    /// Marks a node schedulable and removes pitstop's annotations and load balancer label. Fails with a
+    /// conflict if it has since been cordoned by someone else.
     pub async fn uncordon(
         &self,
         node: &NodeRow,
@@ -56,7 +57,8 @@ impl Cluster {
 
     /// Removes pitstop's marks from a node that it no longer has cordoned, and never changes a cordon.
     ///
-    /// A node that someone else has cordoned loses only the annotations, because another run may be servicing it.
+    /// A node that someone else has cordoned loses only the annotations, because another run may be servicing
+    /// it.
     pub async fn remove_stale_marks(&self, node: &NodeName, permit: &Permit) -> Result<()> {
         permit.check(&Change::Tidy(node.clone()))?;
         if retry_on_conflict(|| self.patch_stale_metadata(node)).await? {
@@ -75,10 +77,12 @@ impl Cluster {
             json!({"metadata": {"resourceVersion": wire.resource_version(), "annotations": annotations}});
         let has_annotations = wire.has_cordon_annotations();
         let Some(row) = wire.into_row() else { return Ok(false) };
+
         let has_stale_label = !row.cordoned && row.is_excluded_by_pitstop();
         if has_stale_label {
             body["metadata"]["labels"] = json!({EXCLUDE_LABEL: null});
         }
+
         let is_cordoned_by_run = row.cordon.is_some_and(|note| note.run.is_some());
         if !is_cordoned_by_run && (has_annotations || has_stale_label) {
             self.inner.execute(&ApiRequest::merge_patch(op, name, node_path(name), &body)).await?;
@@ -96,34 +100,42 @@ impl Cluster {
         annotations: impl Fn(&NodeWire) -> Map<String, Value>,
         cancel: &CancellationToken,
     ) -> Result<NodeRow> {
-        let (op, name) = (if cordon { "cordon" } else { "uncordon" }, &node.name);
+        let op = if cordon { "cordon" } else { "uncordon" };
+        let name = &node.name;
         let conflict = |message: String| {
             Error::new(FailureKind::Conflict, op, name, message).hint("check the node before retrying")
         };
+
         let wire: NodeWire = self.get(op, name, node_path(name)).await?;
-        let (version, annotations) = (wire.resource_version(), annotations(&wire));
+        let version = wire.resource_version();
+        let annotations = annotations(&wire);
         let mut body = json!({
             "metadata": {"uid": node.uid, "resourceVersion": version, "annotations": annotations},
             "spec": {"unschedulable": cordon.then_some(true)},
         });
+
         let has_label = wire.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
         if has_label && !cordon {
             body["metadata"]["labels"] = json!({EXCLUDE_LABEL: null});
         }
+
         let has_annotations = wire.has_pitstop_annotations();
         let current = wire.into_row().ok_or_else(|| conflict("invalid Node object".to_owned()))?;
         ensure_unchanged(cordon, node, &current).map_err(conflict)?;
         if !cordon && !current.cordoned && !has_annotations && !has_label {
             return Ok(current);
         }
+
         let mut request = ApiRequest::merge_patch(op, name, node_path(name), &body);
         request.is_retried_by_caller = true;
         if cancel.is_cancelled() {
             return Err(request.error(FailureKind::Cancelled, "cancelled before sending"));
         }
+
         self.inner.cache.invalidate_pods();
         let updated = self.fetch::<NodeWire>(&request).await;
         self.inner.cache.invalidate_pods();
+
         let updated = updated?;
         let version = updated.resource_version().to_owned();
         let updated = updated.into_row();
@@ -177,7 +189,8 @@ fn ensure_unchanged(cordon: bool, row: &NodeRow, current: &NodeRow) -> Result<()
     match (row.cordoned, current.cordoned) {
         _ if current.uid != row.uid => Err("the node was replaced".to_owned()),
         (false, true) => Err(format!("{holder} has since cordoned it")),
-        // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer holds.
+        // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer
+        // holds.
         (true, false) if cordon => Err("it has since been uncordoned".to_owned()),
         (true, true) if run(row) != run(current) => Err(format!("{holder} has since cordoned it again")),
         _ => Ok(()),

@@ -8,7 +8,8 @@ use axum::response::Response;
 use pitstop_domain::Kind;
 use std::sync::{Arc, Mutex};
 
-/// Creates a mock server with one node that applies merge patches, after rejecting the first `conflicts` of them.
+/// Creates a mock server with one node that applies merge patches, after rejecting the first `conflicts` of
+/// them.
 fn node_server(node: Value, conflicts: u32) -> (Cluster, RequestLog) {
     let state = Arc::new(Mutex::new((node, conflicts)));
     mock_cluster(move |request: RecordedRequest| {
@@ -58,9 +59,11 @@ async fn cordon_sets_annotations_in_one_patch() {
         .unwrap();
     assert!(after.cordoned);
     assert_eq!(after.cordon, Some(cordon_note()));
+
     let patches: Vec<RecordedRequest> =
         log.all().into_iter().filter(|request| request.method == "PATCH").collect();
     let [patch] = &patches[..] else { panic!("{patches:?}") };
+
     assert_eq!(patch.uri, "/api/v1/nodes/w?fieldManager=pitstop");
     assert_eq!(patch.content_type, "application/merge-patch+json");
     assert_eq!(
@@ -104,6 +107,7 @@ async fn retries_after_unrelated_conflict() {
         .cordoned
     );
     assert_eq!(log.count("PATCH", "/nodes/w"), 3);
+
     let (api, log) = node_server(node_json(), 99);
     let error = api
         .cordon(&node_row(node_json()), &cordon_note(), &permit(Kind::Cordon, "w"), &CancellationToken::new())
@@ -116,10 +120,12 @@ async fn retries_after_unrelated_conflict() {
 async fn does_not_patch_node_that_changed() {
     let mut other = node_json();
     other["metadata"]["uid"] = json!("u2");
+
     let mut cordoned = node_json();
     cordoned["spec"]["unschedulable"] = json!(true);
     cordoned["metadata"]["managedFields"] =
         json!([{"manager": "kubectl-cordon", "fieldsV1": {"f:spec": {"f:unschedulable": {}}}}]);
+
     for (existing, expected) in
         [(other, "the node was replaced"), (cordoned, "kubectl-cordon has since cordoned it")]
     {
@@ -133,6 +139,7 @@ async fn does_not_patch_node_that_changed() {
             )
             .await
             .unwrap_err();
+
         assert_eq!(error.kind, FailureKind::Conflict);
         assert!(error.to_string().contains(expected), "{error}");
         assert_eq!(log.count("PATCH", ""), 0);
@@ -172,23 +179,27 @@ async fn reboot_cordon_adds_and_removes_autoscaler_guards() {
     // Someone else has already disabled Karpenter disruption for this node.
     let mut existing = node_json();
     existing["metadata"]["annotations"] = json!({"karpenter.sh/do-not-disrupt": "true"});
+
     let state = Arc::new(Mutex::new((existing.clone(), 0)));
     let shared = state.clone();
     let (api, _) = mock_cluster(move |request: RecordedRequest| {
         let state = state.clone();
         async move { serve(&mut state.lock().unwrap(), &request) }
     });
+
     let permit = permit(Kind::Reboot, "w");
     let cordoned = api
         .cordon(&node_row(existing.clone()), &cordon_note(), &permit, &CancellationToken::new())
         .await
         .unwrap();
+
     let now = annotations(&shared.lock().unwrap().0);
     assert_eq!(now["cluster-autoscaler.kubernetes.io/scale-down-disabled"], "true");
     assert_eq!(
         now["pitstop.dev/kept-from-autoscalers"],
         "cluster-autoscaler.kubernetes.io/scale-down-disabled"
     );
+
     api.uncordon(&cordoned, &permit, &CancellationToken::new()).await.unwrap();
     assert_eq!(
         annotations(&shared.lock().unwrap().0),

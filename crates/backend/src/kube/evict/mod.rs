@@ -7,8 +7,8 @@ use crate::{Error, Result};
 use pitstop_domain::{Change, FailureKind, NodeName, Permit, PodKey};
 use serde_json::{Value, json};
 
-/// Returns the `DeleteOptions` of a removal. The UID is always a precondition. The resource version changes with every
-/// status update, so callers only add it if the exact state matters.
+/// Returns the `DeleteOptions` of a removal. The UID is always a precondition. The resource version changes
+/// with every status update, so callers only add it if the exact state matters.
 fn delete_options(pod: &PodKey, grace_period: Option<i64>) -> Value {
     let mut options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": pod.uid}});
     if let Some(seconds @ 0..) = grace_period {
@@ -28,7 +28,8 @@ fn eviction_body(pod: &PodKey, grace_period: Option<i64>) -> Value {
 }
 
 impl Cluster {
-    /// Requests the eviction of the pod with this UID. A negative or absent `grace_period` uses the pod's own.
+    /// Requests the eviction of the pod with this UID. A negative or absent `grace_period` uses the pod's
+    /// own.
     pub async fn evict(
         &self,
         pod: &PodKey,
@@ -53,8 +54,8 @@ impl Cluster {
         self.delete(pod, node, &delete_options(pod, grace_period), permit).await
     }
 
-    /// Deletes a pod only if its UID and resource version are unchanged, so that a pod that has since become Ready is
-    /// spared.
+    /// Deletes a pod only if its UID and resource version are unchanged, so that a pod that has since become
+    /// Ready is spared.
     pub async fn delete_pod_if_unchanged(
         &self,
         pod: &PodKey,
@@ -80,15 +81,17 @@ impl Cluster {
         self.remove(pod, ApiRequest::delete("delete pod", pod, url, options)).await
     }
 
-    /// Sends an eviction or deletion. After a 404 or 409, fetches the pod to determine whether it is gone or was
-    /// replaced.
+    /// Sends an eviction or deletion. After a 404 or 409, fetches the pod to determine whether it is gone or
+    /// was replaced.
     async fn remove(&self, pod: &PodKey, mut request: ApiRequest) -> Result<Eviction> {
         request.eviction = Some(pod.clone());
         request.is_retried_by_caller = true;
+
         let Err(error) = self.inner.execute(&request).await else { return Ok(Eviction::Accepted) };
         if !matches!(error.kind, FailureKind::NotFound | FailureKind::Conflict) {
             return Err(error);
         }
+
         let url = core_path(&pod.namespace, &["pods", &pod.name]);
         let is_replaced = |uid: &str| !uid.is_empty() && uid != pod.uid.as_str();
         match self.get_opt::<KubeObject>("read pod", pod, url).await {

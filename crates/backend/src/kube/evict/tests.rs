@@ -53,6 +53,7 @@ async fn reports_429_without_retrying() {
             .body("Too many requests, please try again later.".into())
             .unwrap()
     });
+
     let started = tokio::time::Instant::now();
     let error =
         api.evict(&pod_key("web-1", "u"), &"w".into(), None, &permit(Kind::Drain, "w")).await.unwrap_err();
@@ -76,6 +77,7 @@ async fn distinguishes_gone_from_replaced_pod() {
         });
         api.evict(&pod_key("web-1", "u"), &"w".into(), None, &permit(Kind::Drain, "w")).await
     };
+
     assert_eq!(evict(404, None).await, Ok(Eviction::Gone));
     assert_eq!(evict(409, None).await, Ok(Eviction::Gone));
     assert_eq!(evict(409, Some("another")).await.unwrap_err().refusal, Some(RefusalClass::Replaced));
@@ -91,7 +93,8 @@ async fn times_out_on_unresponsive_server() {
         api.evict(&pod_key("web-1", "u"), &"w".into(), None, &permit(Kind::Drain, "w")).await.unwrap_err();
     assert_eq!(error.kind, FailureKind::Timeout);
     assert!(error.to_string().contains("may still have taken effect"), "{error}");
-    // The request was hedged over new connections. The UID precondition keeps a duplicate from evicting another pod.
+    // The request was hedged over new connections. The UID precondition keeps a duplicate from evicting
+    // another pod.
     assert_eq!(log.count("POST", "eviction"), 4);
 }
 
@@ -100,14 +103,17 @@ async fn classifies_read_errors() {
     let (api, _) = mock_cluster(|_| async { error_response(401, "Unauthorized", "Unauthorized") });
     let error = api.list_nodes().await.unwrap_err();
     assert_eq!((error.kind, error.code), (FailureKind::Unauthorized, Some(401)));
+
     let (api, _) = mock_cluster(|_| async {
         error_response(403, "Forbidden", "nodes is forbidden: User \"ann\" cannot list")
     });
     let error = api.list_nodes().await.unwrap_err();
     assert_eq!(error.kind, FailureKind::Forbidden);
     assert!(error.to_string().contains("ann") && error.hint.is_some());
+
     let (api, _) = mock_cluster(|_| async { Response::new("<html>login</html>".into()) });
     assert_eq!(api.list_nodes().await.unwrap_err().kind, FailureKind::Unexpected);
+
     let (api, _) = mock_cluster(|_| async {
         json_response(500, &failure_status(500, "", "etcdserver: leader changed"))
     });

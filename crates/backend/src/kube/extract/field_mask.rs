@@ -1,8 +1,8 @@
 //! Field masks, which drop unwanted fields during deserialization so that they are never stored.
 //!
-//! A mask is written as `metadata(name labels) spec(containers(name image))`. A bare field is kept entirely, and a
-//! field with parentheses keeps only the listed children. Masks apply to each element of a list. `annotations` keeps
-//! only the keys in `ALLOWED_ANNOTATIONS`.
+//! A mask is written as `metadata(name labels) spec(containers(name image))`. A bare field is kept entirely,
+//! and a field with parentheses keeps only the listed children. Masks apply to each element of a list.
+//! `annotations` keeps only the keys in `ALLOWED_ANNOTATIONS`.
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
@@ -139,6 +139,7 @@ mod tests {
             "data": "hunter2",
         })
         .to_string();
+
         let kept = mask.deserialize(&mut serde_json::Deserializer::from_str(&text)).unwrap();
         assert_eq!(
             kept,

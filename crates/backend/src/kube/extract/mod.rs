@@ -1,8 +1,8 @@
 //! Exports a cluster for simulation, using only list requests and keeping only the fields that scheduling and
 //! maintenance need.
 //!
-//! An export cannot contain secrets, environment variables or command lines, because no field mask includes them.
-//! Secrets and ConfigMaps are never read. To add a kind, add an entry to `SOURCES`.
+//! An export cannot contain secrets, environment variables or command lines, because no field mask includes
+//! them. Secrets and ConfigMaps are never read. To add a kind, add an entry to `SOURCES`.
 
 mod field_mask;
 
@@ -26,7 +26,8 @@ pub struct ListSource {
     pub kind: &'static str,
     /// The path below the API version, if it is not the lowercase plural of `kind`.
     resource: Option<&'static str>,
-    /// The fields to keep in addition to `metadata`, in `FieldMask` syntax. `PODS` is a placeholder for the pod spec.
+    /// The fields to keep in addition to `metadata`, in `FieldMask` syntax. `PODS` is a placeholder for the
+    /// pod spec.
     fields: &'static str,
 }
 
@@ -197,27 +198,31 @@ pub enum Extracted {
 }
 
 impl Cluster {
-    /// Lists all objects of a kind in pages and passes each to `sink`. A kind that the server does not serve yields
-    /// nothing.
+    /// Lists all objects of a kind in pages and passes each to `sink`. A kind that the server does not serve
+    /// yields nothing.
     pub async fn extract(&self, source: &ListSource, sink: &mut (dyn FnMut(Extracted) + Send)) -> Result<()> {
         let mask = source.field_mask().into_list_mask();
-        let (mut token, mut limit) = (String::new(), PAGE_SIZE);
+        let mut token = String::new();
+        let mut limit = PAGE_SIZE;
         loop {
             let mut request = ApiRequest::list("list", source.path())
                 .query_if_set("limit", limit)
                 .query_if_set("continue", &token);
             request.target = source.label.to_owned();
+
             let request = if limit.is_empty() { request.unpaginated() } else { request };
             let response = match self.inner.execute(&request).await {
                 Ok(response) => response,
                 Err(error) if error.kind == FailureKind::NotFound => return Ok(()),
                 Err(error) if error.kind == FailureKind::Gone && !token.is_empty() => {
                     sink(Extracted::Restart);
-                    (token, limit) = (String::new(), "");
+                    token = String::new();
+                    limit = "";
                     continue;
                 }
                 Err(error) => return Err(error),
             };
+
             let page = mask.deserialize(&mut serde_json::Deserializer::from_slice(&response.body));
             let mut page = page.map_err(|error| request.unexpected("invalid response").because(error))?;
             if let Value::Array(items) = page["items"].take() {
@@ -227,6 +232,7 @@ impl Cluster {
                     sink(Extracted::Object(item));
                 }
             }
+
             token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
             if token.is_empty() {
                 return Ok(());

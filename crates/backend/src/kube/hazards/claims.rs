@@ -80,11 +80,13 @@ impl Inspector<'_> {
                 Err(error) => return self.skip_unreadable("claims", error).map(|()| Vec::new()),
             }
         }
+
         let checks = keys.iter().map(|key| self.check_claim(key, listed.as_ref()).boxed()).collect();
         let mut by_claim = BTreeMap::new();
         for (hazard, key) in concurrently(checks).await.into_iter().zip(&keys) {
             by_claim.extend(hazard?.map(|hazard| (key, hazard)));
         }
+
         let mut hazards = Vec::new();
         for pod in pods {
             for hazard in persistent_claims(pod).iter().filter_map(|key| by_claim.get(key)) {
@@ -111,10 +113,12 @@ impl Inspector<'_> {
                 Err(error) => return self.skip_unreadable("claims", error).map(|()| None),
             }
         };
+
         let Some(claim) = claim else {
             return Ok(Some(Hazard::CannotStart(format!("PersistentVolumeClaim {name} does not exist"))));
         };
         self.single_node_claims.lock().insert(key.clone(), claim.is_single_node);
+
         let mut volume: Option<KubeObject<VolumeSpec>> = None;
         if !claim.volume.is_empty() && (listed.is_none() || claim.deleting.is_some()) {
             let url = path(&["api", "v1", "persistentvolumes", &claim.volume]);
@@ -127,9 +131,11 @@ impl Inspector<'_> {
     }
 }
 
-/// Judges a claim by its own state and that of its volume. A volume that could not be read is assumed not to be retained.
+/// Judges a claim by its own state and that of its volume. A volume that could not be read is assumed not to
+/// be retained.
 fn claim_hazard(claim: &ClaimRow, volume: Option<&KubeObject<VolumeSpec>>) -> Option<Hazard> {
-    let (name, volume_name) = (&claim.key.1, &claim.volume);
+    let name = &claim.key.1;
+    let volume_name = &claim.volume;
     let is_retained = volume_name.is_empty()
         || volume.is_some_and(|volume| volume.spec.persistent_volume_reclaim_policy == "Retain");
     let why = if claim.deleting.is_some() && !is_retained {

@@ -21,7 +21,8 @@ const SUBJECT: &str = "admission";
 /// The text between the pod's name and the fields in a validation error.
 const INVALID: &str = "\" is invalid: ";
 
-/// Lowercase phrases which suggest that a denial is about who sent the request, or how, rather than about the pod.
+/// Lowercase phrases which suggest that a denial is about who sent the request, or how, rather than about the
+/// pod.
 const REQUESTER_PHRASES: [&str; 14] = [
     "userinfo",
     "username",
@@ -65,7 +66,8 @@ impl Inspector<'_> {
     }
 
     async fn interpret(&self, error: &crate::Error, template: &Template) -> Option<Hazard> {
-        // The body of a validation error can quote the pod, so only its field and admission messages are shown.
+        // The body of a validation error can quote the pod, so only its field and admission messages are
+        // shown.
         let reason = match (Denial::parse(&redact(&error.message)), error.kind) {
             (Some(Denial::Webhook { name, message }), _) if message.contains("does not support dry run") => {
                 format!("webhook {name} does not support dry runs")
@@ -100,6 +102,7 @@ impl Inspector<'_> {
             Denial::Policy { name, message } => (name, message),
             Denial::Webhook { name, message } => (format!("webhook {name}"), message),
         };
+
         let user = self.cluster.whoami().await.unwrap_or_default();
         let user = user.split(';').next().unwrap_or_default();
         let why = format!("denied by {source}: {message}");
@@ -112,7 +115,8 @@ impl Inspector<'_> {
     }
 }
 
-/// Describes a validation error by its first field. The defaults of a LimitRange can make a valid template invalid.
+/// Describes a validation error by its first field. The defaults of a LimitRange can make a valid template
+/// invalid.
 fn describe_invalid(message: &str) -> String {
     let fields = message.split_once(INVALID).map_or("", |(_, fields)| fields);
     let field = sanitize(fields.trim_start_matches('[').split(':').next().unwrap_or_default());
@@ -139,7 +143,8 @@ fn builtin_hazard(message: String) -> Option<Hazard> {
     if message.starts_with("status unknown for quota") {
         return Some(Hazard::Inconclusive(message));
     }
-    // The evicted pod frees what its replacement requests, so a full quota matters only if it is already exceeded.
+    // The evicted pod frees what its replacement requests, so a full quota matters only if it is already
+    // exceeded.
     let is_freed = message.starts_with("exceeded quota") && !is_quota_overdrawn(&message);
     (!is_freed).then_some(Hazard::CannotStart(message))
 }

@@ -1,7 +1,9 @@
-//! Checks what evicting a pod would destroy, and whether its replacement could start. Nothing is changed or stored.
+//! Checks what evicting a pod would destroy, and whether its replacement could start. Nothing is changed or
+//! stored.
 //!
-//! `template` builds the pod that the owner would create, `references` checks the objects that it needs, and `dry_run`
-//! submits it for admission. `claims` checks the volumes of the running pod. Each owner and object is read once.
+//! `template` builds the pod that the owner would create, `references` checks the objects that it needs, and
+//! `dry_run` submits it for admission. `claims` checks the volumes of the running pod. Each owner and object
+//! is read once.
 
 mod claims;
 mod dry_run;
@@ -52,6 +54,7 @@ impl Cluster {
             futures::join!(inspector.check_claims(pods).boxed(), inspector.check_replacements(pods).boxed());
         let mut inspection = replacements?;
         inspection.single_node_claims = inspector.single_node_claims.into_inner();
+
         for (pod, hazard) in claims? {
             inspection.add(&pod, hazard);
         }
@@ -83,6 +86,7 @@ impl<'a> Inspector<'a> {
                 .notes
                 .push(format!("the replacement pods of {later} are checked before their eviction"));
         }
+
         let reads = groups.iter().map(|group| self.fetch_template(group[0]).boxed()).collect();
         let mut templates: Vec<(Vec<&PodRow>, Template)> = Vec::new();
         for (template, group) in concurrently(reads).await.into_iter().zip(&groups) {
@@ -95,6 +99,7 @@ impl<'a> Inspector<'a> {
                 templates.push((working, template));
             }
         }
+
         let admissions = self.check_templates(&templates).await?;
         for ((group, template), admission) in templates.iter().zip(admissions) {
             let (revision, failure) = self.check_revision(group, template).await?;
@@ -120,6 +125,7 @@ impl<'a> Inspector<'a> {
         let mut scopes: BTreeSet<Scope> =
             references.iter().map(|object| (object.kind, object.namespace.clone())).collect();
         scopes.extend(templates.iter().map(|(_, template)| (ObjectKind::Pod, template.namespace.clone())));
+
         let permitted = self.permitted(scopes).await;
         let dry_runs =
             templates.iter().map(|(_, template)| self.dry_run(template, &permitted).boxed()).collect();
@@ -134,6 +140,7 @@ impl<'a> Inspector<'a> {
             {
                 return Admission { hazard: Some(Hazard::Transient(why.clone())), pod: None };
             }
+
             let missing = join(template.references.iter().filter_map(|object| problems.get(object)), "; ");
             let pull_problem = template.pull_secrets.iter().find_map(|secret| problems.get(secret));
             let warning = pull_problem.map(|problem| Hazard::Inconclusive(format!("image pull {problem}")));
@@ -147,7 +154,8 @@ impl<'a> Inspector<'a> {
         Ok(hazards.collect())
     }
 
-    /// Returns the scopes that the user may access. Access reviews keep denied requests for Secrets out of audit logs.
+    /// Returns the scopes that the user may access. Access reviews keep denied requests for Secrets out of
+    /// audit logs.
     async fn permitted(&self, scopes: BTreeSet<Scope>) -> BTreeSet<Scope> {
         let kinds: BTreeSet<Scope> = scopes.iter().map(|(kind, _)| (*kind, Text::new())).collect();
         let everywhere = self.review(kinds).await;
@@ -190,9 +198,11 @@ impl<'a> Inspector<'a> {
     }
 }
 
-/// Groups pods by owner in order of appearance. StatefulSets come first, because the forecast needs their policy.
+/// Groups pods by owner in order of appearance. StatefulSets come first, because the forecast needs their
+/// policy.
 fn group_by_owner(pods: &[PodRow]) -> Vec<Vec<&PodRow>> {
-    let (mut groups, mut positions) = (Vec::<Vec<&PodRow>>::new(), BTreeMap::new());
+    let mut groups = Vec::<Vec<&PodRow>>::new();
+    let mut positions = BTreeMap::new();
     for pod in pods.iter().filter(|pod| !pod.is_finished()) {
         let Some(owner) = &pod.owner else { continue };
         let position = *positions.entry((&owner.uid, pod.template_hash())).or_insert(groups.len());
@@ -201,6 +211,7 @@ fn group_by_owner(pods: &[PodRow]) -> Vec<Vec<&PodRow>> {
             None => groups.push(vec![pod]),
         }
     }
+
     // The pod with the highest ordinal is the first to get a new revision.
     for group in groups.iter_mut().filter(|group| group[0].owner_kind() == "StatefulSet") {
         group.sort_by_key(|pod| std::cmp::Reverse(template::ordinal(pod)));

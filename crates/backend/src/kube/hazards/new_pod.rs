@@ -14,7 +14,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 impl Inspector<'_> {
-    /// Returns the other revision with which some of `pods` would return, and a hazard if all of its pods fail.
+    /// Returns the other revision with which some of `pods` would return, and a hazard if all of its pods
+    /// fail.
     pub(super) async fn check_revision(
         &self,
         pods: &[&PodRow],
@@ -25,6 +26,7 @@ impl Inspector<'_> {
         else {
             return Ok((None, None));
         };
+
         let request = ApiRequest::list("list pods", core_path(&template.namespace, &["pods"]))
             .query("labelSelector", &format!("controller-revision-hash={name}"));
         let wires: Vec<PodWire> = match self.cluster.fetch_items(&request).await {
@@ -36,6 +38,7 @@ impl Inspector<'_> {
             .filter_map(Wire::into_row)
             .filter(|pod| pod.template_hash() == Some(name) && pod.node.is_some())
             .collect();
+
         let has_ready_pod = updated.iter().any(|pod| pod.ready);
         let failure = updated.iter().find_map(|pod| match predict_health(pod, None, now()) {
             Health::Stuck(why) if !has_ready_pod => {
@@ -47,7 +50,8 @@ impl Inspector<'_> {
     }
 }
 
-/// Describes the replacement of `running`. `admitted` is the API server's version of the template, if it returned one.
+/// Describes the replacement of `running`. `admitted` is the API server's version of the template, if it
+/// returned one.
 pub(super) fn build(
     running: &PodRow,
     template: &Template,
@@ -56,20 +60,24 @@ pub(super) fn build(
 ) -> NewPod {
     let source = admitted.or(template.pod.as_ref()).unwrap_or(&Value::Null);
     let mut row = running.clone();
-    // A bare template lacks what admission adds, so the running pod is the better model unless the template has changed.
+    // A bare template lacks what admission adds, so the running pod is the better model unless the template
+    // has changed.
     let is_better_model = revision.is_some() || (admitted.is_some() && !template.is_copy);
     if let Some(new) = parse(source, &["limits", "requests"]).filter(|_| is_better_model) {
         row.spec = new.spec;
         if source["spec"]["priority"].is_null() {
-            (row.priority, row.never_preempts) = (running.priority, running.never_preempts);
+            row.priority = running.priority;
+            row.never_preempts = running.never_preempts;
         }
     }
+
     let limits = parse(source, &["limits"]).map(|pod| pod.requests.clone()).unwrap_or_default();
     let names_node = running.node.as_ref().is_some_and(|node| source["spec"]["nodeName"] == node.as_str());
     NewPod { row, limits, names_node, revision }
 }
 
-/// Parses a pod whose containers request what `fields` of their resources list. A later field takes precedence.
+/// Parses a pod whose containers request what `fields` of their resources list. A later field takes
+/// precedence.
 fn parse(pod: &Value, fields: &[&str]) -> Option<PodRow> {
     let mut copy = pod.clone();
     for list in ["containers", "initContainers"] {

@@ -50,18 +50,21 @@ impl Cluster {
         Ok(inspection)
     }
 
-    /// Adds the quotas of the inspected pods and, if a pod selects namespaces, their labels. What the user may not list stays unknown.
+    /// Adds the quotas of the inspected pods and, if a pod selects namespaces, their labels. What the user
+    /// may not list stays unknown.
     pub async fn inspect_namespaces(&self, inspection: &mut Inspection, all: &Pods) -> Result<()> {
         let namespaces: BTreeSet<&Text> = inspection.new_pods.keys().map(|pod| &pod.namespace).collect();
         let Some(first) = namespaces.first() else {
             inspection.quotas = Some(Vec::new());
             return Ok(());
         };
+
         let (scope, url) = if namespaces.len() == 1 {
             (first.as_str(), core_path(first, &["resourcequotas"]))
         } else {
             ("", "/api/v1/resourcequotas".to_owned())
         };
+
         // The roles of earlier versions do not allow this, and a denied request would appear in audit logs.
         if !matches!(self.review_access("list", "", "resourcequotas", "", scope).await, Ok(Some(_))) {
             let objects =
@@ -70,6 +73,7 @@ impl Cluster {
                 all.into_iter().map(to_quota).filter(|quota| namespaces.contains(&quota.namespace)).collect()
             });
         }
+
         let pods =
             inspection.new_pods.values().map(|new| &new.row).chain(all.with_cross_namespace_anti_affinity());
         let rules: Vec<_> = pods.filter_map(|pod| pod.rules.as_deref()).collect();
@@ -94,11 +98,13 @@ fn to_quota(object: KubeObject<QuotaSpec, QuotaStatus>) -> Quota {
         operator: SelectorOperator::Exists,
         values: Vec::new(),
     });
+
     let selected = spec.scope_selector.match_expressions.into_iter().map(|it| Requirement {
         key: it.scope_name,
         operator: it.operator,
         values: it.values,
     });
+
     let amount = |value: &Value| i128::try_from(parse_exact_milli(value)?).ok();
     let free = |(name, hard): (&String, &Value)| {
         Some((sanitize_owned(name.clone()), amount(hard)? - amount(status.used.get(name)?)?))

@@ -1,4 +1,5 @@
-//! Finds the objects without which a pod cannot start, and checks that they exist. Only their metadata is requested.
+//! Finds the objects without which a pod cannot start, and checks that they exist. Only their metadata is
+//! requested.
 
 use super::{Inspector, Scope, concurrently};
 use crate::Result;
@@ -83,11 +84,14 @@ pub(super) fn items(value: &Value) -> &[Value] {
 
 /// Returns the objects that a pod with this spec needs in order to start.
 ///
-/// The kubelet ignores optional references, missing image pull secrets and the volumes that no container mounts.
+/// The kubelet ignores optional references, missing image pull secrets and the volumes that no container
+/// mounts.
 pub(super) fn required_by(namespace: &str, spec: &Value) -> BTreeSet<Reference> {
     use ObjectKind::{ConfigMap, Secret};
+
     let mut found = BTreeSet::new();
     found.insert(Reference { kind: ObjectKind::Namespace, namespace: Text::new(), name: namespace.into() });
+
     let mut add = |kind: ObjectKind, source: &Value, field: &str| {
         if let Some(name) =
             source[field].as_str().filter(|name| !name.is_empty() && source["optional"] != true)
@@ -96,9 +100,11 @@ pub(super) fn required_by(namespace: &str, spec: &Value) -> BTreeSet<Reference> 
             found.insert(Reference { kind, namespace: namespace.into(), name: sanitize(name).into() });
         }
     };
+
     add(ObjectKind::ServiceAccount, spec, "serviceAccountName");
     add(ObjectKind::PriorityClass, spec, "priorityClassName");
     add(ObjectKind::RuntimeClass, spec, "runtimeClassName");
+
     let containers = || items(&spec["initContainers"]).iter().chain(items(&spec["containers"]));
     for container in containers() {
         for variable in items(&container["env"]) {
@@ -110,13 +116,16 @@ pub(super) fn required_by(namespace: &str, spec: &Value) -> BTreeSet<Reference> 
             add(Secret, &source["secretRef"], "name");
         }
     }
+
     for volume in items(&spec["volumes"]) {
         // The scheduler needs a claim even if it is not mounted.
         add(ObjectKind::PersistentVolumeClaim, &volume["persistentVolumeClaim"], "claimName");
+
         let mut mounts = containers().flat_map(|container| items(&container["volumeMounts"]));
         if !mounts.any(|mount| mount["name"] == volume["name"]) {
             continue;
         }
+
         add(ConfigMap, &volume["configMap"], "name");
         add(Secret, &volume["secret"], "secretName");
         add(Secret, &volume["csi"]["nodePublishSecretRef"], "name");
@@ -125,11 +134,13 @@ pub(super) fn required_by(namespace: &str, spec: &Value) -> BTreeSet<Reference> 
             add(Secret, &source["secret"], "name");
         }
     }
+
     found.retain(|object| !object.kind.is_guaranteed(&object.name));
     found
 }
 
-/// Returns the image pull secrets of a pod. It starts without them only if its images are public or already on the node.
+/// Returns the image pull secrets of a pod. It starts without them only if its images are public or already
+/// on the node.
 pub(super) fn pull_secrets(namespace: &str, spec: &Value) -> BTreeSet<Reference> {
     let names = items(&spec["imagePullSecrets"]).iter().filter_map(|secret| secret["name"].as_str());
     names

@@ -35,8 +35,8 @@ pub(super) struct Template {
 }
 
 impl Inspector<'_> {
-    /// Builds the replacement of `row` from its owner's template, or else from the running pod. Returns `None` if neither
-    /// can be read.
+    /// Builds the replacement of `row` from its owner's template, or else from the running pod. Returns
+    /// `None` if neither can be read.
     pub(super) async fn fetch_template(&self, row: &PodRow) -> Result<Option<Template>> {
         let (namespace, Some(owner)) = (&row.key.namespace, &row.owner) else { return Ok(None) };
         let mut object = Value::Null;
@@ -53,6 +53,7 @@ impl Inspector<'_> {
                 Err(error) => self.skip_unreadable("owners", error)?,
             }
         }
+
         let is_parallel = object["spec"]["podManagementPolicy"] == "Parallel";
         if let Some(template) = current_template(row, &object) {
             let update = object["status"]["updateRevision"]
@@ -60,6 +61,7 @@ impl Inspector<'_> {
                 .map(|name| (pitstop_domain::base::text::sanitize(name), partition(&object)));
             return Ok(Some(Template { is_parallel, update, ..Template::new(row, owner, template) }));
         }
+
         let url = core_path(namespace, &["pods", &row.key.name]);
         let mut pod = match self.cluster.get_opt::<Value>("read pod", &row.key, url).await {
             Ok(Some(pod)) => pod,
@@ -85,18 +87,21 @@ fn owner_path(namespace: &str, owner: &Owner) -> Option<String> {
     Some(path(group) + &path(&["namespaces", namespace, resource, &owner.name]))
 }
 
-/// Returns the owner's template with what a StatefulSet adds to it, or `None` if the pod is not created from it.
+/// Returns the owner's template with what a StatefulSet adds to it, or `None` if the pod is not created from
+/// it.
 fn current_template(row: &PodRow, owner: &Value) -> Option<Value> {
     let spec = &owner["spec"];
     let mut template = spec.get("template").filter(|template| template["spec"].is_object())?.clone();
     if row.owner_kind() != "StatefulSet" {
         return Some(template);
     }
+
     // Pods below the partition are recreated from the previous revision.
     let is_updated = row.template_hash() == owner["status"]["updateRevision"].as_str();
     if ordinal(row)? < partition(owner) && !is_updated {
         return None;
     }
+
     let claims =
         items(&spec["volumeClaimTemplates"]).iter().filter_map(|claim| claim["metadata"]["name"].as_str());
     let mut volumes = items(&template["spec"]["volumes"]).to_vec();
@@ -105,6 +110,7 @@ fn current_template(row: &PodRow, owner: &Value) -> Option<Value> {
         let claim = json!({"claimName": format!("{name}-{}", row.key.name)});
         volumes.push(json!({"name": name, "persistentVolumeClaim": claim}));
     }
+
     template["spec"]["volumes"] = volumes.into();
     Some(template)
 }
@@ -139,6 +145,7 @@ impl Template {
             object.kind != ObjectKind::PersistentVolumeClaim
                 || !row.claims.iter().any(|claim| claim.as_str() == object.name.as_str())
         });
+
         let mut labels = source["metadata"]["labels"].as_object().cloned().unwrap_or_default();
         let mut metadata = json!({
             "namespace": namespace, "annotations": source["metadata"]["annotations"],
@@ -147,6 +154,7 @@ impl Template {
                 "controller": true,
             }],
         });
+
         // Webhooks may depend on a stable name. The server detects the conflict only after admission.
         if matches!(owner.kind.as_str(), "ReplicaSet" | "ReplicationController" | "Job") {
             metadata["generateName"] = json!(format!("{}-", owner.name));
@@ -157,6 +165,7 @@ impl Template {
             }
         }
         metadata["labels"] = labels.into();
+
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
         Self {
             namespace,

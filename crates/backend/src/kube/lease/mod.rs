@@ -1,9 +1,10 @@
-//! The maintenance lock, implemented as a `coordination.k8s.io` Lease named `pitstop`. Every write is conditional on
-//! the resource version that was read.
+//! The maintenance lock, implemented as a `coordination.k8s.io` Lease named `pitstop`. Every write is
+//! conditional on the resource version that was read.
 //!
-//! Clocks may differ between machines, so a holder's liveness is not inferred from timestamps. As in client-go's leader
-//! election, a caller must observe `renewTime` unchanged for a full lease duration before taking over or clearing the
-//! lease, unless a failed run marked it. Takeover is never implicit: the claim must request it.
+//! Clocks may differ between machines, so a holder's liveness is not inferred from timestamps. As in
+//! client-go's leader election, a caller must observe `renewTime` unchanged for a full lease duration before
+//! taking over or clearing the lease, unless a failed run marked it. Takeover is never implicit: the claim
+//! must request it.
 
 use super::request::{ApiRequest, READ_HEDGE_DELAY, path};
 use super::rows::{FIELD_MANAGER, LeaseWire, lease_step};
@@ -57,14 +58,15 @@ impl From<Error> for LeaseError {
 impl Cluster {
     /// Acquires the maintenance lease if it is free.
     ///
-    /// A lease that is stale or left by a failed run is only taken over if `claim.adopt` is set. A matching run ID is
-    /// not sufficient, because another user may have resumed that run.
+    /// A lease that is stale or left by a failed run is only taken over if `claim.adopt` is set. A matching
+    /// run ID is not sufficient, because another user may have resumed that run.
     pub async fn acquire_lease(&self, claim: &LeaseClaim, permit: &Permit) -> Result<HeldLease, LeaseError> {
         permit.check(&Change::TakeLock)?;
         let found = self.fetch_lease_object(&claim.namespace).await?;
         let is_missing = found.is_none();
         match self.write_claim(claim, found).await {
-            // The user may be allowed to create only this Lease. An apply has no precondition, so it sets no holder.
+            // The user may be allowed to create only this Lease. An apply has no precondition, so it sets no
+            // holder.
             Err(LeaseError::Failed(error)) if is_missing && error.kind == FailureKind::Forbidden => {
                 let body = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": LEASE_NAME}});
                 let request = ApiRequest::apply(ACQUIRE, "", lease_path(&claim.namespace), &body);
@@ -85,13 +87,15 @@ impl Cluster {
         claim: &LeaseClaim,
         found: Option<LeaseWire>,
     ) -> Result<HeldLease, LeaseError> {
-        let (op, since) = (ACQUIRE, clock::now());
+        let op = ACQUIRE;
+        let since = clock::now();
         let adopted = found.as_ref().and_then(LeaseWire::lock);
         if let Some(row) = &adopted
             && !(claim.adopt && is_adoptable(row, claim))
         {
             return Err(LeaseError::Held(Box::new(row.clone())));
         }
+
         let request = if let Some(wire) = found {
             let mut body = lease_body(claim, since, wire.spec.lease_transitions + 1);
             body["metadata"]["resourceVersion"] = wire.metadata.resource_version.as_str().into();
@@ -106,13 +110,16 @@ impl Cluster {
         } else {
             ApiRequest::post(op, "", leases_path(&claim.namespace), &lease_body(claim, since, 0))
         };
+
         match self.fetch::<LeaseWire>(&request.query("fieldManager", FIELD_MANAGER)).await {
             Ok(LeaseWire { metadata, .. }) => {
-                let (claim, uid, resource_version) =
-                    (claim.clone(), metadata.uid.into(), metadata.resource_version.into());
+                let claim = claim.clone();
+                let uid = metadata.uid.into();
+                let resource_version = metadata.resource_version.into();
                 Ok(HeldLease { claim, adopted, since, handover_requested_by: None, uid, resource_version })
             }
-            // A 409 means either a concurrent update or that the lease already exists. Identify the new holder.
+            // A 409 means either a concurrent update or that the lease already exists. Identify the new
+            // holder.
             Err(error) if error.kind == FailureKind::Conflict => {
                 let holder = self.fetch_lease(&claim.namespace).await?;
                 Err(holder.map_or(LeaseError::Failed(error), |row| LeaseError::Held(Box::new(row))))
@@ -134,10 +141,11 @@ impl Cluster {
         self.patch_lease(held, "renew the maintenance lock", &body).await
     }
 
-    /// Releases the lease. With a `failure_note`, it instead stays held and is marked as left by a failed run.
+    /// Releases the lease. With a `failure_note`, it instead stays held and is marked as left by a failed
+    /// run.
     ///
-    /// Releasing a lease that is already free or deleted succeeds, because the response to an earlier attempt may have
-    /// been lost.
+    /// Releasing a lease that is already free or deleted succeeds, because the response to an earlier attempt
+    /// may have been lost.
     pub async fn release_lease(
         &self,
         held: &HeldLease,
@@ -151,6 +159,7 @@ impl Cluster {
             }
             None => release_patch(&held.uid, &held.resource_version),
         };
+
         let result = self.patch_lease(&mut held.clone(), "release the maintenance lock", &body).await;
         let is_gone =
             matches!(&result, Err(LeaseError::Failed(error)) if error.kind == FailureKind::NotFound);
@@ -160,8 +169,8 @@ impl Cluster {
         result
     }
 
-    /// Clears a lease left by another run, provided that it still matches `observed`. The caller must have verified
-    /// that it is no longer being renewed.
+    /// Clears a lease left by another run, provided that it still matches `observed`. The caller must have
+    /// verified that it is no longer being renewed.
     pub async fn clear_lease(
         &self,
         namespace: &str,
@@ -201,13 +210,15 @@ impl Cluster {
                 "uid": wire.metadata.uid, "resourceVersion": wire.metadata.resource_version,
                 "annotations": {lease_step::WANTED_BY: requester},
             }});
-            let (op, url) = ("request a run handover via Lease", lease_path(namespace));
+            let op = "request a run handover via Lease";
+            let url = lease_path(namespace);
             self.inner.execute(&ApiRequest::merge_patch(op, LEASE_NAME, url, &body)).await.map(|_| None)
         });
         other_holder.await?.map_or(Ok(()), |row| Err(LeaseError::Held(Box::new(row))))
     }
 
-    /// Patches the lease at the version last written. After a conflict, retries once if this process still holds it.
+    /// Patches the lease at the version last written. After a conflict, retries once if this process still
+    /// holds it.
     async fn patch_lease(
         &self,
         held: &mut HeldLease,
@@ -227,10 +238,12 @@ impl Cluster {
                 }
                 Err(error) => error,
             };
+
             // A UID mismatch is reported as 422.
             if !matches!(error.kind, FailureKind::Conflict | FailureKind::Refused) || is_retry {
                 return Err(LeaseError::Failed(error));
             }
+
             let found = self.fetch_lease_object(&held.claim.namespace).await?;
             let row = found.as_ref().and_then(LeaseWire::lock);
             match (found, row) {
@@ -291,6 +304,7 @@ fn lease_body(claim: &LeaseClaim, now: Stamp, transitions: i64) -> Value {
     if let Some(node) = &claim.node {
         annotations[lease_step::NODE] = json!(node.0);
     }
+
     json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",

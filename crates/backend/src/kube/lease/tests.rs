@@ -21,6 +21,7 @@ fn serve(lease: &mut Value, request: &RecordedRequest) -> Response {
     let version = lease["metadata"]["resourceVersion"].clone();
     let next =
         json!((version.as_str().and_then(|text| text.parse::<u64>().ok()).unwrap_or(0) + 1).to_string());
+
     match (request.method.as_str(), lease.is_null()) {
         ("GET", true) => return error_response(404, "NotFound", "leases \"pitstop\" not found"),
         ("POST", true) => {
@@ -35,6 +36,7 @@ fn serve(lease: &mut Value, request: &RecordedRequest) -> Response {
         ("PUT", _) => *lease = request.body.clone(),
         _ => json_patch::merge(lease, &request.body),
     }
+
     lease["metadata"]["uid"] = json!("lease-uid");
     lease["metadata"]["resourceVersion"] = next;
     json_response(200, lease)
@@ -67,10 +69,12 @@ async fn second_claim_reports_current_holder() {
     let mut ann = api.acquire_lease(&claim("ann", false), &permit).await.unwrap();
     assert_eq!(ann.adopted, None);
     assert_eq!(holder(api.acquire_lease(&claim("bob", true), &permit).await.unwrap_err()), "ann@desk");
+
     tokio::time::advance(Duration::from_secs(25)).await;
     api.renew_lease(&mut ann, "drain", &permit).await.unwrap();
     tokio::time::advance(Duration::from_secs(25)).await;
     assert!(api.acquire_lease(&claim("bob", true), &permit).await.is_err(), "renewed in time");
+
     let row = api.fetch_lease("kube-system").await.unwrap().unwrap();
     assert_eq!((row.step.map(String::from).as_deref(), row.node), (Some("drain"), Some("cp-1".into())));
     api.release_lease(&ann, None, &permit).await.unwrap();
@@ -204,6 +208,7 @@ async fn handover_request_retries_a_limited_number_of_conflicts() {
             };
             async move { response }
         });
+
         match api.request_handover(&"a".into(), "ann@desk", &permit(Kind::Reboot, "cp-1")).await {
             Ok(()) => assert_eq!(conflicts, 3),
             Err(LeaseError::Failed(error)) => assert!(conflicts > 3 && error.kind == FailureKind::Conflict),

@@ -1,7 +1,8 @@
 //! Merges everything that the console shows about a cluster into one bounded stream of observations.
 //!
-//! A single task reads all watches and forwards their changes, batching those of pods. A slow receiver applies
-//! backpressure to the watches. When the API recovers from an outage, all watches reconnect immediately.
+//! A single task reads all watches and forwards their changes, batching those of pods. A slow receiver
+//! applies backpressure to the watches. When the API recovers from an outage, all watches reconnect
+//! immediately.
 
 use super::events::EventReader;
 use super::rows::{
@@ -28,10 +29,11 @@ const POD_CHUNK_SIZE: usize = 1_000;
 const HEARTBEAT_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 const ENDPOINT_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Spawns a task that watches nodes, pods, PDBs, heartbeats, the maintenance lease and Events, and sends their changes.
+/// Spawns a task that watches nodes, pods, PDBs, heartbeats, the maintenance lease and Events, and sends
+/// their changes.
 ///
-/// The task ends when `cancel` is cancelled or the receiver is dropped. `generation` is only used for tracing, so the
-/// caller must tag the observations itself.
+/// The task ends when `cancel` is cancelled or the receiver is dropped. `generation` is only used for
+/// tracing, so the caller must tag the observations itself.
 pub fn observe(
     cluster: &Cluster,
     generation: Generation,
@@ -66,6 +68,7 @@ async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
     let mut volumes = watch::spawn_watcher::<VolumeWire>(inner, super::volumes_scope(), None);
     let mut slots = watch::spawn_watcher::<CsiNodeWire>(inner, super::csi_nodes_scope(), None);
     let mut jobs = watch::spawn_watcher::<JobWire>(inner, super::jobs_scope(), None);
+
     let mut heartbeats = watch::spawn_watcher::<HeartbeatWire>(inner, super::node_leases_scope(), None);
     let mut lock =
         watch::spawn_watcher::<LockWire>(inner, lease::lock_scope(cluster.maintenance_namespace()), None);
@@ -74,10 +77,12 @@ async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
     let mut probes = probe::spawn(inner);
     let mut flush_timer = tokio::time::interval(HEARTBEAT_FLUSH_INTERVAL);
     flush_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut endpoint_timer = tokio::time::interval(ENDPOINT_REFRESH_INTERVAL);
     endpoint_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut state = ObserverState { tx: Some(tx), ..ObserverState::default() };
     state.send(Observation::Liveness(Liveness::Connecting)).await;
+
     loop {
         tokio::select! {
             Some(result) = probes.recv() => state.handle_probe(cluster, result).await,
@@ -161,6 +166,7 @@ impl ObserverState {
                 Liveness::Failing { last: self.last_live, report: error.to_failure() }
             }
         };
+
         self.send(Observation::Liveness(liveness)).await;
         if !self.has_failed && self.version.is_none() {
             self.refresh_version(cluster).await;
@@ -193,8 +199,8 @@ impl ObserverState {
 
     /// Returns the change in `item`, or reports its error and returns `None`.
     ///
-    /// Each distinct error is reported once, as is the recovery. Transient errors are not logged, so that an API outage
-    /// appears once rather than once per watch.
+    /// Each distinct error is reported once, as is the recovery. Transient errors are not logged, so that an
+    /// API outage appears once rather than once per watch.
     async fn report_errors<R>(
         &mut self,
         source: &'static str,
@@ -280,6 +286,7 @@ impl ObserverState {
             }
             batch.push(delta);
         }
+
         if !batch.is_empty() {
             self.send(Observation::Pods(batch)).await;
         }

@@ -21,6 +21,7 @@ fn serve(request: &RecordedRequest) -> Response {
     if request.uri.contains("watch=true") {
         return idle_watch();
     }
+
     match path {
         "/readyz" => json_response(200, &json!("ok")),
         "/version" => json_response(200, &json!({"gitVersion": "v1.34.2"})),
@@ -52,6 +53,7 @@ async fn emits_all_kinds_of_observations() {
     let mut rx = observe(&api, Generation(1), CancellationToken::new());
     let observations = collect_for(&mut rx, 60).await;
     assert_eq!(observations[0], Observation::Liveness(Liveness::Connecting));
+
     let has = |test: &dyn Fn(&Observation) -> bool| observations.iter().any(test);
     assert!(has(&|observation| *observation == Observation::Version("v1.34.2".into())));
     assert!(has(
@@ -60,8 +62,10 @@ async fn emits_all_kinds_of_observations() {
     assert!(has(&|observation| matches!(observation, Observation::Pods(batch) if batch.len() == 1)));
     assert!(has(&|observation| *observation == Observation::Lock(None)));
     assert!(has(&|observation| matches!(observation, Observation::Liveness(Liveness::Live(_)))));
+
     let heartbeat = Stamp::parse("2026-01-02T03:05:00Z").unwrap();
     assert!(has(&|observation| *observation == Observation::Heartbeats(vec![("w".into(), heartbeat)])));
+
     let errors: Vec<&LogLine> = observations
         .iter()
         .filter_map(|observation| match observation {
@@ -85,6 +89,7 @@ async fn detects_version_change_without_outage() {
             }
         }
     });
+
     let mut rx = observe(&api, Generation(1), CancellationToken::new());
     let versions = |observations: Vec<Observation>| -> Vec<String> {
         let version =
@@ -92,6 +97,7 @@ async fn detects_version_change_without_outage() {
         observations.into_iter().filter_map(version).collect()
     };
     assert_eq!(versions(collect_for(&mut rx, 130).await), ["v1.34.2"], "reported once");
+
     is_new.store(true, Ordering::SeqCst);
     assert_eq!(versions(collect_for(&mut rx, 130).await), ["v1.35.1"]);
 }
@@ -109,16 +115,20 @@ async fn reports_outage_and_restarts_watches_on_recovery() {
             serve(&request)
         }
     });
+
     let mut rx = observe(&api, Generation(1), CancellationToken::new());
     collect_for(&mut rx, 12).await;
     is_down.store(true, Ordering::SeqCst);
+
     let observations = collect_for(&mut rx, 12).await;
     assert!(observations.iter().any(|observation| matches!(
         observation,
         Observation::Liveness(Liveness::Failing { last: Some(_), report }) if report.to_string().contains("did not respond")
     )));
+
     let watches = log.count("GET", "pods?watch=true");
     is_down.store(false, Ordering::SeqCst);
+
     let observations = collect_for(&mut rx, 12).await;
     assert!(
         observations
@@ -137,10 +147,12 @@ async fn stops_when_cancelled_or_receiver_is_dropped() {
     cancel.cancel();
     collect_for(&mut rx, 1).await;
     assert_eq!(rx.recv().await, None);
+
     let rx = observe(&api, Generation(2), CancellationToken::new());
     tokio::time::sleep(Duration::from_secs(1)).await;
     drop(rx);
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     let request_count = log.all().len();
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(log.all().len(), request_count);
@@ -159,6 +171,7 @@ async fn records_time_of_observed_reboot() {
     };
     assert_eq!(state.enrich_node(row("")).booted, None);
     assert_eq!(state.enrich_node(row("a")).booted, None, "the first boot ID seen is not a reboot");
+
     let booted_at = state.enrich_node(row("b")).booted;
     assert!(booted_at.is_some());
     tokio::time::advance(Duration::from_mins(1)).await;

@@ -1,8 +1,9 @@
-//! Detects other tools that are maintaining nodes, from their API objects: kured, the system-upgrade-controller,
-//! Cluster API and node maintenance operators. Markers on the nodes themselves are handled in `rows`.
+//! Detects other tools that are maintaining nodes, from their API objects: kured, the
+//! system-upgrade-controller, Cluster API and node maintenance operators. Markers on the nodes themselves are
+//! handled in `rows`.
 //!
-//! If an API group is not served, its tool is not installed. If it is served but cannot be read, that is an error,
-//! because the tool may be active.
+//! If an API group is not served, its tool is not installed. If it is served but cannot be read, that is an
+//! error, because the tool may be active.
 
 use super::request::{ApiRequest, path};
 use super::rows::{Annotations, LeaseWire, nullable, sanitize_owned, time};
@@ -66,6 +67,7 @@ impl Cluster {
             let preferred = groups.iter().find(|served| served.name == group)?.preferred_version.as_ref()?;
             Some(path(&["apis", group, &preferred.version, plural]))
         };
+
         let plans = url("upgrade.cattle.io", "plans");
         let jobs =
             plans.as_ref().map(|_| "/apis/batch/v1/jobs?labelSelector=upgrade.cattle.io%2Fplan".into());
@@ -85,7 +87,8 @@ impl Cluster {
         Ok(list.groups.into_iter().map(|group| group.name).collect())
     }
 
-    /// Returns all tools that are working on nodes, including holders of kured's lock, and the first error encountered.
+    /// Returns all tools that are working on nodes, including holders of kured's lock, and the first error
+    /// encountered.
     ///
     /// An error for one tool does not prevent detecting the others.
     pub async fn detect_rolling_updates(&self) -> (Vec<Actor>, Option<Error>) {
@@ -95,6 +98,7 @@ impl Cluster {
         };
         let (others, daemons) =
             futures::join!(self.detect_other_tools(now), self.list_daemonsets_and_locks());
+
         let mut actors = Vec::new();
         let mut first_error = None;
         for result in others.into_iter().chain([daemons.map(|(_, holders)| holders)]) {
@@ -134,8 +138,8 @@ impl Cluster {
 
     /// Returns the Cluster API Machines that are being deleted, whose nodes are drained and removed.
     ///
-    /// A management cluster also holds the Machines of other clusters, whose node names may collide with this one's.
-    /// Only Machines that a local node's annotations refer to are included.
+    /// A management cluster also holds the Machines of other clusters, whose node names may collide with this
+    /// one's. Only Machines that a local node's annotations refer to are included.
     async fn deleting_machines(&self, url: Option<String>) -> ToolActivity {
         let mut machines = self.list_tool_objects("list Machines", url).await?;
         machines.retain(|machine| machine.metadata.deletion_timestamp.is_some());
@@ -143,6 +147,7 @@ impl Cluster {
             let nodes = self.list_tool_objects("list nodes", Some("/api/v1/nodes".into())).await?;
             machines.retain(|machine| nodes.iter().any(|node| node.belongs_to_machine(machine)));
         }
+
         let actors = machines.iter().map(|machine| Actor {
             since: machine.metadata.deletion_timestamp,
             ..machine.to_actor(

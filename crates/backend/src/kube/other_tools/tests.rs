@@ -64,6 +64,7 @@ async fn reports_active_tools_and_unreadable_groups() {
         }
         fixture(&uri).map_or_else(|| json_response(404, &json!({})), |body| json_response(200, &body))
     });
+
     let api = Cluster::from_client(::kube::Client::new(router, "default"), "test");
     let now = pitstop_domain::base::time::Stamp::parse("2026-01-02T03:10:00Z").unwrap();
     let results = api.detect_other_tools(now).await;
@@ -74,6 +75,7 @@ async fn reports_active_tools_and_unreadable_groups() {
         .map(|actor| (actor.tool.clone(), actor.node.as_ref().map(ToString::to_string).unwrap_or_default()))
         .collect();
     active.sort();
+
     let pair = |tool: &str, node: &str| (tool.to_owned(), node.to_owned());
     let upgrade = pair("system-upgrade-controller", "worker-1");
     assert_eq!(
@@ -85,6 +87,7 @@ async fn reports_active_tools_and_unreadable_groups() {
             upgrade
         ]
     );
+
     let failed: Vec<FailureKind> =
         results.iter().filter_map(|result| result.as_ref().err()).map(|error| error.kind).collect();
     assert_eq!(failed, [FailureKind::Forbidden]);

@@ -1,5 +1,5 @@
-//! Determines which workloads own a PDB's pods, how they scale and which tools manage them. Objects are fetched
-//! individually, and only to diagnose a blocked eviction.
+//! Determines which workloads own a PDB's pods, how they scale and which tools manage them. Objects are
+//! fetched individually, and only to diagnose a blocked eviction.
 
 use super::Cluster;
 use super::request::{ApiRequest, core_path, path};
@@ -52,7 +52,8 @@ impl Cluster {
 
     /// Fetches a pod and its `resourceVersion`, or `None` if it does not exist.
     pub async fn fetch_pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>> {
-        let (target, url) = (format!("{namespace}/{name}"), core_path(namespace, &["pods", name]));
+        let target = format!("{namespace}/{name}");
+        let url = core_path(namespace, &["pods", name]);
         let Some(wire) = self.get_opt::<PodWire>("read pod", target, url).await? else { return Ok(None) };
         let version = wire.resource_version().to_owned();
         Ok(wire.into_row().map(|row| (row, version)))
@@ -64,8 +65,8 @@ impl Cluster {
         Ok(found.filter(|(row, _)| row.key.uid == key.uid))
     }
 
-    /// Follows a pod's owner references to its top-level workload, such as the Deployment behind a ReplicaSet. For a
-    /// custom kind that cannot be scaled, only the reference is returned.
+    /// Follows a pod's owner references to its top-level workload, such as the Deployment behind a
+    /// ReplicaSet. For a custom kind that cannot be scaled, only the reference is returned.
     pub async fn fetch_workload(&self, namespace: &str, owner: &Owner) -> Result<Workload> {
         let mut uids = Vec::new();
         let mut owner = owner.clone();
@@ -76,6 +77,7 @@ impl Cluster {
             let Some(url) = object_path(&key, &[]) else {
                 return Box::pin(self.with_custom_scale(key.clone(), custom_workload(key, uids))).await;
             };
+
             let object: Value = self.get("read pod owner", &key, url).await?;
             let management = parse_management(&object);
             match &management.controller {
@@ -133,7 +135,8 @@ impl Cluster {
         Ok(ignore_not_found(list)?.iter().flatten().find_map(|object| parse_autoscaler(object, workload)))
     }
 
-    /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader Lease.
+    /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader
+    /// Lease.
     pub async fn controller_lease_age(&self) -> Result<Duration> {
         let url = format!("{}/kube-controller-manager", super::lease::leases_path("kube-system"));
         let now = self.server_time().await?;
@@ -258,7 +261,8 @@ fn parse_int_or_percent(value: &Value) -> Option<Amount> {
 }
 
 fn parse_rollout(object: &Value) -> Rollout {
-    let (status, metadata) = (&object["status"], &object["metadata"]);
+    let status = &object["status"];
+    let metadata = &object["metadata"];
     let conditions = status["conditions"].as_array();
     let condition = |kind: &str| conditions.into_iter().flatten().find(|item| item["type"] == kind);
     let count = |field: &str| as_i32(&status[field]).unwrap_or(0);
@@ -285,6 +289,7 @@ fn parse_autoscaler(object: &Value, workload: &ObjectKey) -> Option<Autoscaler> 
     let is_target = target["kind"] == workload.kind.as_str()
         && target["name"] == workload.name.as_str()
         && group(target["apiVersion"].as_str().unwrap_or_default()) == group(&workload.api_version);
+
     is_target.then(|| Autoscaler {
         key: ObjectKey {
             api_version: "autoscaling/v2".into(),
@@ -299,8 +304,8 @@ fn parse_autoscaler(object: &Value, workload: &ObjectKey) -> Option<Autoscaler> 
     })
 }
 
-/// The fields that remedies may change: display name, key under `f:spec` in `managedFields`, and the path below that
-/// key.
+/// The fields that remedies may change: display name, key under `f:spec` in `managedFields`, and the path
+/// below that key.
 const MANAGED_FIELDS: &[(&str, &str, &[&str])] = &[
     ("spec.replicas", "f:replicas", &[]),
     ("spec.template", "f:template", &["f:metadata", "f:annotations", "f:kubectl.kubernetes.io/restartedAt"]),
@@ -310,8 +315,8 @@ const MANAGED_FIELDS: &[(&str, &str, &[&str])] = &[
     ("spec.minReplicas", "f:minReplicas", &[]),
 ];
 
-/// The labels and annotations by which deployment tools track their objects. The value names the application or
-/// release.
+/// The labels and annotations by which deployment tools track their objects. The value names the application
+/// or release.
 const TRACKING_KEYS: &[(&str, &str, DeployTool)] = &[
     ("annotations", "argocd.argoproj.io/tracking-id", DeployTool::ArgoCd),
     ("labels", "argocd.argoproj.io/instance", DeployTool::ArgoCd),
@@ -325,6 +330,7 @@ pub(super) fn parse_management(object: &Value) -> Ownership {
     let metadata = &object["metadata"];
     let owners = metadata["ownerReferences"].as_array();
     let controller = owners.into_iter().flatten().find(|owner| owner["controller"] == true);
+
     let mut managers: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in metadata["managedFields"].as_array().into_iter().flatten() {
         for (name, field, subpath) in MANAGED_FIELDS {
@@ -336,11 +342,13 @@ pub(super) fn parse_management(object: &Value) -> Ownership {
             }
         }
     }
+
     let trackers = TRACKING_KEYS.iter().filter_map(|(section, key, tool)| {
         let value = metadata[*section][*key].as_str()?;
         let source = value.split(':').next().unwrap_or(value);
         Some((*tool, sanitize_owned(source.to_owned())))
     });
+
     Ownership {
         controller: controller.map(|owner| Owner {
             api_version: string_or_empty(&owner["apiVersion"]).into(),

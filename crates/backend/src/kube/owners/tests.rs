@@ -19,6 +19,7 @@ fn budget_spec_distinguishes_unset_from_default_policy() {
         (parsed.resource_version.as_str(), parsed.row.unhealthy),
         ("7", UnhealthyPolicy::IfHealthyBudget)
     );
+
     let mut object = object;
     object["spec"]["unhealthyPodEvictionPolicy"] = "IfHealthyBudget".into();
     assert_eq!(parse_budget_detail(&object).unwrap().spec.unhealthy, Some(UnhealthyPolicy::IfHealthyBudget));
@@ -35,6 +36,7 @@ fn parses_field_managers_and_trackers() {
                 {"f:kubectl.kubernetes.io/restartedAt": {}}}}}}},
         ],
     }});
+
     let parsed = parse_management(&object);
     assert_eq!(parsed.managers["spec.replicas"], ["argocd-controller"]);
     assert_eq!(parsed.managers["spec.template"], ["kubectl-rollout"], "only whoever writes the annotation");
@@ -48,6 +50,7 @@ fn matches_autoscaler_by_scale_target() {
         json!({"metadata": {"name": "hpa", "uid": "h"}, "spec": {"minReplicas": 2, "maxReplicas": 4,
                "scaleTargetRef": {"apiVersion": api_version, "kind": kind, "name": name}}})
     };
+
     let target = ObjectKey {
         api_version: "apps/v1".into(),
         kind: "Deployment".into(),
@@ -55,6 +58,7 @@ fn matches_autoscaler_by_scale_target() {
         name: "web".into(),
         uid: "u".into(),
     };
+
     let parsed = parse_autoscaler(&hpa("apps/v1", "Deployment", "web"), &target).unwrap();
     assert_eq!((parsed.min, parsed.max, parsed.key.name.as_str()), (Some(2), 4, "hpa"));
     assert!(
@@ -74,6 +78,7 @@ fn parses_workload_strategy_and_rollout() {
         name: "web".into(),
         uid: "u".into(),
     };
+
     let object = json!({
         "metadata": {"generation": 3},
         "spec": {"replicas": 2, "template": {"spec": {
@@ -82,6 +87,7 @@ fn parses_workload_strategy_and_rollout() {
         "status": {"observedGeneration": 3, "replicas": 2, "updatedReplicas": 2, "availableReplicas": 1,
                    "conditions": [{"type": "ReplicaFailure", "status": "True", "message": "exceeded quota"}]},
     });
+
     let parse = |kind: &str| parse_workload(key(kind), &object, Ownership::default(), Ok(None), Vec::new());
     let web = parse("Deployment");
     let quarter = Amount::Percent(25);

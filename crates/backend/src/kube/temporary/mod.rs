@@ -1,7 +1,7 @@
 //! Applies and reverts the temporary changes that remedy a blocked eviction.
 //!
-//! Patches are conditional on the UID and `resourceVersion` that were read, and their responses are checked to confirm
-//! the change.
+//! Patches are conditional on the UID and `resourceVersion` that were read, and their responses are checked
+//! to confirm the change.
 
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
@@ -52,7 +52,8 @@ pub(super) fn not_applied_error(request: &ApiRequest, noun: &str) -> Error {
 }
 
 impl Cluster {
-    /// Patches the spec of a PDB. Fails with a conflict (409) if the PDB changed in any respect since it was read.
+    /// Patches the spec of a PDB. Fails with a conflict (409) if the PDB changed in any respect since it was
+    /// read.
     pub async fn patch_budget(
         &self,
         current: &BudgetDetail,
@@ -99,7 +100,8 @@ impl Cluster {
         Ok(parse_min_replicas(&self.get("read HPA", key, builtin_path("read HPA", key, &[])?).await?))
     }
 
-    /// Sets or clears an autoscaler's `minReplicas`. Fails with a conflict if the autoscaler changed since it was read.
+    /// Sets or clears an autoscaler's `minReplicas`. Fails with a conflict if the autoscaler changed since it
+    /// was read.
     pub async fn set_min_replicas(
         &self,
         key: &ObjectKey,
@@ -117,7 +119,8 @@ impl Cluster {
         if is_set { Ok(updated) } else { Err(not_applied_error(&request, "object")) }
     }
 
-    /// Restarts a Deployment's rollout, as `kubectl rollout restart` does. The previous `stamp` rolls it back.
+    /// Restarts a Deployment's rollout, as `kubectl rollout restart` does. The previous `stamp` rolls it
+    /// back.
     pub async fn restart_rollout(
         &self,
         key: &ObjectKey,

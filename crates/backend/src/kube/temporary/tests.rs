@@ -13,7 +13,8 @@ fn budget_json(min: &Value) -> Value {
 }
 
 fn relax_change(current: &BudgetDetail, relaxed: BudgetSpec) -> Change {
-    let (budget, uid) = (current.row.key.clone(), current.row.uid.clone());
+    let budget = current.row.key.clone();
+    let uid = current.row.uid.clone();
     Change::Borrow(TemporaryChange::BudgetChanged {
         budget,
         uid,
@@ -37,6 +38,7 @@ async fn budget_patch_requires_permit_and_sends_preconditions() {
         };
         json_response(200, &budget_json(&min))
     });
+
     let current = cluster.fetch_budget(&budget_key()).await.unwrap();
     let relaxed = BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(2)), unhealthy: None };
     let permit = super::super::testing::resolve_permit(budget_key(), Remedy::Relax);
@@ -47,6 +49,7 @@ async fn budget_patch_requires_permit_and_sends_preconditions() {
         FailureKind::Denied
     );
     assert_eq!(cluster.patch_budget(&current, &relaxed, &change, &permit).await.unwrap().spec, relaxed);
+
     let request = log.all();
     assert_eq!(request.len(), 2, "what is denied is not sent");
     assert_eq!(
@@ -79,6 +82,7 @@ async fn scale_patch_sends_preconditions() {
         name: "web".into(),
         uid: "u2".into(),
     };
+
     let (cluster, log) = mock_cluster(|request| async move {
         let replicas = request.body["spec"]["replicas"].as_i64().unwrap_or(1);
         json_response(
@@ -86,17 +90,20 @@ async fn scale_patch_sends_preconditions() {
             &json!({"metadata": {"uid": "u2", "resourceVersion": "9"}, "spec": {"replicas": replicas}}),
         )
     });
+
     let current = cluster.fetch_scale(&owner).await.unwrap();
     let permit = super::super::testing::resolve_permit(budget_key(), Remedy::Surge);
     let change = Change::Borrow(TemporaryChange::OwnerScaled { owner: owner.clone(), before: 1, ours: 2 });
     let after = cluster.set_scale(&owner, &current, 2, &change, &permit).await.unwrap();
     assert_eq!((current.replicas, after.replicas), (1, 2));
+
     let patch = log.all().pop().unwrap();
     assert_eq!(patch.uri, "/apis/apps/v1/namespaces/shop/deployments/web/scale?fieldManager=pitstop");
     assert_eq!(
         patch.body,
         json!({"metadata": {"uid": "u2", "resourceVersion": "9"}, "spec": {"replicas": 2}})
     );
+
     let crd = ObjectKey { api_version: "x/v1".into(), ..owner };
     assert!(cluster.fetch_scale(&crd).await.is_err());
 }

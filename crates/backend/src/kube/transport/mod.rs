@@ -1,7 +1,7 @@
 //! Sends API requests and reads their responses, with timeouts and descriptive errors.
 //!
-//! A request that fails to connect is retried on another endpoint. A request that may have reached a server is only
-//! repeated if it is read-only, if the server throttled it, or by the `hedge` module.
+//! A request that fails to connect is retried on another endpoint. A request that may have reached a server
+//! is only repeated if it is read-only, if the server throttled it, or by the `hedge` module.
 
 use super::endpoints::Route;
 use super::list::PAGE_SIZE;
@@ -56,7 +56,8 @@ impl Cluster {
         request: &ApiRequest,
         reduce: impl Fn(T) -> Option<R>,
     ) -> Result<Vec<R>> {
-        let (mut rows, mut token) = (Vec::new(), String::new());
+        let mut rows = Vec::new();
+        let mut token = String::new();
         loop {
             let request =
                 request.clone().query("limit", &PAGE_SIZE.to_string()).query_if_set("continue", &token);
@@ -110,6 +111,7 @@ impl ClusterInner {
             Err((error, false)) => return Err(error),
             Err((error, true)) => error,
         };
+
         for route in self.routes.reachable().await {
             match send_on_route(request, &route).await {
                 Ok(response) => {
@@ -124,14 +126,15 @@ impl ClusterInner {
         Err(first_error)
     }
 
-    /// Sends a request and reads the whole response within the request's timeout. A non-2xx status is an error.
+    /// Sends a request and reads the whole response within the request's timeout. A non-2xx status is an
+    /// error.
     ///
-    /// Reads are retried after a lost connection, because an API server that shuts down drops its connections before
-    /// the load balancer notices.
+    /// Reads are retried after a lost connection, because an API server that shuts down drops its connections
+    /// before the load balancer notices.
     pub(super) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse> {
         let exchange = Box::pin(async {
-            let (mut is_lost, mut retries_left) =
-                (false, if request.is_write() { 0 } else { MAX_READ_RETRIES });
+            let mut is_lost = false;
+            let mut retries_left = if request.is_write() { 0 } else { MAX_READ_RETRIES };
             loop {
                 let result = async { self.read_response(request, self.open(request).await?).await }.await;
                 let Err(error) = &result else { return result };
@@ -148,19 +151,23 @@ impl ClusterInner {
 
     /// Sends a request and returns the successful response before its body is read.
     ///
-    /// If the server responds with `Retry-After`, waits and repeats the request, unless that would exceed its timeout.
+    /// If the server responds with `Retry-After`, waits and repeats the request, unless that would exceed its
+    /// timeout.
     pub(super) async fn open(&self, request: &ApiRequest) -> Result<Response<Body>> {
-        let (started, limit) = (Instant::now(), request.total_timeout(self.request_timeout));
+        let started = Instant::now();
+        let limit = request.total_timeout(self.request_timeout);
         let mut retries = 0;
         loop {
             let response = self.with_timeout(request, self.send_request(request)).await?;
             if response.status().is_success() {
                 return Ok(response);
             }
+
             let delay = requested_delay(request, &response).filter(|delay| {
                 retries < MAX_THROTTLED_RETRIES
                     && limit.is_none_or(|limit| started.elapsed() + *delay < limit)
             });
+
             let error = self.read_error(request, response).await;
             let Some(delay) = delay else { return Err(error) };
             tracing::debug!(op = request.op, ?delay, "the server requested a delay");
@@ -199,7 +206,8 @@ impl ClusterInner {
 
     /// Converts a non-2xx response into an error.
     pub(super) async fn read_error(&self, request: &ApiRequest, response: Response<Body>) -> Error {
-        let (code, delay) = (response.status().as_u16(), retry_after(response.headers()));
+        let code = response.status().as_u16();
+        let delay = retry_after(response.headers());
         match self.read_body(request, response).await {
             Ok(body) => api_error::from_response(request, code, delay, &body, &self.identity),
             Err(error) => error,
@@ -218,7 +226,8 @@ impl ClusterInner {
         }
     }
 
-    /// Runs `call` with the request's timeout, which pauses during a login. A timeout of zero disables the limit.
+    /// Runs `call` with the request's timeout, which pauses during a login. A timeout of zero disables the
+    /// limit.
     pub(super) async fn with_timeout<T>(
         &self,
         request: &ApiRequest,
@@ -228,20 +237,24 @@ impl ClusterInner {
         if timeout.is_zero() {
             return call.await;
         }
+
         let route = self.routes.current();
         tokio::select! {
             biased;
             result = call => return result,
             () = route.sleep_outside_logins(timeout) => {}
         }
-        let (route, timeout) = (self.routes.current(), format_duration(timeout));
+
+        let route = self.routes.current();
+        let timeout = format_duration(timeout);
         let message = format!("{} did not respond within {timeout}", route.address());
         let error = request.error(FailureKind::Timeout, message);
         Err(if request.is_write() { error.because("the request may still have taken effect") } else { error })
     }
 }
 
-/// Returns how long to wait before repeating a request, if the response has `Retry-After` and repeating is safe.
+/// Returns how long to wait before repeating a request, if the response has `Retry-After` and repeating is
+/// safe.
 ///
 /// A throttled request was not processed, whereas a write that failed with a 5xx may have taken effect.
 fn requested_delay(request: &ApiRequest, response: &Response<Body>) -> Option<Duration> {
@@ -253,8 +266,8 @@ fn requested_delay(request: &ApiRequest, response: &Response<Body>) -> Option<Du
     Some(retry_delay(seconds).unwrap_or_default())
 }
 
-/// Sends a request to one endpoint, renewing the credentials once after a 401. The flag in the error is `true` if no
-/// connection was established.
+/// Sends a request to one endpoint, renewing the credentials once after a 401. The flag in the error is
+/// `true` if no connection was established.
 ///
 /// The future is boxed because it is large and is awaited deep inside a run.
 pub(super) fn send_on_route<'a>(
@@ -328,8 +341,8 @@ fn retry_after_seconds(headers: &HeaderMap) -> Option<u64> {
     headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()
 }
 
-/// Converts a server-requested delay, capped at `MAX_RETRY_AFTER`. Returns `None` for zero, so that the caller uses its
-/// own backoff.
+/// Converts a server-requested delay, capped at `MAX_RETRY_AFTER`. Returns `None` for zero, so that the
+/// caller uses its own backoff.
 pub(super) fn retry_delay(seconds: u64) -> Option<Duration> {
     (seconds > 0).then(|| Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
 }

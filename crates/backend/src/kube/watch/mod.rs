@@ -1,7 +1,7 @@
 //! List-and-watch loops that produce row changes.
 //!
-//! A watcher lists once and then watches from that resource version. It resumes after a clean close or a 429, and
-//! relists if the version has expired (410) or the connection broke.
+//! A watcher lists once and then watches from that resource version. It resumes after a clean close or a 429,
+//! and relists if the version has expired (410) or the connection broke.
 //!
 //! A watch that is idle for longer than the bookmark interval of
 //! about a minute is considered dead and is resumed. If watching is forbidden, the watcher polls instead.
@@ -56,8 +56,8 @@ pub(super) struct ListScope {
 }
 
 impl ListScope {
-    /// Creates a scope for a long-running watch, which is renewed every few minutes and considered dead if it misses a
-    /// bookmark.
+    /// Creates a scope for a long-running watch, which is renewed every few minutes and considered dead if it
+    /// misses a bookmark.
     pub(super) fn new(list_op: &'static str, watch_op: &'static str, path: String) -> Self {
         Self {
             list_op,
@@ -71,9 +71,11 @@ impl ListScope {
         }
     }
 
-    /// Shortens the timeouts for callers that wait on changes, so that a dead connection is detected within seconds.
+    /// Shortens the timeouts for callers that wait on changes, so that a dead connection is detected within
+    /// seconds.
     pub(super) fn with_short_timeouts(mut self) -> Self {
-        (self.watch_timeout, self.idle_timeout) = (Duration::from_secs(20), Duration::from_secs(25));
+        self.watch_timeout = Duration::from_secs(20);
+        self.idle_timeout = Duration::from_secs(25);
         self.poll_interval = FAST_POLL_INTERVAL;
         self
     }
@@ -106,7 +108,8 @@ struct WatchEvent<T> {
     object: T,
 }
 
-/// Spawns a watcher for `scope`, starting from the given list if there is one. It stops when the stream is dropped.
+/// Spawns a watcher for `scope`, starting from the given list if there is one. It stops when the stream is
+/// dropped.
 pub(super) fn spawn_watcher<W: Wire>(
     inner: &Arc<ClusterInner>,
     scope: ListScope,
@@ -124,6 +127,7 @@ pub(super) fn spawn_watcher<W: Wire>(
         throttled_since: None,
         needs_reset: false,
     };
+
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -176,7 +180,8 @@ impl<W: Wire> Watcher<W> {
 
     /// Watches from `version`, resuming as needed, until a relist is required.
     async fn follow(&mut self, mut version: String) {
-        (self.throttled_since, self.needs_reset) = (None, false);
+        self.throttled_since = None;
+        self.needs_reset = false;
         loop {
             let started = Instant::now();
             match self.watch(&mut version).await {
@@ -196,8 +201,8 @@ impl<W: Wire> Watcher<W> {
                     return;
                 }
                 Err(error) if error.kind == FailureKind::Throttled => self.handle_throttling(error).await,
-                // Relist after an error. The next server may have a different history (it lags, or its data was
-                // restored), so the old resource version cannot be trusted.
+                // Relist after an error. The next server may have a different history (it lags, or its data
+                // was restored), so the old resource version cannot be trusted.
                 Err(error) => {
                     self.handle_error(error).await;
                     return;
@@ -232,6 +237,7 @@ impl<W: Wire> Watcher<W> {
             .query("timeoutSeconds", &self.scope.watch_timeout.as_secs().to_string())
             .query("resourceVersion", version)
             .with_fixed_timeout(OPEN_TIMEOUT);
+
         let opened = async {
             let response = self.inner.send_request(&request).await?;
             if response.status().is_success() {
@@ -239,13 +245,16 @@ impl<W: Wire> Watcher<W> {
             }
             Err(self.inner.read_error(&request, response).await)
         };
+
         let response = match self.inner.with_timeout(&request, opened).await {
             Err(error) if error.kind == FailureKind::Gone => return Ok(WatchEnd::Relist),
             other => other?,
         };
+
         if self.needs_reset {
             return Ok(WatchEnd::Relist);
         }
+
         let mut body = response.into_body();
         let mut lines = LineBuffer::default();
         loop {
@@ -258,6 +267,7 @@ impl<W: Wire> Watcher<W> {
                 chunk.inspect_err(|_| tracing::debug!(op = self.scope.watch_op, "reopening an idle watch"));
             let Ok(Some(chunk)) = chunk else { return Ok(WatchEnd::Resume) };
             lines.push(&chunk.map_err(|error| connection_lost_error(&request, &error))?);
+
             while let Some(line) = lines.next_line() {
                 if let Some(end) = self.handle_event(&request, &line, version).await? {
                     return Ok(end);
@@ -284,11 +294,13 @@ impl<W: Wire> Watcher<W> {
             let error = api_error::from_status(request, &status, None, &self.inner.identity);
             return if error.kind == FailureKind::Gone { Ok(Some(WatchEnd::Relist)) } else { Err(error) };
         }
+
         let object: W = serde_json::from_slice::<WatchEvent<W>>(line).map_err(decode_error)?.object;
         if !object.resource_version().is_empty() {
             object.resource_version().clone_into(version);
         }
         self.reset_backoff();
+
         let delta: fn(W::Row) -> Delta<W::Row> = match &*kind.r#type {
             "ADDED" | "MODIFIED" => Delta::Upsert,
             "DELETED" => Delta::Remove,
@@ -306,7 +318,8 @@ impl<W: Wire> Watcher<W> {
         self.wait_before_retry(retry_after).await;
     }
 
-    /// Waits to resume a throttled watch. The rows are reported as stale after as long as a dead watch could go unnoticed.
+    /// Waits to resume a throttled watch. The rows are reported as stale after as long as a dead watch could
+    /// go unnoticed.
     async fn handle_throttling(&mut self, error: Error) {
         let throttled_for = self.throttled_since.get_or_insert_with(Instant::now).elapsed();
         self.needs_reset |= throttled_for + error.retry_after.unwrap_or_default() > self.scope.idle_timeout;

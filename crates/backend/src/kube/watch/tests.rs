@@ -1,5 +1,5 @@
-//! Tests for list and watch against a mock API server: pagination, bookmarks, 410 and 403 responses, and lost or idle
-//! connections.
+//! Tests for list and watch against a mock API server: pagination, bookmarks, 410 and 403 responses, and lost
+//! or idle connections.
 
 use super::*;
 use crate::kube::rows::NodeWire;
@@ -73,6 +73,7 @@ async fn finds_continue_token_after_items() {
                 &json!({"metadata": {"resourceVersion": "7", "continue": token}, "items": [node(name, 1)]}),
             )
         };
+
         match request.uri.split("continue=").nth(1) {
             None => metadata_last("a", "two"),
             Some("two") => page(&["b"], "7", "three"),
@@ -84,8 +85,8 @@ async fn finds_continue_token_after_items() {
     assert_eq!((format_delta(&Delta::Reset(rows)), version.as_str()), ("=a,b,c,d".to_owned(), "7"));
 }
 
-/// An API server that is starting briefly rejects valid users. Its response also has a `metadata` field, which is
-/// empty.
+/// An API server that is starting briefly rejects valid users. Its response also has a `metadata` field,
+/// which is empty.
 #[tokio::test(start_paused = true)]
 async fn retried_page_does_not_end_list() {
     let refused = Arc::new(AtomicUsize::new(0));
@@ -123,6 +124,7 @@ async fn emits_reset_for_pages_then_changes() {
                 true,
             );
         }
+
         if request.uri.contains("continue=more") {
             page(&["b"], "10", "")
         } else {
@@ -130,6 +132,7 @@ async fn emits_reset_for_pages_then_changes() {
         }
     });
     assert_eq!(next_items(&mut watch_nodes(&api), 3).await, ["=a,b", "+c", "-a"]);
+
     let requests = log.all();
     assert!(requests[0].uri.contains("limit=500") && requests[1].uri.contains("continue=more"));
     assert!(
@@ -147,6 +150,7 @@ async fn resumes_from_bookmark_after_close() {
             if !is_watch(&request) {
                 return page(&["a"], "10", "");
             }
+
             match watches.fetch_add(1, Ordering::SeqCst) {
                 0 => watch_response(
                     &[event_line("BOOKMARK", &json!({"metadata": {"resourceVersion": "40"}}))],
@@ -263,6 +267,7 @@ async fn reopens_idle_watch() {
             }
         }
     });
+
     let started = Instant::now();
     assert_eq!(next_items(&mut watch_nodes(&api), 2).await, ["=a", "+a"]);
     assert!((75..80).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
@@ -299,6 +304,7 @@ async fn reports_errors_and_backs_off() {
             }
         }
     });
+
     let started = Instant::now();
     let items = next_items(&mut watch_nodes(&api), 7).await;
     assert_eq!(items[..6], vec!["!Unreachable"; 6][..]);

@@ -1,7 +1,7 @@
 //! Detects matchers that are well-formed but would not match what their author meant.
 //!
-//! A matcher that never matches disables a safeguard without any sign of it. Each rule therefore refuses the usual
-//! mistake, and leaves a way to write the rare value that only looks like one.
+//! A matcher that never matches disables a safeguard without any sign of it. Each rule therefore refuses the
+//! usual mistake, and leaves a way to write the rare value that only looks like one.
 
 use super::Term;
 use pitstop_domain::base::text::is_unprintable;
@@ -87,7 +87,8 @@ pub(super) fn check_bare_value(value: &str, is_regex: bool) -> Result<(), String
 
 /// Refuses a value that does not fit its label or operator.
 pub(super) fn check_term(term: &Term) -> Result<(), String> {
-    let (label, value) = (term.label.as_str(), term.value.as_str());
+    let label = term.label.as_str();
+    let value = term.value.as_str();
     let is_quote = |ch: char| matches!(ch, '"' | '\'' | '`');
     let is_word = COMMON_LABELS.contains(&label);
     let problem = if matches!(label, "alertstate" | "__name__") {
@@ -138,6 +139,7 @@ fn check_regex(pattern: &str, is_word: bool) -> Result<(), String> {
     if is_word && pattern.matches('{').count() != pattern.matches('}').count() {
         return Err("remove the stray brace".to_owned());
     }
+
     if is_word
         && pattern.starts_with('[')
         && pattern.find(']') == Some(pattern.len() - 1)

@@ -97,7 +97,8 @@ impl Matchers {
             let Some(value) = matcher.only_value() else { continue };
             let mut same_label = all.iter().filter(|other| other.term.label == matcher.term.label);
             if let Some(other) = same_label.find(|other| !other.accepts(value)) {
-                let (first, second) = (&matcher.term, &other.term);
+                let first = &matcher.term;
+                let second = &other.term;
                 return Err(format!("{first} and {second} never match together; use one entry for each"));
             }
         }

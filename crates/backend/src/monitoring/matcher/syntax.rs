@@ -32,12 +32,14 @@ pub(in crate::monitoring) fn parse_terms(text: &str, placeholders: &[&str]) -> R
     if text.len() > MAX_BYTES {
         return Err(format!("it is longer than {MAX_BYTES} bytes"));
     }
+
     mistakes::check_characters(text)?;
     let text = text.trim();
     let mut rest = match text.strip_prefix('{') {
         Some(inner) => inner.strip_suffix('}').ok_or("the opening brace has no closing one")?,
         None => text,
     };
+
     let mut terms = Vec::new();
     while terms.is_empty() || !rest.trim().is_empty() {
         if terms.len() == MAX_TERMS {
@@ -63,6 +65,7 @@ fn parse_term<'t>(text: &'t str, placeholders: &[&str]) -> Result<(Term, &'t str
         mistakes::check_label_spelling(&text[..end])?;
         (text[..end].to_owned(), &text[end..])
     };
+
     let rest = rest.trim_start();
     let (operator, rest) = rest.split_at(rest.find(|ch| !"=~!<>".contains(ch)).unwrap_or(rest.len()));
     if label.is_empty() || operator.is_empty() {
@@ -71,8 +74,10 @@ fn parse_term<'t>(text: &'t str, placeholders: &[&str]) -> Result<(Term, &'t str
     if !matches!(operator, "=" | "!=" | "=~" | "!~") {
         return Err(format!("{operator} is not an operator; use =, !=, =~ or !~"));
     }
-    let (is_regex, is_negated, rest) =
-        (operator.ends_with('~'), operator.starts_with('!'), rest.trim_start());
+
+    let is_regex = operator.ends_with('~');
+    let is_negated = operator.starts_with('!');
+    let rest = rest.trim_start();
     let (value, rest) = if let Some(quoted) = rest.strip_prefix('"') {
         parse_quoted(quoted)?
     } else {
@@ -81,9 +86,11 @@ fn parse_term<'t>(text: &'t str, placeholders: &[&str]) -> Result<(Term, &'t str
         mistakes::check_bare_value(&without(value, placeholders), is_regex)?;
         (value.to_owned(), rest)
     };
+
     if !placeholders.is_empty() && (value.contains("{{") || value.contains("${")) {
         return Err("write a placeholder with single braces, as in {node}".to_owned());
     }
+
     let term = Term { label, value, is_regex, is_negated };
     mistakes::check_term(&Term { value: without(&term.value, placeholders), ..term.clone() })?;
     Ok((term, rest))
@@ -96,7 +103,8 @@ fn without(value: &str, placeholders: &[&str]) -> String {
 
 /// Parses the text after an opening quote, and returns it with the text after the closing one.
 fn parse_quoted(text: &str) -> Result<(String, &str), String> {
-    let (mut value, mut chars) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut chars = text.chars();
     while let Some(ch) = chars.next() {
         match ch {
             '"' => return Ok((value, chars.as_str())),

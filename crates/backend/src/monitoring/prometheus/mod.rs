@@ -1,4 +1,5 @@
-//! Reads queries and alerts from Prometheus, and detects a server that has restarted too recently to be believed.
+//! Reads queries and alerts from Prometheus, and detects a server that has restarted too recently to be
+//! believed.
 
 mod rules;
 
@@ -134,10 +135,11 @@ impl Prometheus<'_> {
         Err(cause.into_iter().fold(error, Error::because))
     }
 
-    /// Evaluates instant queries on every replica, or until `is_clear` rejects a result. Returns one result for each
-    /// query, which is an error of kind [`FailureKind::Local`] if the query is invalid.
+    /// Evaluates instant queries on every replica, or until `is_clear` rejects a result. Returns one result
+    /// for each query, which is an error of kind [`FailureKind::Local`] if the query is invalid.
     ///
-    /// Fails until a restarted replica has scraped its targets, because `count(…) or vector(0)` is 0 on an empty disk.
+    /// Fails until a restarted replica has scraped its targets, because `count(…) or vector(0)` is 0 on an
+    /// empty disk.
     pub async fn query(
         &self,
         queries: &[String],
@@ -147,6 +149,7 @@ impl Prometheus<'_> {
             let requests: Vec<_> = queries.iter().map(|query| self.evaluate(query).boxed()).collect();
             futures::stream::iter(requests).buffered(CONCURRENCY).collect::<Vec<_>>().map(Ok).boxed()
         };
+
         let are_clear = |results: &Vec<Result<Vec<Sample>>>| {
             results.iter().all(|result| result.as_ref().is_ok_and(|samples| is_clear(samples)))
         };
@@ -177,12 +180,14 @@ impl Prometheus<'_> {
                 return Err(invalid(Error::unexpected(QUERY, &self.endpoint.address, reason)));
             }
         };
+
         let sample =
             |row: Series| Sample { labels: row.metric, value: row.value.1.parse().unwrap_or(f64::NAN) };
         Ok(rows.into_iter().map(sample).collect())
     }
 
-    /// Fetches a status page. Returns `None` for a compatible server that does not have it, such as a query frontend.
+    /// Fetches a status page. Returns `None` for a compatible server that does not have it, such as a query
+    /// frontend.
     async fn fetch_status<T: DeserializeOwned>(&self, page: &str) -> Result<Option<T>> {
         let path = format!("/api/v1/status/{page}");
         match self.endpoint.send(self.cluster, QUERY, Method::GET, &path, None).await {
@@ -228,24 +233,27 @@ impl Prometheus<'_> {
         if age >= MAX_WARM_UP {
             return Ok(());
         }
+
         let has_scraped = || async {
             let targets: Targets = self.get(op, "/api/v1/targets?state=active").await?;
             let targets = targets.active_targets.unwrap_or_default();
             let required = if targets.is_empty() { DISCOVERY_LIMIT } else { MIN_WARM_UP };
             Ok(age >= required && targets.iter().all(|target| target.health != "unknown"))
         };
+
         if coverage
             .read(&|| has_scraped().boxed(), &|| self.fetch_start().boxed(), |is_done| *is_done)
             .await?
         {
             return Ok(());
         }
+
         let message = format!("it started {} ago and is still collecting its first samples", format_age(age));
         Err(Error::unexpected(op, &self.endpoint.address, message))
     }
 
-    /// Fetches the rules that can block according to `filter`, each with only its blocking alerts. Returns `None` if the
-    /// server has no alerting rules.
+    /// Fetches the rules that can block according to `filter`, each with only its blocking alerts. Returns
+    /// `None` if the server has no alerting rules.
     async fn fetch_rules(&self, filter: &AlertFilter<'_>) -> Result<Option<Vec<Rule>>> {
         let groups = self.get::<RuleGroups>(READ_ALERTS, "/api/v1/rules?type=alert").await?.groups;
         let mut rules = Vec::new();
@@ -258,6 +266,7 @@ impl Prometheus<'_> {
         if rules.is_empty() {
             return Ok(None);
         }
+
         rules.retain_mut(|rule| {
             let alerts = rule.alerts.get_or_insert_default();
             alerts.retain(|alert| filter.blocks(&alert.labels));
@@ -272,7 +281,8 @@ impl Prometheus<'_> {
         filter: &AlertFilter<'_>,
         coverage: Coverage,
     ) -> Result<Option<RuleAlerts>> {
-        let (mut firing, mut seen) = (Vec::new(), None::<Vec<RuleState>>);
+        let mut firing = Vec::new();
+        let mut seen = None::<Vec<RuleState>>;
         let is_clear = |rules: &Option<Vec<Rule>>| {
             if let Some(rules) = rules {
                 let alerts = rules.iter().flat_map(|rule| rule.alerts_in("firing"));
@@ -283,10 +293,12 @@ impl Prometheus<'_> {
             firing.is_empty()
         };
         coverage.read(&|| self.fetch_rules(filter).boxed(), &|| self.fetch_start().boxed(), is_clear).await?;
+
         let Some(seen) = seen else { return Ok(None) };
         if !firing.is_empty() {
             return Ok(Some(RuleAlerts { firing, incomplete: None }));
         }
+
         let uptime = self.fetch_uptime(coverage).await?;
         let incomplete = match (seen.iter().find_map(|rule| rule.unreliable_reason(uptime)), uptime) {
             (Some(reason), _) => Some(Error::unexpected(READ_ALERTS, &self.endpoint.address, reason)),

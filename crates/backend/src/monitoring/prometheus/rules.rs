@@ -88,18 +88,21 @@ impl Rule {
 impl RuleState {
     /// Explains why the rule might be missing an alert.
     pub(super) fn unreliable_reason(&self, uptime: Option<Uptime>) -> Option<String> {
-        let (name, interval) = (&self.name, self.interval);
+        let name = &self.name;
+        let interval = self.interval;
         if self.health == "err" {
             return Some(format!("rule {name} cannot be evaluated ({})", self.last_error));
         }
         if self.health != "ok" {
             return Some(format!("rule {name} has not been evaluated yet"));
         }
+
         // The first evaluation can precede the first scrape.
         let warm = uptime?.started.plus(interval.saturating_mul(2).clamp(MIN_WARM_UP, MAX_WARM_UP));
         if self.evaluated.is_some_and(|evaluated| evaluated < warm) {
             return Some(format!("it has just started and has not evaluated rule {name} on complete data"));
         }
+
         // A restart with an empty disk resets the `for` duration of the alerts that were firing.
         self.pending_since.is_some_and(|since| since <= warm.plus(interval)).then(|| {
             format!("alert {name} has been pending since the server started, and may have been firing")

@@ -1,7 +1,7 @@
 //! Resolves S3 credentials as the AWS tools do: from the environment, then from profiles in the shared files.
 //!
-//! Profiles that use SSO or assume a role are delegated to the AWS CLI. Web identities, task roles and instance roles
-//! are handled by the S3 client.
+//! Profiles that use SSO or assume a role are delegated to the AWS CLI. Web identities, task roles and
+//! instance roles are handled by the S3 client.
 
 use super::command::CommandProvider;
 use super::location::Scheme;
@@ -44,16 +44,19 @@ pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Build
     let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
     // Buckets with Object Lock reject uploads without a checksum.
     builder = builder.with_checksum_algorithm(Checksum::SHA256);
+
     let region = options.region.clone().or_else(|| first_env(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
     if let Some(region) = region.or_else(|| profile.region.clone()) {
         builder = builder.with_region(region);
     }
+
     let endpoint =
         options.endpoint.clone().or_else(|| first_env(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
     if let Some(endpoint) = endpoint.or_else(|| profile.endpoint.clone()) {
         let is_plain = endpoint.starts_with("http://");
         builder = builder.with_endpoint(endpoint).with_allow_http(is_plain);
     }
+
     // A profile or credentials file in the configuration takes precedence over keys in the environment.
     let has_keys =
         non_empty_env("AWS_ACCESS_KEY_ID").is_some() && non_empty_env("AWS_SECRET_ACCESS_KEY").is_some();
@@ -74,6 +77,7 @@ fn with_profile(
         let provider = CommandProvider::new(argv, parse_process_credentials);
         Arc::new(provider.with_env("AWS_SHARED_CREDENTIALS_FILE", file))
     };
+
     let aws_cli =
         ["aws", "configure", "export-credentials", "--format", "process", "--profile", profile_name];
     match profile {
@@ -105,6 +109,7 @@ fn with_role(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> 
     if has_web_identity || has_task || is_anonymous {
         return Ok(builder);
     }
+
     match metadata {
         Some(endpoint) if is_metadata_enabled => Ok(builder.with_metadata_endpoint(endpoint)),
         None if is_metadata_enabled && machine::runs_in_cloud(Scheme::S3) => Ok(builder),
@@ -146,6 +151,7 @@ fn load_profile(profile: &str, credentials_path: Option<&Path>) -> Profile {
             .map(PathBuf::from)
             .or_else(|| Some(PathBuf::from(non_empty_env("HOME")?).join(default_path)))
     };
+
     let text =
         |path: Option<PathBuf>| path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
     let credentials_path = credentials_path.map(Path::to_owned);
@@ -173,8 +179,8 @@ fn merge_profile(credentials: &BTreeMap<String, String>, config: &BTreeMap<Strin
     }
 }
 
-/// Parses the settings of the INI sections in `names`; the first value of a key wins. Indented lines belong to nested
-/// settings and are skipped.
+/// Parses the settings of the INI sections in `names`; the first value of a key wins. Indented lines belong
+/// to nested settings and are skipped.
 fn parse_section(text: &str, names: &[&str]) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     let mut in_section = false;
@@ -207,6 +213,7 @@ mod tests {
                 &parse_section(config, &[&format!("profile {name}"), name]),
             )
         };
+
         let ops = profile("ops");
         assert_eq!((ops.key_id.as_deref(), ops.secret.as_deref()), (Some("C"), Some("D=E")));
         assert_eq!((ops.token.as_deref(), ops.region.as_deref()), (Some("T"), Some("eu-north-1")));

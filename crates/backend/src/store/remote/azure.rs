@@ -1,5 +1,5 @@
-//! Resolves Azure Blob Storage credentials from the environment variables of the client and the Azure tools, falling
-//! back to a managed identity or the `az` login.
+//! Resolves Azure Blob Storage credentials from the environment variables of the client and the Azure tools,
+//! falling back to a managed identity or the `az` login.
 
 use super::command::CommandProvider;
 use super::location::Scheme;
@@ -9,8 +9,8 @@ use std::env::var;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that expires
-/// sooner.
+/// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that
+/// expires sooner.
 const TOKEN_LIFETIME: Duration = Duration::from_mins(5);
 const CREDENTIAL_KEYS: [AzureConfigKey; 5] = [
     AzureConfigKey::AccessKey,
@@ -35,11 +35,13 @@ pub(super) fn builder(container: &str) -> MicrosoftAzureBuilder {
             builder = builder.with_config(key, value);
         }
     }
+
     let is_set = |key: &AzureConfigKey| builder.get_config_value(key).is_some();
     let has_identity = var("IDENTITY_ENDPOINT").is_ok() || var("AZURE_MSI_ENDPOINT").is_ok();
     if CREDENTIAL_KEYS.iter().any(is_set) || has_identity || machine::runs_in_cloud(Scheme::Az) {
         return builder;
     }
+
     let az_cli = ["az", "account", "get-access-token", "--resource", "https://storage.azure.com/"];
     let az_cli = [&az_cli[..], &["--query", "accessToken", "--output", "tsv"]].concat();
     builder.with_credentials(Arc::new(CommandProvider::new(&az_cli, parse_token)))
@@ -54,9 +56,11 @@ fn parse_connection_string(text: &str) -> Vec<(AzureConfigKey, String)> {
     };
     let account = value("AccountName");
     let endpoint = value("BlobEndpoint").or_else(|| {
-        let (account, suffix) = (account.as_ref()?, value("EndpointSuffix")?);
+        let account = account.as_ref()?;
+        let suffix = value("EndpointSuffix")?;
         Some(format!("https://{account}.blob.{suffix}"))
     });
+
     let settings = [
         (AzureConfigKey::AccountName, account),
         (AzureConfigKey::AccessKey, value("AccountKey")),

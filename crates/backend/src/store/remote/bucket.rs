@@ -1,4 +1,5 @@
-//! Copies a file to an object store: uploads it in parts, verifies it by reading it back, then writes the sidecar.
+//! Copies a file to an object store: uploads it in parts, verifies it by reading it back, then writes the
+//! sidecar.
 
 use super::client::Connector;
 use super::location::Scheme;
@@ -17,8 +18,8 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// The size of one upload part. S3 requires at least 5 MiB per part and allows 10,000 parts, so this permits about 80
-/// GB, which is ample for etcd.
+/// The size of one upload part. S3 requires at least 5 MiB per part and allows 10,000 parts, so this permits
+/// about 80 GB, which is ample for etcd.
 const PART_SIZE: usize = 8 * 1024 * 1024;
 const MAX_CONCURRENT_PARTS: usize = 3;
 const READ_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,6 +64,7 @@ pub(super) async fn copy(
     let sidecar = Key::from(bucket.key(&format!("{}.json", source.name)));
     let transfer = Transfer { source, bucket, store, progress };
     let url = format!("{bucket}/{}", source.name);
+
     match cancellable(cancel, OP, bucket, transfer.fetch_sidecar(&sidecar)).await? {
         None => {}
         // An earlier attempt uploaded this file. Accept it if it still verifies.
@@ -76,6 +78,7 @@ pub(super) async fn copy(
         }
     }
     transfer.upload(&key, cancel).await?;
+
     let finishing = async {
         transfer.verify_object(&key).await?;
         transfer.write_sidecar(&sidecar).await
@@ -136,16 +139,20 @@ impl Transfer<'_> {
     async fn upload_parts(&self, upload: &mut dyn MultipartUpload) -> Result<()> {
         let local_error = |error| self.source.io_error(error);
         let mut file = tokio::fs::File::open(self.source.path).await.map_err(local_error)?;
-        let (mut hash, mut size, mut sent) = (Checksum::default(), 0, 0);
+        let mut hash = Checksum::default();
+        let mut size = 0;
+        let mut sent = 0;
         let mut in_flight = FuturesUnordered::new();
         loop {
             let part = read_part(&mut file).await.map_err(local_error)?;
             if part.is_empty() {
                 break;
             }
+
             hash.update(&part);
             let length = part.len() as u64;
             size += length;
+
             let sending = upload.put_part(part.into());
             in_flight.push(async move { sending.await.map(|()| length) });
             if in_flight.len() >= MAX_CONCURRENT_PARTS
@@ -155,6 +162,7 @@ impl Transfer<'_> {
                 self.report_progress(sent);
             }
         }
+
         while let Some(length) = in_flight.try_next().await.map_err(|error| self.map_error(&error))? {
             sent += length;
             self.report_progress(sent);
@@ -167,7 +175,8 @@ impl Transfer<'_> {
         let expected = &self.source.expected;
         let response = self.store.get(key).await.map_err(|error| self.map_error(&error))?;
         let mut stream = response.into_stream();
-        let (mut hash, mut size) = (Checksum::default(), 0);
+        let mut hash = Checksum::default();
+        let mut size = 0;
         loop {
             let Ok(next) = timeout(READ_IDLE_TIMEOUT, stream.next()).await else {
                 let reason = format!("read-back stalled for {}s", READ_IDLE_TIMEOUT.as_secs());
@@ -179,10 +188,12 @@ impl Transfer<'_> {
             size += bytes.len() as u64;
             self.report_progress(expected.size.saturating_add(size));
         }
+
         let sha256 = hash.hex();
         if (size, &sha256) == (expected.size, &expected.sha256) {
             return Ok(());
         }
+
         let reason = format!(
             "read-back mismatch: got {size} bytes with SHA-256 {sha256}, expected {} with {}",
             expected.size, expected.sha256

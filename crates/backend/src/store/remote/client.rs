@@ -18,8 +18,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time allowed from the start of a request to the start of its response. It must cover uploading an 8 MiB part
-/// over a slow link.
+/// The time allowed from the start of a request to the start of its response. It must cover uploading an 8
+/// MiB part over a slow link.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Creates the HTTP clients that `object_store` uses.

@@ -1,5 +1,5 @@
-//! Obtains credentials from an external command: a cloud provider's CLI, which handles logins, roles and sessions, or
-//! the command set in a profile.
+//! Obtains credentials from an external command: a cloud provider's CLI, which handles logins, roles and
+//! sessions, or the command set in a profile.
 //!
 //! Credentials are cached in memory until shortly before they expire and never appear in errors.
 
@@ -63,12 +63,14 @@ impl<C> CommandProvider<C> {
         let command_line = self.argv.join(" ");
         let mut command = process::command(program);
         command.args(&self.argv[1..]).envs(self.environment.iter().map(|(name, value)| (name, value)));
+
         let output = process::output(&mut command, COMMAND_TIMEOUT).await.map_err(|error| match error {
             ProcessError::Timeout => {
                 CredentialsError(format!("{command_line} timed out after {}s", COMMAND_TIMEOUT.as_secs()))
             }
             ProcessError::Io(error) => CredentialsError(format!("could not run {program}: {error}")),
         })?;
+
         let text = Zeroizing::new(String::from_utf8_lossy(&output.stdout).into_owned());
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -134,6 +136,7 @@ mod tests {
             let error = std::error::Error::source(&error).expect("a cause").to_string();
             assert!(error.ends_with(expected), "{error}");
         }
+
         let error =
             CommandProvider::new(&["no-such-program"], parse_token).get_credential().await.expect_err("none");
         assert!(format!("{error:?}").contains("could not run no-such-program"), "{error:?}");

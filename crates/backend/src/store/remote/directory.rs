@@ -8,8 +8,8 @@ use pitstop_domain::FailureKind;
 use std::path::Path;
 use tokio::io::AsyncReadExt;
 
-/// Copies a file and its sidecar into `dir`. An identical existing copy is accepted, and any other file with a sidecar
-/// is never overwritten.
+/// Copies a file and its sidecar into `dir`. An identical existing copy is accepted, and any other file with
+/// a sidecar is never overwritten.
 pub(super) async fn copy(
     source: &SourceFile<'_>,
     dir: &Path,
@@ -29,8 +29,10 @@ pub(super) async fn copy(
         let reason = "a different file with that name already exists; not overwriting";
         return Err(Error::new(FailureKind::Conflict, OP, location, reason));
     }
+
     let mut part = PartFile::create(dir, &source.name).await?;
     part.ensure_free_space(size)?;
+
     let mut file = tokio::fs::File::open(source.path).await.map_err(local_error)?;
     let mut buffer = vec![0; 1024 * 1024];
     while let count @ 1.. = file.read(&mut buffer).await.map_err(local_error)? {
@@ -38,6 +40,7 @@ pub(super) async fn copy(
         progress(part.size().min(size), size.saturating_mul(2));
     }
     source.verify(part.size(), &part.sha256())?;
+
     let meta: serde_json::Value = serde_json::from_slice(&source.sidecar).unwrap_or_default();
     let (path, _) = part.commit(move |_, _| meta).await?;
     progress(size.saturating_mul(2), size.saturating_mul(2));
@@ -47,7 +50,8 @@ pub(super) async fn copy(
 /// Computes the hex-encoded SHA-256 digest of a file.
 async fn hash_file(path: &Path) -> std::io::Result<String> {
     let mut file = tokio::fs::File::open(path).await?;
-    let (mut checksum, mut buffer) = (Checksum::default(), vec![0; 1024 * 1024]);
+    let mut checksum = Checksum::default();
+    let mut buffer = vec![0; 1024 * 1024];
     while let count @ 1.. = file.read(&mut buffer).await? {
         checksum.update(&buffer[..count]);
     }

@@ -24,6 +24,7 @@ pub(super) fn from_build_error(bucket: &Bucket, error: &object_store::Error) -> 
 /// Converts a failed request into an error for the operation `op`.
 pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object_store::Error) -> Error {
     use object_store::Error as E;
+
     let fail = |kind, message: &str| Error::new(kind, op, bucket, message);
     let text = full_message(error);
     let code = extract_code(&text);
@@ -34,6 +35,7 @@ pub(super) fn from_store_error(op: &'static str, bucket: &Bucket, error: &object
         fail(FailureKind::Unauthorized, &with_code("object storage rejected the credentials"))
             .hint(credentials_hint(bucket))
     };
+
     match error {
         E::Unauthenticated { .. } => refused(),
         E::PermissionDenied { .. } if is_credentials_error(code.as_deref()) => refused(),
@@ -72,11 +74,13 @@ fn classify_other_error(op: &'static str, bucket: &Bucket, error: &object_store:
         return fail(FailureKind::Unauthorized, format!("no credentials: {reason}"))
             .hint(credentials_hint(bucket));
     }
+
     let message = root.to_string();
     if message.contains("invalid peer certificate") {
         return fail(FailureKind::Identity, format!("untrusted certificate: {message}"))
             .hint("set ca in [cluster.CONTEXT.snapshot.s3], or AWS_CA_BUNDLE");
     }
+
     if root.is::<std::io::Error>() || root.is::<hyper::Error>() || message.contains("dns error") {
         let message = format!("object storage unreachable or connection lost: {message}");
         return fail(FailureKind::Unreachable, message)
@@ -101,13 +105,14 @@ fn full_message(error: &object_store::Error) -> String {
     error_chain(error).map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// Extracts the error code from `<Code>X</Code>` (S3 and Azure) or `"error": "X"` (others), falling back to the HTTP
-/// status.
+/// Extracts the error code from `<Code>X</Code>` (S3 and Azure) or `"error": "X"` (others), falling back to
+/// the HTTP status.
 fn extract_code(text: &str) -> Option<String> {
     let between = |from: &str, to: &str| {
         let rest = &text[text.find(from)? + from.len()..];
         Some(rest[..rest.find(to)?].to_owned())
     };
+
     let is_valid_code = |code: &String| {
         !code.is_empty()
             && code.len() < 60
@@ -173,9 +178,11 @@ mod tests {
             object_store::Error::PermissionDenied { path: "x".into(), source: body.to_owned().into() };
         let error = from_store_error("copy", &bucket(), &denied);
         assert_eq!(error.kind, FailureKind::Unauthorized);
+
         let message = error.to_string();
         assert!(message.contains("rejected the credentials (SignatureDoesNotMatch)"), "{message}");
         assert!(!message.contains("AKIASECRET"), "{message}");
+
         let unavailable =
             from_store_error("copy", &bucket(), &http_error("503 Service Unavailable", "AKIASECRET"));
         assert!(

@@ -1,7 +1,7 @@
 //! Resolves Google Cloud Storage credentials.
 //!
-//! The client handles service accounts, user credential files and the instance's own service account. Federated and
-//! impersonated accounts are delegated to `gcloud`.
+//! The client handles service accounts, user credential files and the instance's own service account.
+//! Federated and impersonated accounts are delegated to `gcloud`.
 
 use super::command::CommandProvider;
 use super::location::Scheme;
@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that expires
-/// sooner.
+/// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that
+/// expires sooner.
 const TOKEN_LIFETIME: Duration = Duration::from_mins(5);
 
 /// Returns a GCS client builder for `bucket` with everything configured except the HTTP client.
@@ -24,6 +24,7 @@ pub(super) fn builder(bucket: &str) -> Result<GoogleCloudStorageBuilder, &'stati
     if is_configured || has(GoogleConfigKey::ServiceAccount) || has(GoogleConfigKey::ServiceAccountKey) {
         return Ok(builder);
     }
+
     let Some((path, text)) = read_default_credentials() else {
         let has_metadata_host = var("GCE_METADATA_HOST").is_ok();
         return if has_metadata_host || machine::runs_in_cloud(Scheme::Gs) {
@@ -32,6 +33,7 @@ pub(super) fn builder(bucket: &str) -> Result<GoogleCloudStorageBuilder, &'stati
             Err("none found, and this machine has no Google service account")
         };
     };
+
     if is_federated(&text) {
         let gcloud = ["gcloud", "auth", "application-default", "print-access-token"];
         return Ok(builder.with_credentials(Arc::new(CommandProvider::new(&gcloud, parse_token))));

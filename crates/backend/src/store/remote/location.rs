@@ -1,4 +1,5 @@
-//! Parses storage locations: `s3://bucket/prefix`, `gs://…`, `az://container/…`, `file:///dir` or a directory path.
+//! Parses storage locations: `s3://bucket/prefix`, `gs://…`, `az://container/…`, `file:///dir` or a directory
+//! path.
 
 use serde::{Deserialize, Deserializer, de};
 use std::fmt;
@@ -85,6 +86,7 @@ impl FromStr for Location {
                 _ => Ok(Self::Directory(text.into())),
             };
         };
+
         let scheme = match scheme {
             "file" if rest.starts_with('/') => return Ok(Self::Directory(rest.into())),
             "file" => return Err(format!("{text:?} has no directory; use file:///path")),
@@ -97,6 +99,7 @@ impl FromStr for Location {
                 ));
             }
         };
+
         if rest.contains(['@', '?', '#']) {
             // A mistyped URL may contain a key, so do not echo it.
             return Err(format!(
@@ -104,6 +107,7 @@ impl FromStr for Location {
                  file"
             ));
         }
+
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/');
         if name.is_empty() || prefix.split('/').any(|part| part == ".." || part == ".") {

@@ -1,7 +1,7 @@
 //! Detects the cloud provider from this machine's firmware (DMI) data.
 //!
-//! A metadata service is queried for credentials only in its own cloud. Anywhere else its address is unreachable or
-//! belongs to an untrusted host.
+//! A metadata service is queried for credentials only in its own cloud. Anywhere else its address is
+//! unreachable or belongs to an untrusted host.
 
 use super::location::Scheme;
 use std::path::Path;

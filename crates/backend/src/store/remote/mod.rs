@@ -1,7 +1,8 @@
 //! Copies stored files to an object store or another directory.
 //!
-//! A copy is valid only once its sidecar exists. The file is uploaded, read back and compared first; only then is the
-//! sidecar written and verified in the same way. An interrupted upload never becomes visible in a bucket.
+//! A copy is valid only once its sidecar exists. The file is uploaded, read back and compared first; only
+//! then is the sidecar written and verified in the same way. An interrupted upload never becomes visible in a
+//! bucket.
 
 mod aws;
 mod azure;
@@ -104,8 +105,8 @@ impl<'a> SourceFile<'a> {
 impl Upload {
     /// Copies a stored file and its sidecar and verifies the result. Existing files are never overwritten.
     ///
-    /// After a failure or cancellation, the partial copy has no sidecar and is removed if possible. `progress` receives
-    /// the bytes sent plus the bytes read back, and a total of twice the file size.
+    /// After a failure or cancellation, the partial copy has no sidecar and is removed if possible.
+    /// `progress` receives the bytes sent plus the bytes read back, and a total of twice the file size.
     pub async fn copy(
         &self,
         file: &Path,

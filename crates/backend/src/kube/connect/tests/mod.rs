@@ -69,10 +69,12 @@ fn merges_files_like_kubectl() {
     let Ok(KubeconfigSource::Files { config, .. }) = files::find_in(&none, list, None, false) else {
         panic!("not found")
     };
+
     assert_eq!(config.current_context.as_deref(), Some("one"), "an empty one does not count");
     let a = config.contexts.iter().find(|context| context.name == "a").unwrap();
     assert_eq!(a.context.as_ref().unwrap().cluster, "mine", "the first file to name it wins");
     assert_eq!(config.clusters.len(), 2);
+
     let error = |found: Result<KubeconfigSource, Error>| found.err().unwrap().to_string();
     assert!(
         error(files::find_in(&none, join(&[absent]), None, true))
@@ -85,6 +87,7 @@ fn merges_files_like_kubectl() {
         files::find_in(&none, None, Some(absent.to_owned()), true),
         Ok(KubeconfigSource::InCluster)
     ));
+
     let empty = Some(OsString::new());
     assert!(matches!(
         files::find_in(&none, empty, Some(first.path().to_owned()), true),
@@ -105,6 +108,7 @@ async fn missing_entry_error_lists_available_names() {
         assert_eq!((error.kind, error.message.as_str()), (FailureKind::Local, message));
         assert!(error.hint.as_deref().is_some_and(|text| text.contains(hint)), "{error}");
     }
+
     let absent = KubeOptions { kubeconfig: Some("/nonexistent/kubeconfig".into()), ..KubeOptions::default() };
     let error = connect_error(&absent).await;
     assert_eq!(error.kind, FailureKind::Local);
@@ -128,6 +132,7 @@ async fn rejects_invalid_server_or_ca() {
             "current-context: a\ncontexts: [{{name: a, context: {{cluster: c, user: ''}}}}]\nclusters: [{{name: c, cluster: {cluster}}}]\n"
         ))
     };
+
     for (cluster, expected) in [
         ("{}", "has no server"),
         ("{server: 'ftp://x'}", "invalid server URL"),
@@ -157,8 +162,8 @@ async fn plugin_failure_does_not_leak_output() {
     assert!(message.contains("with sh") && !message.contains("s3cret"), "{message}");
 }
 
-/// Starts a server that sends a fixed response to the first request on each connection. Returns its address and the
-/// received requests.
+/// Starts a server that sends a fixed response to the first request on each connection. Returns its address
+/// and the received requests.
 async fn start_server(response: &'static str) -> (String, tokio::sync::mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -196,6 +201,7 @@ async fn sends_impersonation_and_compression_headers() {
     let api = connect_to(&address, "http", overrides).await;
     let error = api.list_budgets().await.unwrap_err();
     assert_eq!((error.kind, error.retry_after), (FailureKind::Throttled, None));
+
     let request = requests.recv().await.unwrap().to_lowercase();
     assert!(
         request.contains("impersonate-user: ann") && request.contains("impersonate-group: ops"),
@@ -243,6 +249,7 @@ async fn untrusted_certificate_is_an_identity_error() {
             rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
         )
         .unwrap();
+
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(tls));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -251,6 +258,7 @@ async fn untrusted_certificate_is_an_identity_error() {
             let _ = acceptor.accept(stream).await;
         }
     });
+
     let other = rcgen::KeyPair::generate().unwrap();
     let authority = rcgen::CertificateParams::new(vec!["ca".into()]).unwrap().self_signed(&other).unwrap();
     let data = base64::engine::general_purpose::STANDARD.encode(authority.pem());
@@ -263,8 +271,8 @@ async fn untrusted_certificate_is_an_identity_error() {
     assert!(error.message.contains(&address) && error.hint.is_some(), "{error}");
 }
 
-/// Starts a loopback API server whose certificate is signed by `authority` for `kubernetes`, and which lists `peers` as
-/// its endpoints.
+/// Starts a loopback API server whose certificate is signed by `authority` for `kubernetes`, and which lists
+/// `peers` as its endpoints.
 async fn start_tls_server(
     authority: &rcgen::CertifiedIssuer<'static, rcgen::KeyPair>,
     peers: std::sync::Arc<std::sync::Mutex<Vec<u16>>>,
@@ -283,13 +291,15 @@ async fn start_tls_server(
             rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
         )
         .unwrap();
+
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(tls));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let task = tokio::spawn(async move {
         let mut connections = tokio::task::JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            let (acceptor, peers) = (acceptor.clone(), peers.clone());
+            let acceptor = acceptor.clone();
+            let peers = peers.clone();
             connections.spawn(async move {
                 let Ok(mut stream) = acceptor.accept(stream).await else { return };
                 let mut buffer = vec![0; 8192];
@@ -308,6 +318,7 @@ async fn start_tls_server(
                 } else {
                     format!("{{\"gitVersion\":\"{version}\"}}")
                 };
+
                 let head =
                     format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
                 let _ = stream.write_all((head + &body).as_bytes()).await;
@@ -323,11 +334,13 @@ async fn fails_over_to_another_api_server() {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+
     let authority = rcgen::CertifiedIssuer::self_signed(params, key).unwrap();
     let peers = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let (first, task) = start_tls_server(&authority, peers.clone(), "v1.first").await;
     let (second, _other) = start_tls_server(&authority, peers.clone(), "v1.second").await;
     peers.lock().unwrap().extend([first, second]);
+
     let data = base64::engine::general_purpose::STANDARD.encode(authority.pem());
     let server = format!("'https://127.0.0.1:{first}', certificate-authority-data: {data}");
     let file = temp_file(&KUBECONFIG.replace("'http://127.0.0.1:1'", &server));
@@ -336,6 +349,7 @@ async fn fails_over_to_another_api_server() {
     assert_eq!(api.discover_endpoints().await.unwrap().len(), 2);
     assert!(api.probe_api_servers().await.1.unwrap().iter().all(|(_, response)| response.is_ok()));
     task.abort();
+
     let _ = task.await;
     assert_eq!(api.version().await.unwrap(), "v1.second");
     assert_eq!(api.server(), format!("127.0.0.1:{second}"));

@@ -19,8 +19,11 @@ impl TokenServer {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (token, received) = (Arc::new(Mutex::new("first".to_owned())), Arc::new(Mutex::new(Vec::new())));
-        let (expected, log) = (token.clone(), received.clone());
+        let token = Arc::new(Mutex::new("first".to_owned()));
+        let received = Arc::new(Mutex::new(Vec::new()));
+
+        let expected = token.clone();
+        let log = received.clone();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let mut buffer = vec![0; 8192];
@@ -32,6 +35,7 @@ impl TokenServer {
                 });
                 let is_valid = line.as_ref() == Some(&*expected.lock().unwrap());
                 log.lock().unwrap().push(line.unwrap_or_default());
+
                 let (status, body) = if is_valid {
                     ("200 OK", "{\"gitVersion\":\"v1.34.2\"}")
                 } else {
@@ -75,14 +79,15 @@ async fn connect(path: &Path) -> Cluster {
     Cluster::connect(&options).await.unwrap()
 }
 
-/// Connects with the first token, switches the server to the second, and asserts that the client recovers after `login`
-/// provides it.
+/// Connects with the first token, switches the server to the second, and asserts that the client recovers
+/// after `login` provides it.
 async fn assert_survives_rotation(user: impl Fn(&Path) -> String, login: impl Fn(&Path, &TokenServer)) {
     let server = TokenServer::start().await;
     let dir = tempfile::tempdir().unwrap();
     write(&dir.path().join("token"), "first\n");
     let path = dir.path().join("config");
     write(&path, &server.kubeconfig("lab", &user(dir.path())));
+
     let api = connect(&path).await;
     api.version().await.unwrap();
     server.set_token("second");
@@ -90,6 +95,7 @@ async fn assert_survives_rotation(user: impl Fn(&Path) -> String, login: impl Fn
     server.take_received();
     assert_eq!(api.version().await.unwrap(), "v1.34.2");
     assert_eq!(server.take_received(), ["first", "second"], "refused once, then sent once more");
+
     api.version().await.unwrap();
     assert_eq!(server.take_received(), ["second"]);
 }
@@ -125,22 +131,28 @@ async fn reruns_plugin_when_token_without_expiry_is_rejected() {
 #[tokio::test]
 async fn login_outlasts_request_timeout_and_cancellation() {
     use std::time::Duration;
+
     let server = TokenServer::start().await;
     let dir = tempfile::tempdir().unwrap();
-    let (path, script, runs) = (dir.path().join("config"), dir.path().join("login"), dir.path().join("runs"));
+    let path = dir.path().join("config");
+    let script = dir.path().join("login");
+    let runs = dir.path().join("runs");
     let login = |seconds: u32, token: &str| {
         let response = format!("{{\"status\":{{\"token\":\"{token}\"}}}}");
         write(&script, &format!("echo run >> {}; sleep {seconds}; echo '{response}'", runs.display()));
     };
     login(0, "first");
+
     let user = format!("{{exec: {{command: sh, args: ['{}'], interactiveMode: Never}}}}", script.display());
     write(&path, &server.kubeconfig("lab", &user));
+
     let request_timeout = Some(Duration::from_secs(2));
     let options = KubeOptions { kubeconfig: Some(path), request_timeout, ..KubeOptions::default() };
     let api = Cluster::connect(&options).await.unwrap();
     login(4, "second");
     server.set_token("second");
     assert!(tokio::time::timeout(Duration::from_secs(1), api.version()).await.is_err());
+
     let (first, second) = tokio::join!(api.version(), api.version());
     assert_eq!((first.unwrap(), second.unwrap()), ("v1.34.2".to_owned(), "v1.34.2".to_owned()));
     assert_eq!(std::fs::read_to_string(&runs).unwrap().lines().count(), 2);
@@ -152,6 +164,7 @@ async fn retries_once_then_reports_unauthorized() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config");
     write(&path, &server.kubeconfig("lab", "{token: first}"));
+
     let api = connect(&path).await;
     server.set_token("second");
     for _ in 0..3 {
@@ -160,6 +173,7 @@ async fn retries_once_then_reports_unauthorized() {
         assert!(error.message.contains("token of user \"u\" (401)"), "{error}");
     }
     assert_eq!(server.take_received().len(), 4, "the credentials are not read again for every request");
+
     // Credentials are not reloaded from a kubeconfig that now points to another server.
     write(&path, &server.kubeconfig("lab", "{token: second}").replace(&server.address, "127.0.0.1:2"));
     tokio::time::pause();
@@ -193,6 +207,7 @@ async fn start_provider(new: String) -> String {
                 let count = stream.read(&mut buffer).await.unwrap_or(0);
                 request.push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
+
             let (status, body) = if request.starts_with("GET /.well-known/openid-configuration ") {
                 ("200 OK", format!("{{\"token_endpoint\":\"{base_url}/token\"}}"))
             } else if request.contains(&format!("refresh_token={expected}&")) {
@@ -201,6 +216,7 @@ async fn start_provider(new: String) -> String {
             } else {
                 ("400 Bad Request", "{}".to_owned())
             };
+
             let head =
                 format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
             let _ = stream.write_all((head + &body).as_bytes()).await;
@@ -235,6 +251,7 @@ async fn shares_oidc_tokens_with_kubectl() {
     // This token expires within the margin, so every request needs a renewal.
     let short_lived = id_token(5);
     let issuer = start_provider(short_lived.clone()).await;
+
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config");
     let save = |id_token: &str, refresh_token: &str| {
@@ -246,6 +263,7 @@ async fn shares_oidc_tokens_with_kubectl() {
     };
     save(&id_token(-60), "r1");
     server.set_token(&short_lived);
+
     let api = connect(&path).await;
     api.version().await.unwrap();
     let saved = std::fs::read_to_string(&path).unwrap();

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::sleep;
 
-/// Returns a cluster that passes each request for nodes to `handler` with its index, and responds to `/readyz` with `readyz`.
+/// Returns a cluster that passes each request for nodes to `handler` with its index, and responds to
+/// `/readyz` with `readyz`.
 fn scripted<F, Fut>(readyz: u16, handler: F) -> (Cluster, RequestLog)
 where
     F: Fn(usize) -> Fut + Clone + Send + Sync + 'static,
@@ -83,12 +84,14 @@ async fn rejected_duplicate_is_not_the_result_of_a_write() {
                 move |index| if index == 0 { respond_after(12, 200) } else { respond_after(0, code) },
             );
         assert_eq!(run(original_wins, patch()).await, (Some(200), 2, 12));
+
         let duplicate_wins =
             scripted(
                 500,
                 move |index| if index == 0 { respond_after(9, code) } else { respond_after(2, 200) },
             );
         assert_eq!(run(duplicate_wins, patch()).await.0, Some(200));
+
         let unanswered = scripted(500, move |index| respond_after(if index == 0 { 600 } else { 0 }, code));
         assert_eq!(run(unanswered, patch()).await, (None, 2, 40), "the outcome is unknown");
         assert_eq!(run(scripted(500, move |_| respond_after(9, code)), patch()).await.0, Some(code));
@@ -113,15 +116,18 @@ async fn list_times_out_on_silence_not_on_length() {
 #[tokio::test(start_paused = true)]
 async fn reads_long_compressed_list_after_expired_token() {
     use std::io::Write as _;
+
     let (cluster, _) = scripted(200, |index| async move {
         if index == 0 {
             return error_response(410, "Expired", "the continue parameter is too old");
         }
+
         let node = |number| json!({"metadata": {"name": format!("n{number}"), "uid": "u"}, "padding": "x".repeat(9_000)});
         let list =
             json!({"metadata": {"resourceVersion": "7"}, "items": (0..70).map(node).collect::<Value>()});
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         encoder.write_all(list.to_string().as_bytes()).unwrap();
+
         let chunks: Vec<Vec<u8>> = encoder.finish().unwrap().chunks(100).map(<[u8]>::to_vec).collect();
         let chunks = futures::stream::iter(chunks).then(|chunk| async {
             sleep(Duration::from_secs(20)).await;
