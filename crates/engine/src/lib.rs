@@ -1,6 +1,8 @@
-//! Plans and executes runs: steps, checks, drains, the maintenance lock and the journal. Has no user interface.
+//! Plans and executes runs: steps, checks, drains, the maintenance lock and the journal. Has no user
+//! interface.
 //!
-//! The modules are layers, and each imports only those that are listed before it. `tests/architecture` enforces that.
+//! The modules are layers, and each imports only those that are listed before it. `tests/architecture`
+//! enforces that.
 //!
 //! 1. [`setup`]: settings and clients.
 //! 2. [`store`]: the journal, its in-cluster copy and the lock.

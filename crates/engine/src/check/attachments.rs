@@ -18,7 +18,8 @@ pub(crate) fn describe(attachment: &Attachment) -> String {
 
 /// Adds a note for each attachment that is already failing to detach, and returns their names.
 ///
-/// If the attachments could not be listed, that is noted only if it `matters` because pods on the nodes have claims.
+/// If the attachments could not be listed, that is noted only if it `matters` because pods on the nodes have
+/// claims.
 pub(crate) fn note_stuck(
     listed: Result<Vec<Attachment>, Error>,
     matters: bool,

@@ -13,7 +13,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Counts the components in the data fetched for the checks.
 pub fn count_from_input(input: &GateInput) -> Result<Vec<ExpectedComponent>, Failure> {
-    let (pods, nodes): (Vec<&PodRow>, _) = (input.pods()?.all().collect(), input.nodes()?);
+    let pods: Vec<&PodRow> = input.pods()?.all().collect();
+    let nodes = input.nodes()?;
     let daemons = input.daemons.as_ref().map_err(Clone::clone)?;
     Ok(checklist::count_components(&input.settings.components, nodes, &pods, daemons))
 }
@@ -42,8 +43,8 @@ pub async fn count_from_state(
     Ok(checklist::count_components(&backends.settings.components, &cluster.nodes, &pods, &daemons))
 }
 
-/// Recounts the components and compares them with `before`, polling for up to `RECOVERY_TIMEOUT` while any is worse
-/// off.
+/// Recounts the components and compares them with `before`, polling for up to `RECOVERY_TIMEOUT` while any is
+/// worse off.
 pub async fn recount(
     backends: &Backends,
     before: &[ExpectedComponent],

@@ -16,14 +16,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a PDB's status may lag behind its spec before it counts as unknown. A working disruption controller needs
-/// far less.
+/// How long a PDB's status may lag behind its spec before it counts as unknown. A working disruption
+/// controller needs far less.
 const STATUS_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most nodes whose pods are inspected while all pods are listed, because each needs a request.
 const MAX_EARLY_NODES: usize = 5;
 
-/// The most nodes that are simulated together, which bounds the memory for a large roll. Each batch of waves starts from
-/// the current placement, and every node is forecast again before its drain.
+/// The most nodes that are simulated together, which bounds the memory for a large roll. Each batch of waves
+/// starts from the current placement, and every node is forecast again before its drain.
 const MAX_BATCH_NODES: usize = 500;
 
 /// The pods that were inspected, and the result.
@@ -59,7 +59,8 @@ impl DrainForecast {
         self.first_blocker().is_some()
     }
 
-    /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of PDBs.
+    /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of
+    /// PDBs.
     pub fn single_node_hint(&self) -> Option<String> {
         let hint = "no other node can run the pods; use --no-drain to reboot without evicting them";
         (self.cluster.nodes.len() == 1).then(|| hint.to_owned())
@@ -82,8 +83,8 @@ pub async fn forecast(
 
 /// Predicts the outcome of draining nodes in waves.
 ///
-/// The nodes of a wave stay cordoned until the whole wave is drained, and return before the next wave starts. Each wave
-/// finds the pods where earlier waves moved them.
+/// The nodes of a wave stay cordoned until the whole wave is drained, and return before the next wave starts.
+/// Each wave finds the pods where earlier waves moved them.
 pub async fn forecast_in_waves(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
@@ -107,12 +108,16 @@ pub(crate) async fn forecast_inspecting(
         cluster.fetch_admission(),
         cluster.list_attachments(&targets)
     );
-    let (nodes, pods, mut budgets) = (nodes?, pods?, budgets?);
+
+    let nodes = nodes?;
+    let pods = pods?;
+    let mut budgets = budgets?;
     let target_pods: Vec<&PodRow> =
         targets.iter().flat_map(|node| pods.on_node(node)).map(|pod| &**pod).collect();
     if has_stale_budget(&budgets, &target_pods) {
         budgets = wait_for_budget_status(cluster, budgets, &target_pods).await;
     }
+
     let mut notes = Vec::new();
     let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
     let note = "could not check volume node affinity";
@@ -121,6 +126,7 @@ pub(crate) async fn forecast_inspecting(
     let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
     let note = "could not check Job retry limits";
     let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
+
     let admission = match admission {
         Err(error) if error.kind == FailureKind::Forbidden => {
             notes.push(format!("could not identify admission webhook pods: {error}"));
@@ -129,6 +135,7 @@ pub(crate) async fn forecast_inspecting(
         admission => admission?,
     };
     let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
+
     let mut inspection = match early {
         Some((rows, inspection)) if is_same_set(&rows, &pods_to_inspect(&pods, inspected, options)) => {
             inspection
@@ -137,9 +144,11 @@ pub(crate) async fn forecast_inspecting(
     };
     cluster.inspect_namespaces(&mut inspection, &pods).boxed().await?;
     notes.extend_from_slice(&inspection.notes);
+
     let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
     state.set_budgets(budgets);
+
     if let Some(rows) = volumes {
         let are_attached = rows.iter().any(|volume| volume.driver.is_some());
         state.observe(Observation::Volumes(Delta::Reset(rows)));
@@ -148,9 +157,11 @@ pub(crate) async fn forecast_inspecting(
             state.observe(Observation::Slots(Delta::Reset(rows)));
         }
     }
+
     if let Some(rows) = jobs {
         state.observe(Observation::Jobs(Delta::Reset(rows)));
     }
+
     let input = ForecastInput {
         cluster: &state,
         missing_daemonsets: lost_daemonsets,
@@ -158,6 +169,7 @@ pub(crate) async fn forecast_inspecting(
         inspection,
         now: now(),
     };
+
     let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
     let batch_size = if targets.len() > MAX_BATCH_NODES { MAX_BATCH_NODES / widest } else { waves.len() };
     let simulate = |batch| pitstop_domain::forecast::drain::forecast_in_waves(&input, batch, options);
@@ -186,7 +198,8 @@ pub(crate) async fn inspect(
 
 fn pods_to_inspect(pods: &Pods, nodes: &[NodeName], options: &DrainOptions) -> Vec<PodRow> {
     let at = now();
-    // Only a limited number of workloads is inspected, so the pods of later nodes matter only for their volumes.
+    // Only a limited number of workloads is inspected, so the pods of later nodes matter only for their
+    // volumes.
     let (first, later) = nodes.split_at(nodes.len().min(MAX_BATCH_NODES));
     let with_claims = later.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.claims.is_empty());
     (first.iter().flat_map(|node| pods.on_node(node)).chain(with_claims))
@@ -309,6 +322,7 @@ pub fn describe_pod(pod: &Forecast) -> String {
         Some(budget) => format!("{connector} PDB {budget}: "),
         None => ": ".to_owned(),
     };
+
     match (&pod.class, &pod.expectation) {
         (PodClass::Skip(reason), _) => format!("stays: {}", reason.join("; ")),
         (PodClass::Refuse(reason), _) => format!("refused: {}", reason.join("; ")),
@@ -346,6 +360,7 @@ pub fn summarize_pods<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> Strin
         };
         counts[index].0 += 1;
     }
+
     let present = counts.iter().filter(|(count, _)| *count > 0);
     let labels: Vec<String> = present.map(|(count, label)| format!("{count} {label}")).collect();
     let total =

@@ -53,6 +53,7 @@ impl StepChecks<'_> {
                 &self.backends.settings.service,
             )?;
         }
+
         input.sibling_nodes = self.siblings.clone();
         input.reboots_target = match self.plan.roll_action() {
             None | Some(RollAction::Reboot) => true,
@@ -63,6 +64,7 @@ impl StepChecks<'_> {
             Some(RollAction::Upgrade(_) | RollAction::DrainOnly) => false,
         };
         input.run_nodes = self.plan.nodes.iter().cloned().collect();
+
         if let (Some(hosts), Some(row), Some(Ok(readiness))) =
             (&self.backends.hosts, input.cluster.nodes.get(&node), &mut input.readiness)
         {
@@ -71,6 +73,7 @@ impl StepChecks<'_> {
             }
             patch_access::check(hosts, row, self.pending_patch(), readiness).boxed().await;
         }
+
         let mut gates = self.evaluate(&input);
         if matches!(&failed_gates(&gates)[..], [last] if last.name == GateId::EtcdHash)
             && input.etcd.is_some()
@@ -82,9 +85,11 @@ impl StepChecks<'_> {
         Ok((input, gates))
     }
 
-    /// Halves the time between the samples of etcd in a preflight that can take the first only once a host pod has started.
+    /// Halves the time between the samples of etcd in a preflight that can take the first only once a host
+    /// pod has started.
     ///
-    /// The other half passes during the backup and the drain, and the checks before the reboot require all of it.
+    /// The other half passes during the backup and the drain, and the checks before the reboot require all of
+    /// it.
     fn backends_for_reading(&self) -> Cow<'_, Backends> {
         let repeats_check =
             |step: &Step| step.kind == StepKind::Recheck && step.gates.contains(&GateId::EtcdHealthy);
@@ -107,8 +112,8 @@ impl StepChecks<'_> {
         reach_etcd(ctx).await
     }
 
-    /// Checks the hosts of a roll's later nodes, if it needs them. Also returns the warnings about the next boot
-    /// of those hosts and of the target's.
+    /// Checks the hosts of a roll's later nodes, if it needs them. Also returns the warnings about the next
+    /// boot of those hosts and of the target's.
     pub async fn later_hosts(
         &self,
         input: &GateInput,
@@ -161,6 +166,7 @@ impl StepChecks<'_> {
                 gate =
                     gate.name.gate(Verdict::NotApplicable, "a drain does not require host access", gate.at);
             }
+
             // With the control plane of another node failing, this node's may be the last that works.
             if gate.name == GateId::StaticPods
                 && input.is_control_plane

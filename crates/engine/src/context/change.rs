@@ -1,5 +1,5 @@
-//! The protocol that every change follows: verify the lock, record the inverse, journal the intent, send the request and
-//! journal the result.
+//! The protocol that every change follows: verify the lock, record the inverse, journal the intent, send the
+//! request and journal the result.
 //!
 //! [`StepContext::begin_changes`] is the only function that journals an intent.
 
@@ -15,7 +15,8 @@ use pitstop_backend::clock::now;
 use pitstop_domain::run::change::Inverse;
 use pitstop_domain::{Change, Failure, FailureKind, RunChange, StepKind};
 
-/// Journals a change. A backend awaits it immediately before it sends the request, and sends nothing if it fails.
+/// Journals a change. A backend awaits it immediately before it sends the request, and sends nothing if it
+/// fails.
 pub type BeforeSend<'a> = BoxFuture<'a, Result<(), Error>>;
 
 /// Whether a change advances the run or reverts an earlier one.
@@ -55,12 +56,14 @@ impl StepContext {
     ) -> Result<T, Error> {
         self.begin_changes(std::slice::from_ref(change), direction).await?;
         self.shared.doubts.request(change);
+
         let result = request.await;
         match &result {
             Ok(_) => self.shared.doubts.confirm(change),
             Err(error) if is_unanswered(error) => {}
             Err(_) => self.shared.doubts.answer(change),
         }
+
         self.record_result(change, &result);
         if result.is_ok() {
             self.track_change(change, true).await;
@@ -68,9 +71,11 @@ impl StepContext {
         result
     }
 
-    /// Makes a change that must never be repeated. `save` updates the checkpoint just before the request is sent.
+    /// Makes a change that must never be repeated. `save` updates the checkpoint just before the request is
+    /// sent.
     ///
-    /// `request` may connect first, so that a failure to connect does not count as a request with an unknown result.
+    /// `request` may connect first, so that a failure to connect does not count as a request with an unknown
+    /// result.
     pub async fn apply_irreversible<'a, T, F: Future<Output = Result<T, Error>>>(
         &'a self,
         change: &'a Change,
@@ -98,9 +103,11 @@ impl StepContext {
         .boxed()
     }
 
-    /// Records the inverse and journals the intent of changes that are sent together, syncing the journal once.
+    /// Records the inverse and journals the intent of changes that are sent together, syncing the journal
+    /// once.
     ///
-    /// If it fails, send nothing. Otherwise pass each response to [`Self::record_result`] or its unsynced variant.
+    /// If it fails, send nothing. Otherwise pass each response to [`Self::record_result`] or its unsynced
+    /// variant.
     pub async fn begin_changes(&self, changes: &[Change], direction: Direction) -> Result<(), Failure> {
         let Some(last) = changes.last() else { return Ok(()) };
         if direction == Direction::Apply {
@@ -109,6 +116,7 @@ impl StepContext {
         if let Some(message) = self.shared.renewer().and_then(|renewer| renewer.new_owner()) {
             return Err(lock::taken_over_failure(&message));
         }
+
         for (index, change) in changes.iter().enumerate() {
             match change.inverse() {
                 Some(Inverse::Restore(temporary)) => {
@@ -123,13 +131,15 @@ impl StepContext {
                 JournalLine::Intent { at: now(), step: self.index, change: change.journal_key(), what };
             self.shared.events.record(&line, index + 1 == changes.len())?;
         }
+
         let is_in_job = self.shared.attendance.is_job();
-        // On a node that someone else has cordoned, the conditions can be the first change. Without a copy, no one could
-        // abort the run to remove them.
+        // On a node that someone else has cordoned, the conditions can be the first change. Without a copy,
+        // no one could abort the run to remove them.
         let publishes_first = is_in_job
             && self.step.kind == StepKind::Cordon
             && self.shared.stored_step.lock().is_none()
             && changes.iter().any(|change| matches!(change, Change::Publish(_)));
+
         if publishes_first
             || direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible))
         {
@@ -139,6 +149,7 @@ impl StepContext {
                 self.shared.sync_journal_copy(self.index, true).await;
                 Ok(())
             };
+
             // The upload takes time and may reveal that the run was resumed elsewhere.
             let allowed = stored.and_then(|()| self.ensure_can_change(last)).map_err(Error::from);
             if allowed.is_err() {
@@ -148,6 +159,7 @@ impl StepContext {
             }
             allowed?;
         }
+
         for change in changes {
             self.track_change(change, false).await;
         }
@@ -178,15 +190,17 @@ impl StepContext {
         self.write_result(change, result.as_ref().err(), true);
     }
 
-    /// Writes the result of a change without syncing. Use it if the outcome can be read back from the cluster, as for
-    /// evictions.
+    /// Writes the result of a change without syncing. Use it if the outcome can be read back from the
+    /// cluster, as for evictions.
     pub fn record_result_unsynced<T>(&self, change: &Change, result: &Result<T, Error>) {
         self.write_result(change, result.as_ref().err(), false);
     }
 
     fn write_result(&self, change: &Change, error: Option<&Error>, is_durable: bool) {
-        let (done, message) = (error.is_none(), error.map(ToString::to_string).unwrap_or_default());
-        let (change, unanswered) = (change.journal_key(), error.is_some_and(is_unanswered));
+        let done = error.is_none();
+        let message = error.map(ToString::to_string).unwrap_or_default();
+        let change = change.journal_key();
+        let unanswered = error.is_some_and(is_unanswered);
         let line = JournalLine::Result { at: now(), step: self.index, change, done, message, unanswered };
         self.shared.events.record_or_buffer(&line, is_durable);
     }

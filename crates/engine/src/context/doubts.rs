@@ -1,4 +1,5 @@
-//! What a run may have left in the cluster although its journal does not say so. A roll shares this with its node runs.
+//! What a run may have left in the cluster although its journal does not say so. A roll shares this with its
+//! node runs.
 
 use crate::store::journal::AnnouncedChange;
 use parking_lot::Mutex;
@@ -15,8 +16,8 @@ const REQUEST_LIFETIME: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub struct Doubts {
-    /// Whether someone whose record is missing has taken or released the run's lock. They may have aborted the run, which
-    /// runs its `after` hooks.
+    /// Whether someone whose record is missing has taken or released the run's lock. They may have aborted
+    /// the run, which runs its `after` hooks.
     pub(crate) may_be_undone: AtomicBool,
     /// The nodes whose conditions could not be removed.
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
@@ -40,7 +41,8 @@ pub(crate) fn is_unanswered(error: &Error) -> bool {
     matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable)
 }
 
-/// Returns whether `change` would stay in the cluster if it took effect after an undo. A silence has an expiry time.
+/// Returns whether `change` would stay in the cluster if it took effect after an undo. A silence has an
+/// expiry time.
 fn needs_undo(change: &Change) -> bool {
     matches!(
         change,
@@ -83,7 +85,8 @@ impl Doubts {
 
     /// Records that `change` has taken effect.
     ///
-    /// The object now has a new version, so the other requests for it fail their precondition. A pod's creation has none.
+    /// The object now has a new version, so the other requests for it fail their precondition. A pod's
+    /// creation has none.
     pub(crate) fn confirm(&self, change: &Change) {
         match change {
             Change::Borrow(pod) if pod.is_host_pod() => self.answer(change),

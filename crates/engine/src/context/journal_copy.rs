@@ -33,7 +33,8 @@ pub(crate) fn store_intent<'a>(
 fn is_covered(ctx: &StepContext, changes: &[Change]) -> bool {
     let is_step_stored = *ctx.shared.stored_step.lock() == Some(ctx.index);
     changes.iter().all(|change| match change {
-        // A step makes many of these. A successor repeats the step and reads from the cluster what is left to do.
+        // A step makes many of these. A successor repeats the step and reads from the cluster what is left to
+        // do.
         Change::Evict { .. } | Change::Mark(_) | Change::File(_) => is_step_stored,
         // Until a takeover has the lock, the copy belongs to the previous process.
         Change::TakeLock => ctx.checkpoint().locked.is_some(),
@@ -43,7 +44,8 @@ fn is_covered(ctx: &StepContext, changes: &[Change]) -> bool {
 
 /// Writes the copy, waiting out an API outage as long as a control-plane node may take to return.
 async fn store_with_retry(ctx: &StepContext) -> Result<(), Failure> {
-    let (shared, timing) = (&ctx.shared, &ctx.settings().timing);
+    let shared = &ctx.shared;
+    let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.boot_timeout + timing.ready_timeout;
     let mut tries = 0;
     loop {
@@ -53,11 +55,13 @@ async fn store_with_retry(ctx: &StepContext) -> Result<(), Failure> {
             shared.yield_run(format!("another process has resumed run {}", shared.run));
             return Err(error.into());
         }
+
         if !error.kind.is_transient() || ctx.cancel.is_cancelled() || started >= deadline {
             let message = "a Job makes no change until its journal is stored in the cluster";
             let hint = "check that the Job may write the ConfigMap pitstop next to the maintenance lock";
             return Err(Failure::new(error.kind, message).with_cause(error.to_string()).with_hint(hint));
         }
+
         let delay = backoff_delay(tries);
         tries += 1;
         ctx.set_status(format!("storing the journal in the cluster: {error}; retrying"));

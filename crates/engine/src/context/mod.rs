@@ -1,4 +1,5 @@
-//! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through it.
+//! The context that a step runs in: back ends, checkpoint and event log. All of a step's changes go through
+//! it.
 
 mod change;
 pub(crate) mod doubts;
@@ -60,7 +61,8 @@ pub struct RunContext {
     pub idle_lock: Option<Box<LeaseRow>>,
     /// Set if this process only returns the run's nodes to service.
     pub(crate) wrap_up: Option<WrapUp>,
-    /// Whether this process has seen the node pass its verification. A resumed run does not rely on an earlier process.
+    /// Whether this process has seen the node pass its verification. A resumed run does not rely on an
+    /// earlier process.
     pub(crate) is_verified: AtomicBool,
     /// The boot in which this process has seen the node return, and when.
     pub(crate) seen_ready: Mutex<Option<(String, tokio::time::Instant)>>,
@@ -142,7 +144,8 @@ impl RunContext {
         let nodes = self.plan.roll.iter().flat_map(|roll| &roll.nodes);
         siblings.workers.get_or_init(|| nodes.filter(|node| node.group != RollGroup::ControlPlane).count());
         let hand_over = self.hand_over.clone();
-        let (copier, doubts) = (self.copier.get().cloned(), Arc::clone(&self.doubts));
+        let copier = self.copier.get().cloned();
+        let doubts = Arc::clone(&self.doubts);
         RollContext { siblings, renewer: self.renewer(), copier, hand_over, doubts, wrap_up: self.wrap_up }
     }
 
@@ -156,7 +159,8 @@ impl RunContext {
         self.copier.get()
     }
 
-    /// Interrupts the run and leaves its lock, its copy and its changes to the process that `new_owner` describes.
+    /// Interrupts the run and leaves its lock, its copy and its changes to the process that `new_owner`
+    /// describes.
     pub(crate) fn yield_run(&self, new_owner: String) {
         self.new_owner.get_or_init(|| new_owner);
         self.stop.cancel();
@@ -167,12 +171,13 @@ impl RunContext {
         if let Some(new_owner) = self.new_owner.get() {
             return Some(new_owner.clone());
         }
-        let (renewer, copier) = (self.renewer()?, self.copier.get()?);
+        let renewer = self.renewer()?;
+        let copier = self.copier.get()?;
         renewer.find_new_owner(copier).boxed().await
     }
 
-    /// Updates the cluster's copy of the journal, warning once if that fails. Set `is_required` before an irreversible
-    /// change.
+    /// Updates the cluster's copy of the journal, warning once if that fails. Set `is_required` before an
+    /// irreversible change.
     pub async fn sync_journal_copy(&self, step: usize, is_required: bool) {
         let Some(copier) = self.copier.get().filter(|_| self.new_owner.get().is_none()) else {
             return;
@@ -205,8 +210,10 @@ impl RunContext {
             let planned = self.backends.settings.timing.planned_settle_period(&self.plan);
             step.timeout = (step.timeout + *self.settle.borrow()).saturating_sub(planned);
         }
+
         let deadline = (!step.timeout.is_zero()).then(|| now().plus(step.timeout));
-        let (shared, cancel) = (self.clone(), CancellationToken::new());
+        let shared = self.clone();
+        let cancel = CancellationToken::new();
         Some(StepContext {
             shared,
             index,
@@ -270,8 +277,8 @@ impl RunContext {
         self.events.record(&JournalLine::Checkpoint { at: now(), checkpoint: Box::new(checkpoint) }, true)
     }
 
-    /// Records the UIDs of pods that a step evicted or that left its nodes. This is not written, because the journal's
-    /// results already imply it.
+    /// Records the UIDs of pods that a step evicted or that left its nodes. This is not written, because the
+    /// journal's results already imply it.
     pub fn record_moved(&self, step: usize, pods: impl IntoIterator<Item = String>) {
         self.checkpoint.lock().moved.entry(step).or_default().extend(pods);
     }
@@ -396,8 +403,8 @@ impl StepContext {
         }
     }
 
-    /// Returns whether the step may proceed despite `finding`. Unless the finding is merely informational, it is
-    /// emitted as a failed check that the user may have overridden.
+    /// Returns whether the step may proceed despite `finding`. Unless the finding is merely informational, it
+    /// is emitted as a failed check that the user may have overridden.
     pub async fn is_finding_accepted(&self, finding: &GateId, evidence: &str) -> bool {
         if finding.weight() == Severity::Word {
             return true;
@@ -464,7 +471,8 @@ impl StepContext {
 
     /// Updates the cluster's copy of the journal in a background task.
     pub fn spawn_journal_sync(&self) {
-        let (shared, step) = (self.shared.clone(), self.index);
+        let shared = self.shared.clone();
+        let step = self.index;
         tokio::spawn(async move { shared.sync_journal_copy(step, true).await });
     }
 
@@ -473,10 +481,11 @@ impl StepContext {
         self.shared.events.with_view(RunView::changes).unwrap_or_default()
     }
 
-    /// Retries `attempt` while it fails with a transient error, such as an unavailable API server or a conflict.
+    /// Retries `attempt` while it fails with a transient error, such as an unavailable API server or a
+    /// conflict.
     ///
-    /// Waits 1, 2, 4, then 8 seconds with jitter, or as long as the server requests. The caller enforces the step's
-    /// timeout.
+    /// Waits 1, 2, 4, then 8 seconds with jitter, or as long as the server requests. The caller enforces the
+    /// step's timeout.
     pub async fn retry<T, F, Fut>(&self, operation: &str, mut attempt: F) -> Result<T, Failure>
     where
         F: FnMut() -> Fut,
@@ -490,6 +499,7 @@ impl StepContext {
                 Err(error) => return Err(error.into()),
             };
             let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));
+
             // One quick repeat, as after a conflict, is not a wait that the user would notice.
             if tries > 0 || error.retry_after.is_some() {
                 self.mark_held(error.to_string());

@@ -1,7 +1,8 @@
 //! Passes the output of configured commands to the log, and keeps it out of the cluster.
 //!
-//! Anyone who can view the cluster can read the journal's copy, the published status and a runner's log. Only the lines
-//! that [`OutputLog`] marks are withheld from the first two, so any other text may quote only an [`excerpt`].
+//! Anyone who can view the cluster can read the journal's copy, the published status and a runner's log. Only
+//! the lines that [`OutputLog`] marks are withheld from the first two, so any other text may quote only an
+//! [`excerpt`].
 
 use super::StepContext;
 use pitstop_domain::RunChange;
@@ -27,7 +28,8 @@ const TAIL_BYTES: usize = 32 << 10;
 /// What the journal adds to each line.
 const LINE_OVERHEAD: usize = 160;
 
-/// Logs the output of one command. It omits the middle of a long one, which would make the journal grow without a limit.
+/// Logs the output of one command. It omits the middle of a long one, which would make the journal grow
+/// without a limit.
 pub(crate) struct OutputLog<'a> {
     ctx: &'a StepContext,
     prefix: &'a str,

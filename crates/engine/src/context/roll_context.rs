@@ -66,7 +66,8 @@ struct ReadyPods {
 }
 
 impl RollState {
-    /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the roll.
+    /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the
+    /// roll.
     pub(crate) fn record_node_pods(
         &self,
         node: &NodeName,
@@ -77,7 +78,8 @@ impl RollState {
         self.raise_baseline(before);
     }
 
-    /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that baseline.
+    /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that
+    /// baseline.
     pub(crate) fn raise_baseline(&self, before: &mut [AppBefore]) {
         let mut apps = self.apps.lock();
         for entry in before {

@@ -21,7 +21,8 @@ pub(crate) type FirstPass = (Instant, Box<StabilitySnapshot>);
 #[derive(Default)]
 pub struct Silencer(pub(crate) Mutex<Option<(NodeName, AbortOnDropHandle<()>)>>);
 
-/// What the first phase of a roll has found so far. It is not journaled, because a resume repeats the whole phase.
+/// What the first phase of a roll has found so far. It is not journaled, because a resume repeats the whole
+/// phase.
 #[derive(Default)]
 pub(crate) struct SelectionState {
     pub(crate) selection: Selection,

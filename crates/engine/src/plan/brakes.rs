@@ -1,4 +1,5 @@
-//! Applies the pause annotation and the exclude label to a run that has not started, and approves a node from outside a run.
+//! Applies the pause annotation and the exclude label to a run that has not started, and approves a node from
+//! outside a run.
 
 use super::prepare::Caller;
 use crate::setup::plan_input::PlanInput;
@@ -31,7 +32,8 @@ fn awaited_approval(lock: LeaseRow) -> Option<(RunId, NodeName)> {
     }
 }
 
-/// Returns the run whose ID starts with `id` and the node that it wants approved, if the lock shows such a wait.
+/// Returns the run whose ID starts with `id` and the node that it wants approved, if the lock shows such a
+/// wait.
 pub async fn find_awaited_approval(backends: &Backends, id: &str) -> Option<(RunId, NodeName)> {
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await.ok()??;
     awaited_approval(lock).filter(|(run, _)| run.as_str().starts_with(id))
@@ -44,7 +46,8 @@ pub async fn approve(
     node: &NodeName,
     permit: &Permit,
 ) -> Result<bool, Failure> {
-    let (cluster, settings) = (&backends.cluster, &backends.settings);
+    let cluster = &backends.cluster;
+    let settings = &backends.settings;
     let is_waiting = || async {
         let awaited = cluster.fetch_lease(&settings.lease_namespace).await?.and_then(awaited_approval);
         Ok::<_, Failure>(awaited.is_some_and(|(own_run, own_node)| own_run == *run && own_node == *node))
@@ -53,6 +56,7 @@ pub async fn approve(
         bail!(Denied, "run {run} no longer awaits approval of {node}");
     }
     cluster.give_approval(&settings.lease_namespace, node, permit).await?;
+
     let deadline = Instant::now() + APPROVAL_TIMEOUT;
     while is_waiting().await? {
         if Instant::now() >= deadline {
@@ -68,7 +72,8 @@ pub(crate) fn describe_unreadable(failure: &Failure) -> String {
     format!("could not check whether rolls are paused: {}", failure.message)
 }
 
-/// Fails if a brake keeps `plan` from starting. Otherwise returns what the user should read before confirming.
+/// Fails if a brake keeps `plan` from starting. Otherwise returns what the user should read before
+/// confirming.
 pub(crate) async fn admit(
     backends: &Backends,
     plan: &Plan,
@@ -83,6 +88,7 @@ pub(crate) async fn admit(
             format!("{} has {}, which excludes it only from rolls", row.name, row.exclusion_mark())
         }));
     };
+
     check_exclusions(roll, facts)?;
     let has_control_plane = roll.nodes.iter().any(|entry| entry.group == RollGroup::ControlPlane);
     let needs_lease = roll.options.approve_control_plane && has_control_plane && !caller.has_operator();
@@ -91,10 +97,12 @@ pub(crate) async fn admit(
             failure!(Denied, "--approve-control-plane receives approvals through the maintenance lock");
         return Err(failure.with_hint("omit --unlocked, or omit --yes and confirm each node"));
     }
+
     // An unattended roll with `--if-needed` has begun by now, and stops before its first node.
     if roll.options.is_selected && matches!(caller, Caller::Unattended) {
         return Ok(None);
     }
+
     match find_pause(backends).await {
         Ok(None) => Ok(None),
         Ok(Some(pause)) => Err(Failure::new(FailureKind::Denied, pause.summary()).with_hint(pause.hint())),
@@ -120,6 +128,7 @@ fn check_exclusions(roll: &Roll, facts: &PlanInput) -> Result<(), Failure> {
         );
         return refusal(message, first);
     }
+
     let has_workers = roll.nodes.iter().any(|entry| entry.group != RollGroup::ControlPlane);
     let mut control_planes =
         rows.iter().filter(|row| has_workers && facts.cluster.hosts_control_plane_or_etcd(&row.name));

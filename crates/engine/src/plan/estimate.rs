@@ -16,8 +16,8 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The time that a maintenance window must have left for a reboot that has never been measured, for a control-plane node and
-/// for a worker. A physical machine can take minutes longer than the default estimate.
+/// The time that a maintenance window must have left for a reboot that has never been measured, for a
+/// control-plane node and for a worker. A physical machine can take minutes longer than the default estimate.
 const RESERVED_FOR_REBOOT: (Duration, Duration) = (Duration::from_mins(6), Duration::from_mins(5));
 const RESERVED_FOR_DRAIN: Duration = Duration::from_mins(2);
 /// Number of most recent runs that an estimate is based on.
@@ -42,7 +42,8 @@ pub struct RollEstimate {
     /// A one-line summary of the estimate.
     #[serde(rename = "words")]
     pub summary: String,
-    /// Describes whether the roll fits the maintenance window. `None` if there is no window or it is always open.
+    /// Describes whether the roll fits the maintenance window. `None` if there is no window or it is always
+    /// open.
     pub window: Option<String>,
     pub fits: bool,
 }
@@ -67,7 +68,9 @@ struct PastRuns {
 impl PastRuns {
     /// Adds a run, without the time that it spent waiting for the user.
     fn add(&mut self, view: &RunView, has_moved_pods: bool) {
-        let (mut service, mut pods, mut checks) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+        let mut service = Duration::ZERO;
+        let mut pods = Duration::ZERO;
+        let mut checks = Duration::ZERO;
         for step in &view.steps {
             *match step.step.kind {
                 StepKind::Drain | StepKind::Residual | StepKind::WorkloadRecovery => &mut pods,
@@ -114,7 +117,8 @@ impl PastRuns {
 
 /// Returns the time to reserve in a maintenance window for a node run of each role.
 pub(crate) fn estimate_by_role(settings: &Settings, roll: &Roll) -> RoleEstimates {
-    let ((control_planes, workers), action) = (past_runs(settings, roll), &roll.options.action);
+    let (control_planes, workers) = past_runs(settings, roll);
+    let action = &roll.options.action;
     RoleEstimates {
         control_plane: control_planes.reserve(action, true),
         worker: workers.reserve(action, false),
@@ -123,14 +127,16 @@ pub(crate) fn estimate_by_role(settings: &Settings, roll: &Roll) -> RoleEstimate
 
 /// Returns the expected duration of the next node run for `role`, with a description of its basis.
 ///
-/// Uses the longest such run in this roll, but at least the historical estimate until one has run uninterrupted.
+/// Uses the longest such run in this roll, but at least the historical estimate until one has run
+/// uninterrupted.
 pub(crate) fn estimate_next_run(
     roll: &RollView,
     view: &RunView,
     role: PauseRole,
     historical: &RoleEstimates,
 ) -> (Duration, String) {
-    let (mut longest, mut has_whole_run) = (Duration::ZERO, false);
+    let mut longest = Duration::ZERO;
+    let mut has_whole_run = false;
     for node in roll.node_runs.iter().filter(|node| node.group.role() == role) {
         let Some(step) = view.steps.get(node.step).filter(|step| step.state.is_done()) else { continue };
         let Some((began, ended)) = node.began.zip(node.ended) else { continue };
@@ -138,6 +144,7 @@ pub(crate) fn estimate_next_run(
         // A later attempt may cover only what was left after a resume, and a step without a run did no work.
         has_whole_run |= step.attempts == 1 && node.run.is_some() && ended > began;
     }
+
     let estimate = if role == PauseRole::ControlPlane { historical.control_plane } else { historical.worker };
     if has_whole_run || longest > estimate.each {
         return (longest, format!("up to {} in this roll", format_duration(longest)));
@@ -161,6 +168,7 @@ pub fn estimate_roll(
     for (_, delays) in delays.iter_mut().filter(|(node, _)| balanced.contains(*node)) {
         delays.drain += settings.timing.load_balancer_delay;
     }
+
     let average = |past: &PastRuns, is_control_plane: bool| {
         let nodes =
             roll.nodes.iter().filter(|node| (node.group == RollGroup::ControlPlane) == is_control_plane);
@@ -170,16 +178,21 @@ pub fn estimate_roll(
         let each = Duration::from_secs(mean.unwrap_or_else(|| estimate(None)).as_secs().max(1));
         NodeEstimate { each, measured: past.whole.len() }
     };
-    let (control_plane, worker) = (average(&past_control_planes, true), average(&past_workers, false));
+
+    let control_plane = average(&past_control_planes, true);
+    let worker = average(&past_workers, false);
     let group_size = |group: RollGroup| roll.nodes.iter().filter(|node| node.group == group).count();
-    let (control_planes, canaries, others) =
-        (group_size(RollGroup::ControlPlane), group_size(RollGroup::Canary), group_size(RollGroup::Workers));
+    let control_planes = group_size(RollGroup::ControlPlane);
+
+    let canaries = group_size(RollGroup::Canary);
+    let others = group_size(RollGroup::Workers);
     let concurrency = options.max_unavailable.resolve(canaries + others);
     let groups = [
         (control_planes, control_plane.each, options.control_plane_interval),
         (canaries, worker.each, options.canary_pause.max(options.node_interval)),
         (others.div_ceil(concurrency), worker.each, options.node_interval),
     ];
+
     let rounds =
         groups.into_iter().flat_map(|(count, each, pause)| std::iter::repeat_n((each, pause), count));
     // No pause follows the last node.
@@ -188,6 +201,7 @@ pub fn estimate_roll(
     });
     let total =
         nodes.saturating_add(own_steps(settings, roll, control_planes > 0, concurrency.min(others) > 1));
+
     let mut parts = Vec::new();
     if control_planes > 0 {
         parts.push(format!(
@@ -196,11 +210,13 @@ pub fn estimate_roll(
             describe_estimate(control_plane)
         ));
     }
+
     if canaries + others > 0 {
         let at_a_time = if concurrency > 1 { format!(", {concurrency} at a time,") } else { String::new() };
         let worker_count = pluralize(canaries + others, "worker");
         parts.push(format!("{worker_count}{at_a_time} at {}", describe_estimate(worker)));
     }
+
     let summary = format!("about {} including pauses: {}", format_duration(total), parts.join(", "));
     let first = if control_planes > 0 { &past_control_planes } else { &past_workers };
     let needed = total.max(first.reserve(&options.action, control_planes > 0).each);
@@ -243,11 +259,13 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
         RollAction::Command(name) => (Kind::Reboot, StepKind::Command, Some(name)),
         RollAction::Upgrade(_) => (Kind::Reboot, StepKind::Kubeadm, None),
     };
+
     let is_comparable = |record: &Record| {
         let has_step =
             record.view.iter().flat_map(|view| &view.steps).any(|step| step.step.kind == marker_step);
         has_step && command.is_none_or(|name| record.checkpoint.serviced.as_ref() == Some(name))
     };
+
     let history = journal::History::open(&settings.state_dir);
     let entries = history.recent_in(&settings.context).filter(|entry| entry.is(kind));
     let records = entries.take(MAX_SAMPLES * 4).filter_map(journal::Entry::skim);
@@ -257,7 +275,9 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
             && record.state() == RunState::Done
             && is_comparable(record)
     });
-    let (mut control_planes, mut workers) = (PastRuns::default(), PastRuns::default());
+
+    let mut control_planes = PastRuns::default();
+    let mut workers = PastRuns::default();
     for record in of_kind.take(MAX_SAMPLES) {
         let Some(view) = &record.view else { continue };
         // Only a control-plane node has an applicable backup step.
@@ -269,8 +289,8 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
     (control_planes, workers)
 }
 
-/// Returns whether a roll of length `total` fits the maintenance window, with a message unless the window is always
-/// open.
+/// Returns whether a roll of length `total` fits the maintenance window, with a message unless the window is
+/// always open.
 fn check_window(windows: &Windows, now: Stamp, total: Duration) -> (bool, Option<String>) {
     match windows.state_at(now) {
         WindowState::Always => (true, None),

@@ -18,11 +18,13 @@ pub(crate) fn verify(record: &Record, backends: &Backends) -> Result<(), Failure
     let invalid = |reason: String| invalid_copy(record, &reason);
     check_journal(record).map_err(invalid)?;
     rebuild_steps(record, None, backends)?;
+
     let children = child_runs(record).map_err(invalid)?;
     let mut parts = record.copy.iter().flat_map(|copy| copy.runs()).skip(1);
     if let Some(run) = parts.find(|run| !children.contains_key(run)) {
         return Err(invalid(format!("it contains the unrelated run {run}")));
     }
+
     let directory = journal::directory(&backends.settings.state_dir);
     for (run, node) in children {
         let local = journal::read_node_run(&directory, run)?;
@@ -34,6 +36,7 @@ pub(crate) fn verify(record: &Record, backends: &Backends) -> Result<(), Failure
             {
                 return Err(invalid(format!("run {run} is not its node run for {node}")));
             }
+
             if child.is_imported() && child.view.is_some() {
                 check_journal(child).map_err(invalid)?;
                 // A finished node run is never executed again.
@@ -53,6 +56,7 @@ fn child_runs(record: &Record) -> Result<BTreeMap<&RunId, &NodeName>, String> {
         let node = step.filter(|step| step.kind == StepKind::NodeRun).and_then(|step| step.node.as_ref());
         node.ok_or_else(|| format!("step index {index} is not a node of a roll"))
     };
+
     let mut children = BTreeMap::new();
     for event in &record.events {
         match &event.change {
@@ -81,6 +85,7 @@ fn check_journal(record: &Record) -> Result<(), String> {
     if record.events.iter().skip(1).any(|event| matches!(event.change, RunChange::Planned { .. })) {
         return Err("it has more than one plan".to_owned());
     }
+
     let run = &record.header.run;
     // The user selects a run by its ID, so the ID must describe the run.
     // The ID of a roll may have been chosen before its order.
@@ -91,15 +96,18 @@ fn check_journal(record: &Record) -> Result<(), String> {
             (&header.run, header.kind, &header.nodes, &header.parent)
                 == (run, plan.kind, &plan.nodes, &plan.parent)
         });
+
     if !is_same_run {
         return Err(format!("the ID, kind or nodes of {run} do not match its plan"));
     }
+
     let checkpoint = &record.checkpoint;
     let saved = checkpoint.node.iter().chain(checkpoint.lost.iter().map(|lost| &lost.row));
     let tainted = checkpoint.pending_reverts.iter().flat_map(|change| match change {
         TemporaryChange::NodesMarked { nodes } => nodes.as_slice(),
         _ => &[],
     });
+
     let cordoned = record.changes.iter().filter_map(|announced| match &announced.change {
         Change::Cordon(node) => Some(node),
         _ => None,
@@ -113,7 +121,8 @@ fn check_journal(record: &Record) -> Result<(), String> {
 
 /// Replays the events and checks that the driver could have produced them.
 fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
-    let (mut started, mut passed) = (BTreeSet::new(), BTreeSet::new());
+    let mut started = BTreeSet::new();
+    let mut passed = BTreeSet::new();
     for event in &record.events {
         let (index, outcome) = match &event.change {
             RunChange::StepStarted { step, attempt } if *attempt < MAX_ATTEMPTS => (*step, None),
@@ -125,8 +134,10 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
             } if *quiet > MAX_DURATION => return Err("a duration is out of range".to_owned()),
             _ => continue,
         };
+
         // Undo steps follow the plan's steps and are never resumed.
         let Some(step) = plan.steps.get(index) else { continue };
+
         // A run that finds its patch command on the host records that, and announces no change.
         let has_reattached = |event: &RunEvent| match event.change {
             RunChange::Recorded { step, patch: Some(_), .. } => step == index,
@@ -136,6 +147,7 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
             record.changes.iter().any(|announced| announced.step == index)
                 || record.events.iter().any(has_reattached)
         };
+
         let is_possible = match outcome {
             None => (0..index).all(|at| passed.contains(&at) || plan.steps[at].kind == StepKind::NodeRun),
             Some(Outcome::Done(_) | Outcome::Warned(_)) if step.kind == StepKind::Patch => {
@@ -151,6 +163,7 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
             }
             Some(Outcome::Failed(_) | Outcome::Aborted) => continue,
         };
+
         if !is_possible {
             let label = step.kind.label();
             return Err(format!("the recorded progress of step {} ({label}) is impossible", index + 1));
@@ -160,8 +173,8 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the node roles and completed reboots recorded in an imported journal against the live cluster. Does nothing for a
-/// journal written on this machine.
+/// Checks the node roles and completed reboots recorded in an imported journal against the live cluster. Does
+/// nothing for a journal written on this machine.
 pub fn check_against_cluster(
     record: &Record,
     backends: &Backends,
@@ -170,6 +183,7 @@ pub fn check_against_cluster(
     let (Some(plan), Some(view), true) = (record.plan(), &record.view, record.is_imported()) else {
         return Ok(());
     };
+
     let invalid = |reason: String| Err(invalid_copy(record, &reason));
     let present = || plan.nodes.iter().filter(|node| cluster.nodes.contains_key(*node));
     let actual: BTreeSet<NodeName> =
@@ -180,7 +194,9 @@ pub fn check_against_cluster(
     {
         return invalid(format!("it treats the control-plane node {node} as a worker"));
     }
-    // An etcd-only host looks like a worker while etcd is unreachable, and so may a node that is being replaced.
+
+    // An etcd-only host looks like a worker while etcd is unreachable, and so may a node that is being
+    // replaced.
     let mut untouched = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|entry| entry.run.is_none());
     let is_worker = |node: &NodeName| cluster.nodes.contains_key(node) && !actual.contains(node);
     if let Some(entry) = untouched.find(|entry| planned.contains(&entry.node) && is_worker(&entry.node))
@@ -188,11 +204,14 @@ pub fn check_against_cluster(
     {
         return invalid(format!("it treats the worker {} as a control-plane node", entry.node));
     }
+
     let is_same_boot = |node: &&NodeName| {
         let before = record.checkpoint.found.as_ref().and_then(|found| found.nodes.get(*node));
-        let (before, now) = (before.map(|found| &found.boot_id), cluster.nodes.get(*node));
+        let before = before.map(|found| &found.boot_id);
+        let now = cluster.nodes.get(*node);
         now.is_some_and(|row| !row.boot_id.is_empty() && before == Some(&row.boot_id))
     };
+
     match rebooted_nodes(view).find(is_same_boot) {
         Some(node) => invalid(format!("it records {node} as rebooted, but its boot ID has not changed")),
         None => Ok(()),

@@ -1,4 +1,5 @@
-//! Builds, prepares and estimates plans, and verifies those of stored runs. The steps of each kind of run are listed in `kinds`.
+//! Builds, prepares and estimates plans, and verifies those of stored runs. The steps of each kind of run are
+//! listed in `kinds`.
 
 pub mod brakes;
 pub mod estimate;

@@ -23,21 +23,25 @@ pub(crate) fn default_of(kind: StepKind, is_control_plane: bool) -> Duration {
     TypicalDurations::default().of_step(kind, is_control_plane).duration
 }
 
-/// Returns the time from the end of the drain until the node is verified, plus the backup, if no earlier run shows it.
+/// Returns the time from the end of the drain until the node is verified, plus the backup, if no earlier run
+/// shows it.
 pub(crate) fn default_service(settings: &Settings, action: &RollAction, is_control_plane: bool) -> Duration {
     use StepKind as S;
+
     let (steps, reboots): (&[StepKind], bool) = match action {
         RollAction::DrainOnly => return settings.timing.verify_interval,
         RollAction::Reboot => (&[], true),
         RollAction::Command(_) => (&[S::Command], false),
         RollAction::Upgrade(upgrade) => (&[S::Kubeadm, S::Kubelet], upgrade.reboots),
     };
+
     let optional = [
         (S::Backup, is_control_plane),
         (S::Patch, reboots && settings.service.patch.is_some()),
         (S::Down, reboots),
         (S::Back, reboots),
     ];
+
     let applicable = optional.into_iter().filter_map(|(kind, applies)| applies.then_some(kind));
     let work: Duration =
         steps.iter().copied().chain(applicable).map(|kind| default_of(kind, is_control_plane)).sum();
@@ -72,13 +76,15 @@ impl PodDelays {
         self.drain.is_zero()
     }
 
-    /// Returns the time for the drain and for the applications to recover, if servicing the node takes `service`.
+    /// Returns the time for the drain and for the applications to recover, if servicing the node takes
+    /// `service`.
     pub fn total(self, service: Duration) -> Duration {
         self.drain + self.on_return.max(self.elsewhere.saturating_sub(service))
     }
 }
 
-/// Derives each node's delays from its forecast, the pods' grace periods and their applications' startup times.
+/// Derives each node's delays from its forecast, the pods' grace periods and their applications' startup
+/// times.
 pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<NodeName, PodDelays> {
     let pods = forecast.cluster.pods();
     let rows: BTreeMap<&PodKey, &PodRow> = forecast
@@ -87,6 +93,7 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
         .flat_map(|node| pods.on_node(&node.node))
         .map(|pod| (&pod.key, &**pod))
         .collect();
+
     let startups: BTreeMap<Application, Duration> =
         group_by_app(pods.all()).into_iter().map(|(app, pods)| (app, pods.startup_time())).collect();
     let of_node = |node: &NodeForecast| {
@@ -99,6 +106,7 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
             let stop = grace.map_or(POD_STOP, |grace| grace.min(POD_STOP));
             let start = row.and_then(Application::from_pod).and_then(|app| startups.get(&app).copied());
             let start = start.filter(|start| !start.is_zero()).unwrap_or(POD_START);
+
             let mut evicted_after = Duration::ZERO;
             // A PDB allows the next eviction when the previous replacement is Ready.
             if let Expectation::Waits { budget, .. } = &pod.expectation {
@@ -106,6 +114,7 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
                 *queue += start;
                 evicted_after = *queue;
             }
+
             delays.drain = delays.drain.max(evicted_after + stop);
             match pod.replacement {
                 Replacement::Elsewhere => {
@@ -120,9 +129,11 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
         }
         PodDelays { passed_on: moved.into_values().max().unwrap_or_default(), ..delays }
     };
+
     let mut all: BTreeMap<NodeName, PodDelays> =
         forecast.nodes.iter().map(|node| (node.node.clone(), of_node(node))).collect();
-    // The first worker's pods have no completed worker to move to, so they move twice. The forecast lists each pod only once.
+    // The first worker's pods have no completed worker to move to, so they move twice. The forecast lists
+    // each pod only once.
     let mut workers = roll.nodes.iter().filter(|node| node.group != RollGroup::ControlPlane);
     if let Some(first) = workers.next().and_then(|node| all.get(&node.node).copied())
         && let Some(second) = workers.next().and_then(|node| all.get_mut(&node.node))

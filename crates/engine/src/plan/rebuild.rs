@@ -1,7 +1,8 @@
 //! Rebuilds the plan of an in-cluster copy from its specification, and rejects a copy whose plan differs.
 //!
-//! The cluster has changed since the run was planned, so the node roles and the order of a roll are taken from the copy.
-//! [`check_against_cluster`](crate::plan::history::check_against_cluster) verifies the roles separately.
+//! The cluster has changed since the run was planned, so the node roles and the order of a roll are taken
+//! from the copy. [`check_against_cluster`](crate::plan::history::check_against_cluster) verifies the roles
+//! separately.
 
 use super::kinds;
 use crate::setup::plan_input::PlanInput;
@@ -21,7 +22,8 @@ use std::time::Duration;
 /// Longer durations are rejected, because adding them to the current time could overflow.
 pub(crate) const MAX_DURATION: Duration = Duration::from_hours(24 * 365 * 50);
 
-/// Verifies the plan of an imported journal and returns the steps to execute in its place. `roll` is the parent of a node run.
+/// Verifies the plan of an imported journal and returns the steps to execute in its place. `roll` is the
+/// parent of a node run.
 pub(crate) fn rebuild_steps(
     record: &Record,
     roll: Option<&Record>,
@@ -42,9 +44,11 @@ pub(crate) fn rebuild(
     let source_plan = source.plan().ok_or("it has no plan")?;
     let spec = RunSpec::of(source, source_plan, backends);
     check_bounds(&spec)?;
+
     let mut roles = planned_control_planes(plan);
     roles.extend(roll.and_then(Record::plan).map(planned_control_planes).unwrap_or_default());
     roles.extend(control_planes.iter().cloned());
+
     let mut facts = planning_input(record, plan, roles, backends);
     let always = [SpecSlot::Patch, SpecSlot::HookBefore, SpecSlot::HookAfter];
     for slot in SpecSlot::used_by(source_plan)
@@ -57,10 +61,12 @@ pub(crate) fn rebuild(
         }
     }
     spec.apply_options(&mut facts.settings);
+
     let has_checks = plan.parent.is_some() && plan.steps.iter().any(|step| step.kind == StepKind::Health);
     spec.health.apply_for_planning(&mut facts.settings.service.health, has_checks);
     facts.settings.service.hosts =
         spec.hosts.clone().filter(|_| source.header.spec.is_some()).unwrap_or_default();
+
     let mut expected = match roll {
         Some(roll) => node_run_steps(plan, roll, &facts)?,
         None => run_steps(plan, &spec.request, &facts)?,
@@ -68,12 +74,14 @@ pub(crate) fn rebuild(
     if source.header.spec.is_none() {
         legacy::adapt_steps(record, &mut expected);
     }
+
     let is_same_version = source.header.spec.is_some() && record.header.program == env!("CARGO_PKG_VERSION");
-    // Other versions may format commands differently, redacted ones cannot be reproduced, and those for a host pod name
-    // the first machine's kubeconfig.
+    // Other versions may format commands differently, redacted ones cannot be reproduced, and those for a
+    // host pod name the first machine's kubeconfig.
     let compares_commands = is_same_version
         && facts.settings.service.hosts.via == Via::Ssh
         && spec.values.values().all(|value| matches!(value.args, SpecArgs::Plain(_)));
+
     let has_same_kinds = plan.steps.iter().map(|step| step.kind).eq(expected.iter().map(|step| step.kind));
     if plan.kind == Kind::Defrag && (has_same_kinds || !is_same_version) {
         return merge_defrag(plan, &expected);
@@ -82,9 +90,11 @@ pub(crate) fn rebuild(
         let steps = pluralize(plan.steps.len(), "step");
         return Err(format!("it has {steps}, but its specification has {}", expected.len()));
     }
+
     let merge = |(index, (stored, expected)): (usize, (&Step, Step))| {
         if let Some(field) = difference(stored, &expected, compares_commands) {
-            let (number, label) = (index + 1, expected.kind.label());
+            let number = index + 1;
+            let label = expected.kind.label();
             return Err(format!("the {field} of step {number} ({label}) does not match its specification"));
         }
         // Descriptions mention the cluster as it was; those of a migration are instructions to the user.
@@ -106,9 +116,11 @@ fn check_bounds(spec: &RunSpec) -> Result<(), String> {
         .chain(spec.health.durations())
         .chain(spec.values.values().map(|value| value.timeout))
         .chain(spec.probes.iter().map(|probe| probe.budget.window));
+
     if durations.any(|duration| duration > MAX_DURATION) {
         return Err("a duration is out of range".to_owned());
     }
+
     // The namespace becomes part of a request path.
     let is_label = |name: &str| name.chars().all(|ch| ch.is_ascii_alphanumeric() || ch == '-');
     match spec.components.iter().find(|component| !is_label(&component.namespace)) {
@@ -123,6 +135,7 @@ pub(crate) fn planned_control_planes(plan: &Plan) -> BTreeSet<NodeName> {
         let nodes = roll.nodes.iter().filter(|entry| entry.group == RollGroup::ControlPlane);
         return nodes.map(|entry| entry.node.clone()).collect();
     }
+
     let is_parallel = plan.steps.iter().any(|step| step.kind == StepKind::Drain && step.node.is_none());
     if plan.drain.parallel > 1 && plan.kind == Kind::Drain && !is_parallel {
         // At most one node is a worker, and the lock step names the first node that is not.
@@ -131,6 +144,7 @@ pub(crate) fn planned_control_planes(plan: &Plan) -> BTreeSet<NodeName> {
         let is_worker = |node: &&NodeName| plan.lock != LockChoice::Without && lock != Some(*node);
         return plan.nodes.iter().skip_while(is_worker).cloned().collect();
     }
+
     let implies_role = |step: &&Step| match step.kind {
         StepKind::Backup => step.not_applicable.is_none(),
         StepKind::Lock => !plan.kind.rules().confirms_each_step,
@@ -157,10 +171,13 @@ fn planning_input(
             ..NodeRow::placeholder(node.clone())
         }
     });
+
     let mut facts = PlanInput::new(backends, ClusterState::from_nodes(others.chain(own)));
     facts.cluster.etcd_hosts = control_planes;
-    // A node counts as a worker only if the control plane is known to be elsewhere. This address is never contacted.
+    // A node counts as a worker only if the control plane is known to be elsewhere. This address is never
+    // contacted.
     facts.cluster.set_api_servers(vec!["control-plane.invalid".to_owned()]);
+
     // A migration is confirmed by typing the name of the context that it was started in.
     if let Some(context) = plan.steps.iter().find_map(|step| step.typed.clone()) {
         facts.settings.context = context;
@@ -172,12 +189,14 @@ fn run_steps(plan: &Plan, request: &Request, facts: &PlanInput) -> Result<Vec<St
     if request_of(plan) != *request {
         return Err("the nodes or options in its plan do not match its specification".to_owned());
     }
+
     let is_complete = plan.roll.is_some() == (plan.kind == Kind::Roll)
         && plan.resolve.is_some() == (plan.kind == Kind::Resolve);
     if !is_complete || plan.parent.is_some() {
         return Err(format!("its options are not those of a {} run", plan.kind));
     }
     let Some(roll) = &plan.roll else { return Ok(kinds::plan(request, facts).steps) };
+
     let is_unique = plan.nodes.iter().collect::<BTreeSet<_>>().len() == plan.nodes.len();
     if roll.place.is_some() || !is_unique || !roll.nodes.iter().map(|entry| &entry.node).eq(&plan.nodes) {
         return Err("its node order does not match its specification".to_owned());
@@ -214,8 +233,8 @@ fn difference(stored: &Step, expected: &Step, compares_commands: bool) -> Option
     fields.into_iter().find_map(|(field, differs)| differs.then_some(field))
 }
 
-/// The member order and the applicability of steps depend on etcd's leader, sizes and alarms at planning time, so only the
-/// step kinds and the backup are verified.
+/// The member order and the applicability of steps depend on etcd's leader, sizes and alarms at planning
+/// time, so only the step kinds and the backup are verified.
 fn merge_defrag(plan: &Plan, expected: &[Step]) -> Result<Vec<Step>, String> {
     let mut applicable = plan.applicable_steps();
     let first = applicable.find(|step| matches!(step.kind, StepKind::Backup | StepKind::Defragment));

@@ -20,7 +20,8 @@ use pitstop_domain::{
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
-/// The settings for resuming or aborting a run. They may be used only once everything in `review.unapproved` is approved.
+/// The settings for resuming or aborting a run. They may be used only once everything in `review.unapproved`
+/// is approved.
 pub(crate) struct RestoredSettings {
     pub settings: Settings,
     /// The run's probes that are not configured locally.
@@ -35,7 +36,8 @@ pub(crate) struct RestoredSettings {
 /// Describes what resuming (or, with `aborts`, aborting) `record` on this machine would do. Changes nothing.
 ///
 /// # Errors
-/// Fails if the in-cluster copy is inconsistent, or if the run needs a value that only local configuration can supply.
+/// Fails if the in-cluster copy is inconsistent, or if the run needs a value that only local configuration
+/// can supply.
 pub fn review(backends: &Backends, record: &Record, aborts: bool) -> Result<TakeoverReview, Failure> {
     restore(backends, record, aborts, BTreeSet::new()).map(|restored| restored.review)
 }
@@ -62,10 +64,12 @@ pub(crate) fn restore(
     let (Some(plan), Some(view)) = (record.plan(), &record.view) else {
         bail!(Local, "{} contains no plan", record.path.display());
     };
+
     if record.is_imported() {
         history::verify(record, backends)?;
     }
     trusted.extend(trusted_earlier(record, backends)?);
+
     let spec = RunSpec::of(record, plan, backends);
     let mut merge = SpecMerge {
         record,
@@ -82,16 +86,19 @@ pub(crate) fn restore(
             trusted,
         },
     };
+
     if record.is_imported() {
         merge.out.review.details = details::describe(record, plan, &spec);
     }
     for slot in SpecSlot::used_by(plan) {
         merge.slot(slot, spec.values.get(&slot)).map_err(|reason| invalid_copy(record, &reason))?;
     }
+
     merge.options(&spec);
     merge.health(&spec);
     merge.host_access(&spec);
     merge.targets(&spec);
+
     if !aborts {
         merge.probes(&spec, backends);
     }
@@ -103,7 +110,8 @@ pub(crate) fn needs_approval(change: &TemporaryChange) -> bool {
     !matches!(change, TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. })
 }
 
-/// Older versions did not mark the copies that they installed, so their journals count as local only if this user started them.
+/// Older versions did not mark the copies that they installed, so their journals count as local only if this
+/// user started them.
 fn is_own(record: &Record, settings: &Settings) -> bool {
     !record.is_imported() && (record.header.spec.is_some() || record.header.holder == settings.holder)
 }
@@ -122,6 +130,7 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
     {
         return Err(invalid_copy(record, "its nodes differ from this machine's journal of the run"));
     }
+
     let local = replaced.as_ref().unwrap_or(record);
     let mut trusted: BTreeSet<String> =
         local.later_headers.iter().flat_map(|header| header.origin.approved().cloned()).collect();
@@ -142,6 +151,7 @@ fn pending_steps(record: &Record, plan: &Plan, view: &RunView, aborts: bool) -> 
         let kinds = kinds.map(|kind| if kind == StepKind::NodeRun { StepKind::AfterNode } else { kind });
         return kinds.filter(|kind| matches!(kind, StepKind::After | StepKind::AfterNode)).collect();
     }
+
     // A patch that was started is only followed; one that failed would be started again.
     let is_followed = |index: usize, state: &StepState| {
         let mut changes = record.changes.iter().filter(|announced| announced.step == index);
@@ -194,7 +204,8 @@ impl SpecMerge<'_> {
         self.is_own || self.out.trusted.contains(&digest(item))
     }
 
-    /// Records that the run will use `item`, which needs approval unless it is configured locally or already trusted.
+    /// Records that the run will use `item`, which needs approval unless it is configured locally or already
+    /// trusted.
     fn require(&mut self, item: String, is_local: bool) {
         if !is_local && !self.is_trusted(&item) {
             self.out.review.unapproved.push(item.clone());
@@ -221,14 +232,17 @@ impl SpecMerge<'_> {
             }
             (None, _) => None,
         };
+
         if chosen.is_none() && slot.is_safeguard() {
             return Ok(());
         }
+
         let is_local = local.as_ref().map(|local| &local.argv) == chosen.as_ref().map(|chosen| &chosen.argv);
         if let Some(value) = value.filter(|_| is_pending && chosen.is_some()) {
             self.require(slot_item(slot, value), is_local);
         }
         self.out.ignores_local |= local.is_some() && !is_local;
+
         if let Some(local) = local.filter(|_| is_pending && !is_local) {
             let local = SpecValue::new(slot, local).line();
             self.note(format!("ignoring the local {label}, which the run was not started with: {local}"));
@@ -239,22 +253,26 @@ impl SpecMerge<'_> {
     fn options(&mut self, spec: &RunSpec) {
         self.out.ignores_local |= !spec.has_options_of(&self.out.settings);
         spec.apply_options(&mut self.out.settings);
+
         let settings = &mut self.out.settings;
         // A copy must not choose where this machine writes or deletes files.
         if self.is_own {
             settings.snapshot_dir = spec.snapshot_dir.clone().into();
             settings.backup.keep = spec.snapshots_kept;
         }
+
         let uses_bmc =
             self.pending.contains(&StepKind::Power) || self.pending.contains(&StepKind::DeleteNode);
         for node in spec.bmc_nodes.iter().filter(|node| uses_bmc && !settings.service.bmc.contains_key(*node))
         {
             self.missing.push(format!("BMC of {node}; set [cluster.CONTEXT.bmc.{node}]"));
         }
+
         let directory = settings.snapshot_dir.display().to_string();
         if self.pending.contains(&StepKind::Backup) && directory != spec.snapshot_dir {
             self.note(format!("storing snapshots in {directory} instead of {}", spec.snapshot_dir));
         }
+
         if self.record.header.spec.is_none() && !self.aborts {
             self.note(
                 "an older version started this run, so settings missing from its journal (such as kubeadm flags, \
@@ -262,6 +280,7 @@ impl SpecMerge<'_> {
                     .to_owned(),
             );
         }
+
         let uses_lock = self.plan.steps.iter().any(|step| step.kind == StepKind::Lock);
         if uses_lock && spec.lease_namespace != self.out.settings.lease_namespace {
             let namespace = &spec.lease_namespace;
@@ -281,6 +300,7 @@ impl SpecMerge<'_> {
             }
             return;
         }
+
         self.out.settings.service.health = options;
         self.missing.extend(merged.missing);
         self.out.review.details.extend(merged.notes);
@@ -288,13 +308,15 @@ impl SpecMerge<'_> {
             self.require(item, is_local);
         }
         self.out.ignores_local |= !merged.ignored.is_empty();
+
         for item in merged.ignored {
             self.note(format!("ignoring a local setting that the run was not started with: {item}"));
         }
     }
 
-    /// Restores the run's transport, unless `--via` overrides it. The image of a host pod runs as root on the nodes, so
-    /// it needs approval like a command. A Job reaches hosts as its own configuration says, because it has no other way.
+    /// Restores the run's transport, unless `--via` overrides it. The image of a host pod runs as root on the
+    /// nodes, so it needs approval like a command. A Job reaches hosts as its own configuration says, because
+    /// it has no other way.
     fn host_access(&mut self, spec: &RunSpec) {
         let is_job = self.out.settings.runner.is_some();
         let Some(stored) = spec.hosts.as_ref().filter(|_| !is_job) else { return };
@@ -302,6 +324,7 @@ impl SpecMerge<'_> {
         if !access.is_forced {
             access.via = stored.via;
         }
+
         let rules = self.plan.kind.rules();
         if access.via == Via::Pod && stored.via == Via::Pod && rules.uses_hosts {
             let item = host_pod_item(&stored.pod);
@@ -319,6 +342,7 @@ impl SpecMerge<'_> {
         if !self.record.is_imported() {
             return;
         }
+
         if let Some(context) = spec.request.to.as_ref().filter(|_| !self.aborts) {
             self.require(format!("a health check and a comparison against context {context}"), false);
         }
@@ -326,6 +350,7 @@ impl SpecMerge<'_> {
             let pods = join(chosen.targets.iter().map(|target| &target.pod), ", ");
             self.require(format!("remedy {} for PDB {}: {pods}", chosen.remedy, chosen.budget), false);
         }
+
         let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
         for change in records.flat_map(|record| &record.checkpoint.pending_reverts) {
@@ -367,6 +392,7 @@ impl SpecMerge<'_> {
                     .with_hint("configure them as they were when the run started, then retry");
             return Err(self.missing.iter().map(|line| escape(line)).fold(failure, Failure::with_cause));
         }
+
         let review = &mut self.out.review;
         review.details.extend(self.missing.iter().map(|line| format!("cannot run the {line}")));
         review.digest = digest(&format!("{:?}", (run, self.aborts, &review.details, &review.unapproved)));

@@ -1,4 +1,5 @@
-//! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
+//! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its
+//! duration.
 
 use crate::check::forecast::DrainForecast;
 use crate::check::forecast::{forecast_in_waves, forecast_inspecting, format_pod_line, summarize_pods};
@@ -35,6 +36,7 @@ fn group_into_waves(roll: &Roll) -> Vec<Vec<NodeName>> {
         // Drained nodes stay cordoned, so they all end up unavailable together.
         return vec![roll.nodes.iter().map(|entry| entry.node.clone()).collect()];
     }
+
     let workers = roll.nodes.iter().filter(|entry| entry.group != RollGroup::ControlPlane).count();
     let concurrency = roll.options.max_unavailable.resolve(workers);
     let mut waves: Vec<(RollGroup, Vec<NodeName>)> = Vec::new();
@@ -60,7 +62,8 @@ pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<Ro
     Ok(Some(RollForecast { forecast, estimate }))
 }
 
-/// Estimates a roll whose drains have not been forecast yet. The run's own forecast reports a failure to read the pods.
+/// Estimates a roll whose drains have not been forecast yet. The run's own forecast reports a failure to read
+/// the pods.
 pub(crate) async fn estimate_plan(
     backends: &Backends,
     plan: &Plan,
@@ -96,8 +99,8 @@ async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Resul
 
 /// Runs the prediction step of a roll.
 ///
-/// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are only
-/// reported.
+/// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are
+/// only reported.
 pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     ctx.set_status("reading nodes, pods and PDBs");
     let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
@@ -125,6 +128,7 @@ async fn evaluate_forecast(ctx: &StepContext, forecast: &DrainForecast, estimate
         forecast.nodes.iter().filter(|node| node.verdict.is_blocked()).map(|node| &node.node).collect();
     let mut parts = vec![summarize_pods(forecast.pods()), estimate.summary.clone()];
     parts.extend(estimate.window.clone());
+
     let mut items = Vec::new();
     for node in forecast.nodes.iter().filter(|node| blocked.contains(&node.node)) {
         for pod in node.pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Blocked { .. })) {
@@ -134,17 +138,20 @@ async fn evaluate_forecast(ctx: &StepContext, forecast: &DrainForecast, estimate
     for text in items.iter().take(MAX_LISTED) {
         ctx.warn(text.clone()).await;
     }
+
     ctx.progress(Progress {
         text: summarize_pods(forecast.pods()),
         items: items.clone(),
         ..Progress::default()
     });
+
     if !blocked.is_empty() {
         let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
         let more = blocked.len().saturating_sub(names.len());
         let more = and_more(more);
         parts.insert(0, format!("currently blocked: {}{more}", names.join(", ")));
     }
+
     let fits = estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;
     findings_outcome(ctx, forecast, parts, fits).await
 }

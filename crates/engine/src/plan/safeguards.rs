@@ -6,7 +6,8 @@ use pitstop_domain::base::text::{join, sanitize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Kind, Plan, RollAction};
 
-/// Describes the safeguards in force for `plan` in one line. Returns `None` for a run to which none could apply.
+/// Describes the safeguards in force for `plan` in one line. Returns `None` for a run to which none could
+/// apply.
 pub fn describe(backends: &Backends, plan: &Plan) -> Option<String> {
     let mut all = in_force(backends, plan);
     if plan.kind.rules().respects_windows {
@@ -22,12 +23,14 @@ pub fn describe(backends: &Backends, plan: &Plan) -> Option<String> {
 }
 
 fn in_force(backends: &Backends, plan: &Plan) -> Vec<String> {
-    let (rules, settings) = (plan.kind.rules(), &backends.settings);
+    let rules = plan.kind.rules();
+    let settings = &backends.settings;
     let service = &settings.service;
     let mut all = Vec::new();
     if rules.respects_windows {
         all.extend(settings.timing.windows.0.iter().map(|window| format!("window {}", window.summary())));
     }
+
     if health_options::disrupts_nodes(plan) {
         let monitoring = &service.health.monitoring;
         all.extend(service.health.checks.iter().map(|check| format!("health check {}", check.name)));
@@ -39,11 +42,13 @@ fn in_force(backends: &Backends, plan: &Plan) -> Vec<String> {
             all.push(text);
         }
     }
+
     let returns_nodes = rules.reboots && plan.roll_action() != Some(&RollAction::DrainOnly);
     let command = match plan.roll_action() {
         Some(RollAction::Command(name)) => name.as_str(),
         _ => "",
     };
+
     for (name, is_in_force) in [
         ("hook before", rules.reboots && service.before.is_some()),
         ("hook before_node", returns_nodes && service.health.before_node.is_some()),
@@ -58,6 +63,7 @@ fn in_force(backends: &Backends, plan: &Plan) -> Vec<String> {
             all.push(name.to_owned());
         }
     }
+
     if plan.kind != Kind::Unlock {
         all.extend(backends.probes.names().iter().map(|name| format!("probe {name}")));
     }

@@ -1,4 +1,5 @@
-//! Limits a roll with `--if-needed` to the nodes that need a reboot: before it is confirmed, or as a step of its query.
+//! Limits a roll with `--if-needed` to the nodes that need a reboot: before it is confirmed, or as a step of
+//! its query.
 
 use super::prepare::{Caller, Prepared, prepare};
 use crate::context::{StepContext, StepResult};
@@ -14,8 +15,8 @@ use pitstop_domain::run::window::Windows;
 use pitstop_domain::{Attendance, Failure, GateId, NodeName, Outcome, Policy, Request};
 use std::collections::BTreeMap;
 
-/// Like [`prepare()`], but first limits a roll with `--if-needed` to the nodes that need a reboot, if that takes no
-/// change and someone is going to read the result. The plan has no steps if there are no such nodes.
+/// Like [`prepare()`], but first limits a roll with `--if-needed` to the nodes that need a reboot, if that
+/// takes no change and someone is going to read the result. The plan has no steps if there are no such nodes.
 pub async fn prepare_selected(
     backends: &Backends,
     policy: &Policy,
@@ -25,6 +26,7 @@ pub async fn prepare_selected(
     let mut prepared = prepare(backends, policy, request, caller).boxed().await?;
     let can_select = prepared.plan.awaits_selection() && matches!(caller, Caller::Plan | Caller::Prompt);
     let Some(hosts) = backends.ssh_hosts().filter(|_| can_select) else { return Ok(prepared) };
+
     let rows = prepared.plan.nodes.iter().filter_map(|node| prepared.facts.cluster.nodes.get(node));
     let queries: Vec<_> = rows
         .map(|row| async move { (row.name.clone(), query_host(&backends.cluster, hosts, row).await) }.boxed())
@@ -40,6 +42,7 @@ pub async fn prepare_selected(
         prepared.unchecked.push(GateId::HostAccess);
         return Ok(prepared);
     }
+
     let excluded = prepared.plan.roll.take().map(|roll| roll.left_alone).unwrap_or_default();
     if selection.needed.is_empty() {
         prepared.refusals.extend(selection.ensure_conclusive().err());
@@ -49,9 +52,11 @@ pub async fn prepare_selected(
     } else {
         prepared = prepare(backends, policy, &selection.narrow(request), caller).boxed().await?;
     }
+
     if let Some(roll) = &mut prepared.plan.roll {
         roll.left_alone.extend(selection.unknown.iter().cloned());
     }
+
     let reasons = selection.needed.iter().filter_map(|node| Some(results.get(node)?.describe(node)));
     let excluded = excluded.iter().map(|entry| entry.describe());
     prepared.selection = std::iter::once(selection.summary()).chain(reasons).chain(excluded).collect();
@@ -72,13 +77,15 @@ impl Prepared {
     }
 }
 
-/// Prepares the roll of the nodes that need a reboot, and fails for the same reasons as a new roll of them would.
+/// Prepares the roll of the nodes that need a reboot, and fails for the same reasons as a new roll of them
+/// would.
 pub(crate) async fn select(ctx: &StepContext) -> StepResult {
     let mut selection = ctx.shared.selection.lock().selection.clone();
     selection.ensure_conclusive()?;
     if selection.needed.is_empty() {
         return Ok(Outcome::not_needed("no node to reboot"));
     }
+
     let mut prepared = prepare_roll(ctx, &selection).await?;
     let mut left_out = Vec::new();
     // Otherwise a schedule would never reach the workers.
@@ -86,6 +93,7 @@ pub(crate) async fn select(ctx: &StepContext) -> StepResult {
         left_out = nodes_without_destination(ctx.backends(), &prepared.plan, &prepared.facts.cluster);
         selection.needed.retain(|node| left_out.iter().all(|entry| entry.node != *node));
     }
+
     if !left_out.is_empty() {
         if selection.needed.is_empty() {
             return Err(failure!(Denied, "no node can be rebooted")
@@ -93,14 +101,17 @@ pub(crate) async fn select(ctx: &StepContext) -> StepResult {
         }
         prepared = prepare_roll(ctx, &selection).await?;
     }
+
     if let Some(refusal) = prepared.refusals.first() {
         return Err(refusal.clone());
     }
+
     let permit = ctx.permit().for_selection(&prepared.request, prepared.guard_input())?;
     let mut plan = prepared.plan;
     if let Some(roll) = &mut plan.roll {
         roll.left_alone.extend(selection.unknown.into_iter().chain(left_out));
     }
+
     let message = prepared.estimate.map_or_else(|| pluralize(plan.nodes.len(), "node"), |time| time.summary);
     ctx.shared.selection.lock().next = Some((plan, permit));
     Ok(Outcome::Done(message))
@@ -115,7 +126,8 @@ async fn prepare_roll(ctx: &StepContext, selection: &Selection) -> Result<Prepar
     let caller = if ctx.shared.attendance.is_unattended() { Caller::Unattended } else { Caller::Prompt };
     let mut backends = ctx.backends().clone();
     if ctx.shared.attendance.is_job() {
-        // A window that has closed during the query is no failure. The roll stops for it before its first change.
+        // A window that has closed during the query is no failure. The roll stops for it before its first
+        // change.
         backends.settings.timing.windows = Windows::default();
     }
     prepare(&backends, &policy, &request, &caller).boxed().await

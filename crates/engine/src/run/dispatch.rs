@@ -33,14 +33,17 @@ pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
 /// Dispatches the step. If the run checks etcd, samples it during the steps that wait before a check.
 fn dispatch_while_sampling(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     use StepKind as S;
+
     let waits = matches!(
         ctx.step.kind,
         S::Drain | S::Residual | S::Patch | S::Verify | S::Settle | S::WorkloadRecovery | S::Components
     );
+
     let checks_etcd = || ctx.shared.plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdHealthy));
     let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| waits && checks_etcd()) else {
         return dispatch(ctx);
     };
+
     Box::pin(async move {
         tokio::select! {
             biased;

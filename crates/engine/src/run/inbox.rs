@@ -52,6 +52,7 @@ impl Endpoint {
         if !reserved.request_skip(&pod, SKIP_TIMEOUT).await {
             return Err(format!("no drain is waiting for {pod}"));
         }
+
         if let Some(shared) = self.shared.upgrade() {
             shared.events.emit(RunChange::Decided { step, command, by }).await;
             shared.sync_journal_copy(step, false).await;
@@ -76,7 +77,8 @@ impl fmt::Debug for RemoteControl {
     }
 }
 
-/// The driver's ends of a run's command channels. They outlast the driver of a query, whose roll continues the run.
+/// The driver's ends of a run's command channels. They outlast the driver of a query, whose roll continues
+/// the run.
 pub(crate) struct Channels {
     pub(crate) local: mpsc::Receiver<RunCommand>,
     pub(crate) remote: RemoteControl,
@@ -84,8 +86,8 @@ pub(crate) struct Channels {
 
 /// The commands for one driver.
 ///
-/// A remote command counts as accepted once the driver records a decision for it, and as refused if the driver asks
-/// for the next command without one.
+/// A remote command counts as accepted once the driver records a decision for it, and as refused if the
+/// driver asks for the next command without one.
 pub(crate) struct Inbox {
     shared: Arc<RunContext>,
     channels: Channels,
@@ -162,8 +164,8 @@ impl Inbox {
         }
     }
 
-    /// Accepts the remote command that is being handled, if any, after copying its decision to the cluster so that a
-    /// successor finds it.
+    /// Accepts the remote command that is being handled, if any, after copying its decision to the cluster so
+    /// that a successor finds it.
     pub(crate) fn accept(&self, step: usize) {
         let Some((_, answer)) = self.current.lock().take() else { return };
         let shared = self.shared.clone();

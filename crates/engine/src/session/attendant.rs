@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 /// The only listener of a run, and the only local source of its commands.
 pub struct Attendant {
     who: Attendance,
-    /// `None` once the run has been abandoned. Closing the channel is how the driver learns that no decision will come.
+    /// `None` once the run has been abandoned. Closing the channel is how the driver learns that no decision
+    /// will come.
     commands: Option<mpsc::Sender<RunCommand>>,
     events: mpsc::Receiver<RunEvent>,
     cancel: CancellationToken,
@@ -67,13 +68,15 @@ impl Attendant {
 
     /// Returns the next event, or `None` once the run has ended. This method is cancel safe.
     ///
-    /// The previous event is answered only now, so that no step starts before its front end has shown what came before.
+    /// The previous event is answered only now, so that no step starts before its front end has shown what
+    /// came before.
     pub async fn next_event(&mut self) -> Option<RunEvent> {
         match self.next.take() {
             Some(Next::Confirm(step)) => self.send(RunCommand::Confirm(step)),
             Some(Next::Leave) => self.abandon(),
             Some(Next::Ask(_) | Next::Wait) | None => {}
         }
+
         loop {
             let give_up_at = self.give_up_at();
             tokio::select! {
@@ -95,7 +98,8 @@ impl Attendant {
         if self.commands.is_none() || self.is_leaving {
             return None;
         }
-        let (stop, (wait, windows)) = (self.stop.as_ref()?, &self.patience);
+        let stop = self.stop.as_ref()?;
+        let (wait, windows) = &self.patience;
         Some(stop.deadline(self.who, *wait, &windows.state_at(stop.since)))
     }
 

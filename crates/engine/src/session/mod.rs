@@ -1,8 +1,10 @@
-//! Begins, resumes and aborts runs. The console, the command line, the runner, `rehearse` and the tests have no other way.
+//! Begins, resumes and aborts runs. The console, the command line, the runner, `rehearse` and the tests have
+//! no other way.
 //!
 //! 1. A [`Proposal`] says what has to be confirmed, and turns the confirmation into an [`Admitted`].
 //! 2. [`begin`], [`resume`] or [`abort`] takes that value and spawns the run.
-//! 3. An [`Attendant`] follows the run, makes the decisions of `--yes` or of a Job, and determines the exit status.
+//! 3. An [`Attendant`] follows the run, makes the decisions of `--yes` or of a Job, and determines the exit
+//!    status.
 
 mod attendant;
 pub mod job;
@@ -53,7 +55,8 @@ impl Default for Launch {
     }
 }
 
-/// Spawns a new run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
+/// Spawns a new run. It continues even if its events are not received, until it finishes, is aborted or is
+/// cancelled.
 pub fn begin(backends: Backends, admitted: Admitted<Plan>, launch: Launch) -> Run {
     let (plan, permit) = admitted.into_parts();
     let id = launch.id.unwrap_or_else(|| run_id(&plan));

@@ -80,8 +80,8 @@ impl Proposal<Plan> {
 }
 
 impl Proposal<RunId> {
-    /// Proposes to resume the run in `record`, accepting the findings in `accept` as well. `notify` is called if that has to
-    /// wait for the API server.
+    /// Proposes to resume the run in `record`, accepting the findings in `accept` as well. `notify` is called
+    /// if that has to wait for the API server.
     pub async fn resume(
         backends: &Backends,
         record: &Record,
@@ -92,6 +92,7 @@ impl Proposal<RunId> {
         check_takeover(record, &backends.settings, false)?;
         let mut request = record.request();
         request.accept.extend(accept);
+
         let input = match PlanInput::fetch(backends).await {
             Err(failure) if failure.kind.is_transient() => {
                 notify(&format!(
@@ -103,6 +104,7 @@ impl Proposal<RunId> {
             input => input?,
         };
         history::check_against_cluster(record, backends, &input.cluster)?;
+
         Ok(Self {
             subject: record.header.run.clone(),
             purpose: PermitPurpose::Resume { request_sent: record.may_have_sent_request() },
@@ -113,7 +115,8 @@ impl Proposal<RunId> {
         })
     }
 
-    /// Proposes to undo the run in `record`. That must be possible in any state of the cluster, so nothing is read.
+    /// Proposes to undo the run in `record`. That must be possible in any state of the cluster, so nothing is
+    /// read.
     pub fn abort(backends: &Backends, record: &Record) -> Result<Self, Failure> {
         ensure_inactive(record)?;
         check_takeover(record, &backends.settings, true)?;
@@ -129,7 +132,8 @@ impl Proposal<RunId> {
 }
 
 impl Proposal<()> {
-    /// Proposes to approve a control-plane node for the roll of another process, which repeats the checks itself.
+    /// Proposes to approve a control-plane node for the roll of another process, which repeats the checks
+    /// itself.
     pub fn approve(node: &NodeName) -> Self {
         let request = Request::new(Kind::Roll, vec![node.clone()]);
         Self {

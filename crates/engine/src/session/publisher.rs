@@ -31,7 +31,8 @@ const MAX_BYTES_PER_SECOND: u64 = 4096;
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a reply is kept. It must outlive its command.
 const REPLY_RETENTION: Duration = Duration::from_mins(10);
-/// The number of replies beyond which an invalid command is removed without one. Replies could fill the ConfigMap.
+/// The number of replies beyond which an invalid command is removed without one. Replies could fill the
+/// ConfigMap.
 const MAX_REPLIES: usize = 200;
 
 type Entries = BTreeMap<String, Option<String>>;
@@ -68,7 +69,8 @@ impl Mirror {
 pub fn publish(backends: &Backends, mut run: Run) -> Run {
     let (tx, events) = mpsc::channel(256);
     let mut source = std::mem::replace(&mut run.events, events);
-    let (mirror, ended) = (Arc::new(Mutex::new(Mirror::default())), CancellationToken::new());
+    let mirror = Arc::new(Mutex::new(Mirror::default()));
+    let ended = CancellationToken::new();
     let publisher = Publisher {
         backends: backends.clone(),
         run: run.id.clone(),
@@ -80,6 +82,7 @@ pub fn publish(backends: &Backends, mut run: Run) -> Run {
         pending: None,
         answers: BTreeMap::new(),
     };
+
     let task = AbortOnDropHandle::new(tokio::spawn(publisher.run(ended.clone(), tx.clone())));
     let holder = backends.settings.holder.clone();
     tokio::spawn(async move {
@@ -132,6 +135,7 @@ impl Publisher {
                     self.mirror.lock().due = Some(TICK);
                 }
             }
+
             if is_last {
                 sleep(TICK / 4).await;
             } else {
@@ -157,11 +161,13 @@ impl Publisher {
         if is_last && self.pending.is_some() {
             self.wait().await;
         }
+
         let object = self.backends.cluster.fetch_run_status().await?;
         let is_own = object.entries.get(SESSION_KEY) == Some(&self.session);
         if !is_own && !self.holds_lock().await? {
             return Ok(());
         }
+
         let (mut entries, next) = self.triage(&object);
         // The last runner leaves new commands to its successor.
         let next = next.filter(|_| !is_last && self.pending.is_none());
@@ -173,13 +179,17 @@ impl Publisher {
             entries.insert(format!("{REPLY_PREFIX}{id}"), encode_reply(answer.clone()));
             entries.insert(format!("{COMMAND_PREFIX}{id}"), None);
         }
+
         let view = self.encode_if_due(is_last || !is_own || !self.answers.is_empty(), &mut entries)?;
         if entries.is_empty() {
             return Ok(());
         }
-        let (cluster, version) = (&self.backends.cluster, object.version.as_deref());
+
+        let cluster = &self.backends.cluster;
+        let version = object.version.as_deref();
         cluster.write_run_status(version, &entries, view.as_deref(), &endpoint.permit).await?;
         self.answers.clear();
+
         if let Some(view) = view {
             let seconds = u64::try_from(view.len()).unwrap_or(u64::MAX) / MAX_BYTES_PER_SECOND;
             self.written = Some((Instant::now(), Duration::from_secs(seconds)));
@@ -190,8 +200,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Returns whether this process holds the lock. A run that is refused the lock, or has lost it to a successor, must
-    /// not replace the status of the one that has it.
+    /// Returns whether this process holds the lock. A run that is refused the lock, or has lost it to a
+    /// successor, must not replace the status of the one that has it.
     async fn holds_lock(&mut self) -> Result<bool, Failure> {
         let settings = &self.backends.settings;
         let lock = self.backends.cluster.fetch_lease(&settings.lease_namespace).await?;
@@ -202,9 +212,11 @@ impl Publisher {
         Ok(since.is_some_and(|since| *self.locked.get_or_insert(since) == since))
     }
 
-    /// Refuses the commands that cannot be delivered. Returns the entries to remove, and the oldest valid command.
+    /// Refuses the commands that cannot be delivered. Returns the entries to remove, and the oldest valid
+    /// command.
     fn triage(&mut self, object: &StatusObject) -> (Entries, Option<(String, Command)>) {
-        let (mut obsolete, mut valid) = (Entries::new(), Vec::new());
+        let mut obsolete = Entries::new();
+        let mut valid = Vec::new();
         let replies = object.entries.keys().filter(|key| key.starts_with(REPLY_PREFIX)).count();
         // A reply that is dated in the future would never expire.
         let is_old = |reply: Reply| now().since(reply.at).max(reply.at.since(now())) > REPLY_RETENTION;
@@ -215,12 +227,14 @@ impl Publisher {
             {
                 obsolete.insert(key.clone(), None);
             }
+
             let Some(id) = key.strip_prefix(COMMAND_PREFIX) else { continue };
             if self.answers.contains_key(id)
                 || self.pending.as_ref().is_some_and(|(pending, _)| pending == id)
             {
                 continue;
             }
+
             let answer = Reply::find(object, id).map(|reply| reply.answer);
             let refusal = match (answer, Command::parse(text)) {
                 (Some(Answer::Accepted | Answer::Refused(_)), _) => {
@@ -239,6 +253,7 @@ impl Publisher {
                     continue;
                 }
             };
+
             if replies + self.answers.len() < MAX_REPLIES {
                 self.answers.insert(id.to_owned(), Answer::Refused(refusal.to_owned()));
             } else {
@@ -248,7 +263,8 @@ impl Publisher {
         (obsolete, valid.into_iter().min_by_key(|(_, command)| command.expires))
     }
 
-    /// Returns `false` for a pause of a roll that is still selecting its nodes. The roll that follows takes it.
+    /// Returns `false` for a pause of a roll that is still selecting its nodes. The roll that follows takes
+    /// it.
     fn is_ready_for(&self, command: &Command) -> bool {
         let is_selecting = |status: &Status| status.view.kind == Kind::Roll && status.view.roll.is_none();
         !matches!(command.action, Action::Run(RunCommand::Pause))
@@ -264,12 +280,14 @@ impl Publisher {
         let is_due = is_forced || self.written.is_none_or(|(at, _)| at.elapsed() >= interval);
         let Some(status) = mirror.status.as_mut().filter(|_| is_due) else { return Ok(None) };
         mirror.due = None;
+
         let state = status.view.state.label();
         for (key, text) in
             [(RUN_KEY, self.run.as_str()), (STATE_KEY, state), (SESSION_KEY, self.session.as_str())]
         {
             entries.insert(key.to_owned(), Some(text.to_owned()));
         }
+
         let view = status.encode(HEARTBEAT.max(shortest));
         view.map(Some).map_err(|error| failure!(Unexpected, "could not encode the run: {error}"))
     }

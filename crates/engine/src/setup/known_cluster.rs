@@ -122,6 +122,7 @@ impl KnownCluster {
                 .map(|row| (row.uid.clone(), row.address.clone()))
                 .collect()
         };
+
         // Compare the serialized form, because not all of a location is stored.
         let location = |known: &Self| serde_json::to_value(&known.place).ok();
         hosts(self) == hosts(other)
@@ -148,7 +149,8 @@ impl KnownCluster {
 
     /// Returns the addresses to try if `server` is down.
     pub(super) fn failover_addresses(&self, server: &str) -> Vec<String> {
-        // A file without a server is only presumed to be this cluster's, which is not enough for sending changes.
+        // A file without a server is only presumed to be this cluster's, which is not enough for sending
+        // changes.
         if self.server != server && !self.is_served_at(server) {
             return Vec::new();
         }
@@ -176,6 +178,7 @@ mod tests {
             address: Some(address.into()),
             ..NodeRow::placeholder(address.into())
         };
+
         let nodes = vec![node("10.0.0.1"), node("10.0.0.2")];
         KnownCluster {
             context: name.into(),

@@ -7,7 +7,8 @@ use pitstop_domain::{FailureKind, NodeRow};
 
 /// Updates the etcd back end's nodes and, if still unknown, etcd's location.
 ///
-/// If the API server is unavailable, the next call retries discovery. The default locations are tried until then.
+/// If the API server is unavailable, the next call retries discovery. The default locations are tried until
+/// then.
 pub async fn locate_etcd(backends: &Backends, nodes: &[NodeRow]) {
     let Some(etcd) = &backends.etcd else { return node_cache::store(backends, nodes).await };
     if etcd.needs_discovery() && !nodes.is_empty() {
@@ -18,6 +19,7 @@ pub async fn locate_etcd(backends: &Backends, nodes: &[NodeRow]) {
             Err(error) => tracing::debug!(%error, "etcd not found"),
         }
     }
+
     etcd.set_nodes(nodes);
     node_cache::store(backends, nodes).await;
     if let Some(Discovery::NotAvailable { reason: why, .. }) = etcd.discovery() {

@@ -1,7 +1,7 @@
 //! Caches the last known control plane in the state directory, for use while the API server is unavailable.
 //!
-//! Each context has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
-//! contains no secrets. Certificates are read again from the configured files or from a host.
+//! Each context has one file under `known/` with its control-plane and etcd nodes and the location of etcd.
+//! The file contains no secrets. Certificates are read again from the configured files or from a host.
 
 use super::known_cluster::{FORMAT_VERSION, KnownCluster};
 use super::settings::Backends;
@@ -97,8 +97,8 @@ pub fn last_known_nodes(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
     Some(([cached.nodes, cached.workers].concat(), cached.at))
 }
 
-/// Seeds the etcd back end from the cache until the API server provides current data. Returns the cached nodes and the
-/// time they were saved.
+/// Seeds the etcd back end from the cache until the API server provides current data. Returns the cached
+/// nodes and the time they were saved.
 pub fn restore(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
     let cached = load(backends)?;
     if let Some(etcd) = backends.etcd.as_ref().filter(|etcd| etcd.needs_discovery()) {
@@ -110,7 +110,8 @@ pub fn restore(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
     Some((cached.nodes, cached.at))
 }
 
-/// Sets the control-plane hosts by name, for when the API server cannot list them. SSH resolves their addresses.
+/// Sets the control-plane hosts by name, for when the API server cannot list them. SSH resolves their
+/// addresses.
 pub fn set_control_plane_hosts(backends: &Backends, hosts: &[NodeName]) {
     let row = |host: &NodeName| NodeRow {
         roles: vec!["control-plane".to_owned()],
@@ -130,8 +131,8 @@ pub struct NodeListing {
     pub warning: Option<String>,
 }
 
-/// Lists the nodes for an operation that can work without the API server, falling back to the cache or the configured
-/// etcd members after a short timeout.
+/// Lists the nodes for an operation that can work without the API server, falling back to the cache or the
+/// configured etcd members after a short timeout.
 pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
     let cached = load(backends);
     let has_members = backends.etcd.as_ref().is_some_and(|etcd| !etcd.hosts().is_empty());
@@ -141,6 +142,7 @@ pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
         Ok(Err(error)) => Failure::from(error),
         Err(_) => failure!(Timeout, "the API server did not respond within {}", format_duration(limit)),
     };
+
     let (nodes, fallback) = match restore(backends) {
         Some((nodes, saved_at)) => {
             (nodes, format!("control-plane nodes cached {} ago", format_duration(now().since(saved_at))))
@@ -155,8 +157,8 @@ pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
     Ok(NodeListing { nodes, warning: Some(warning) })
 }
 
-/// Replaces an API failure with a more specific one if etcd has lost quorum, in which case no API server can read or
-/// write.
+/// Replaces an API failure with a more specific one if etcd has lost quorum, in which case no API server can
+/// read or write.
 pub async fn diagnose_api_failure(backends: &Backends, failure: Failure) -> Failure {
     let Some(etcd) = &backends.etcd else { return failure };
     if !(failure.kind.is_transient() || failure.kind == FailureKind::Unexpected) {

@@ -15,8 +15,8 @@ pub struct Overrides {
 }
 
 impl Overrides {
-    /// Creates overrides from a map of check IDs to reasons. Each applies before and after the reboot, as far as that
-    /// is allowed.
+    /// Creates overrides from a map of check IDs to reasons. Each applies before and after the reboot, as far
+    /// as that is allowed.
     pub fn from_reasons(reasons: &BTreeMap<String, String>) -> Self {
         let overrides = Self::default();
         overrides.add_all(reasons);
@@ -27,15 +27,15 @@ impl Overrides {
     pub fn add_all(&self, reasons: &BTreeMap<String, String>) {
         for (gate, reason) in reasons {
             for kind in [StepKind::Preflight, StepKind::Verify] {
-                // A check that is mandatory on one side of the reboot may be overridable on the other, so ignore
-                // errors.
+                // A check that is mandatory on one side of the reboot may be overridable on the other, so
+                // ignore errors.
                 let _ = self.add(&gate.into(), kind, reason);
             }
         }
     }
 
-    /// Overrides a check on the same side of the reboot as the step `kind`, replacing any earlier reason. Fails if the
-    /// check cannot be overridden there.
+    /// Overrides a check on the same side of the reboot as the step `kind`, replacing any earlier reason.
+    /// Fails if the check cannot be overridden there.
     pub fn add(&self, gate: &GateId, kind: StepKind, reason: &str) -> Result<(), Unacceptable> {
         let is_after_reboot = kind.is_after_reboot();
         if let Some(error) = gate.unacceptable(is_after_reboot) {
@@ -50,7 +50,8 @@ impl Overrides {
         self.reasons.lock().contains_key(&(gate.clone(), kind.is_after_reboot()))
     }
 
-    /// Leaves the verdict of `gate` as it is. If the user has tried to accept it, its hints explain why that has no effect.
+    /// Leaves the verdict of `gate` as it is. If the user has tried to accept it, its hints explain why that
+    /// has no effect.
     #[must_use]
     pub fn refuse(&self, mut gate: Gate, objection: Unacceptable) -> Gate {
         if gate.verdict.allows_progress() || !self.reasons.lock().keys().any(|(name, _)| *name == gate.name) {
@@ -117,6 +118,7 @@ mod tests {
             "boot-id",
             "locks",
         ];
+
         for name in mandatory {
             for kind in [StepKind::Preflight, StepKind::Recheck, StepKind::Reboot, StepKind::Verify] {
                 assert!(overrides.add(&name.into(), kind, "because").is_err(), "{name} at {kind:?}");

@@ -57,8 +57,8 @@ impl PlanInput {
         }
     }
 
-    /// Fetches the input from the cluster, as the command line does. An unreachable etcd is left unknown for the checks
-    /// to report.
+    /// Fetches the input from the cluster, as the command line does. An unreachable etcd is left unknown for
+    /// the checks to report.
     pub async fn fetch(backends: &Backends) -> Result<Self, Failure> {
         let rows = list_nodes(backends).await?;
         let etcd = async {
@@ -71,6 +71,7 @@ impl PlanInput {
             Box::pin(backends.cluster.discover_endpoints()),
             Box::pin(backends.cluster.locate_control_plane_endpoint())
         );
+
         let mut cluster = ClusterState::from_nodes(rows);
         // The checks report missing permission to read the endpoints.
         cluster.set_api_servers(endpoints.unwrap_or_default());
@@ -89,8 +90,8 @@ impl PlanInput {
         Ok(Self::new(backends, ClusterState::from_nodes(list_nodes(backends).await?)))
     }
 
-    /// Fetches the input during a run, retrying transient errors. The API may be unavailable for a while, especially
-    /// while an API server is upgraded.
+    /// Fetches the input during a run, retrying transient errors. The API may be unavailable for a while,
+    /// especially while an API server is upgraded.
     pub async fn fetch_with_retry(backends: Backends) -> Result<Self, Failure> {
         let deadline = Instant::now() + backends.settings.timing.ready_timeout;
         let mut tries = 0;

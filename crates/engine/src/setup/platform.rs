@@ -1,4 +1,5 @@
-//! Decides what a run can do on a node's platform, and warns about providers that act on a node while it is down.
+//! Decides what a run can do on a node's platform, and warns about providers that act on a node while it is
+//! down.
 
 use super::plan_input::PlanInput;
 use super::service::{RebootMethod, ServiceOptions};
@@ -14,7 +15,8 @@ const MAX_NAMED_NODES: usize = 3;
 
 /// Returns why `action` is impossible on `row` with these options, and what to do instead.
 pub(crate) fn obstacle(row: &NodeRow, action: &RollAction, service: &ServiceOptions) -> Option<Failure> {
-    let (platform, node) = (row.platform()?, &row.name);
+    let platform = row.platform()?;
+    let node = &row.name;
     let alternative = || platform.alternative(node.as_str());
     let (verb, hint) = match action {
         RollAction::Command(_) if !platform.has_machine() => ("service", alternative()),
@@ -57,6 +59,7 @@ pub(crate) fn ensure_supported(
     let Some(failure) = plan_rows(plan, cluster).find_map(|row| obstacle(row, action, service)) else {
         return Ok(());
     };
+
     let has_others = plan_rows(plan, cluster).any(|row| row.platform().is_none());
     let others =
         if has_others { "; to roll only the other nodes, select them by name or with -l" } else { "" };
@@ -64,8 +67,8 @@ pub(crate) fn ensure_supported(
     Err(failure.with_hint(hint))
 }
 
-/// Returns the nodes that a roll leaves out: those of [`roll::excluded_nodes`], and those that only their provider can
-/// service unless no others would remain.
+/// Returns the nodes that a roll leaves out: those of [`roll::excluded_nodes`], and those that only their
+/// provider can service unless no others would remain.
 pub(crate) fn excluded_nodes(
     action: &RollAction,
     nodes: &[NodeName],
@@ -79,6 +82,7 @@ pub(crate) fn excluded_nodes(
         let is_new = excluded.iter().all(|entry| entry.node != *node);
         is_new.then(|| ExcludedNode::by_platform(node, platform))
     };
+
     let managed: Vec<ExcludedNode> = nodes.iter().filter_map(managed).collect();
     if excluded.len() + managed.len() < nodes.len() {
         excluded.extend(managed);
@@ -105,13 +109,16 @@ pub(crate) fn warnings(plan: &Plan, cluster: &ClusterState, settings: &Settings)
         Some(_) => true,
         None => rules.reboots || plan.kind == Kind::PowerCycle,
     };
+
     let wait = settings.timing.boot_timeout + settings.timing.ready_timeout;
     let is_sooner = |repair: &AutoRepair| takes_down && repair.after < wait;
     let mut warnings = Vec::new();
     for (repair, nodes) in group_by(plan_rows(plan, cluster), |row| row.auto_repair().filter(is_sooner)) {
-        let (nodes, wait) = (abbreviate(nodes, MAX_NAMED_NODES), format_duration(wait));
+        let nodes = abbreviate(nodes, MAX_NAMED_NODES);
+        let wait = format_duration(wait);
         warnings.push(format!("{}, but pitstop waits up to {wait} for {nodes}", repair.description));
     }
+
     for (platform, nodes) in group_by(plan_rows(plan, cluster), NodeRow::platform) {
         let effect = match platform {
             Platform::Autopilot if rules.drains || plan.kind == Kind::Cordon => {
@@ -135,7 +142,8 @@ pub fn describe_cluster(cluster: &ClusterState, service: &ServiceOptions) -> Vec
             RebootMethod::Manual if platform.has_machine() => "reboots are manual".to_owned(),
             _ => platform.alternative("NODE"),
         };
-        let (count, names) = (pluralize(nodes.len(), "node"), abbreviate(nodes, MAX_NAMED_NODES));
+        let count = pluralize(nodes.len(), "node");
+        let names = abbreviate(nodes, MAX_NAMED_NODES);
         format!("{count} ({names}): {}; {advice}", platform.limit())
     };
     group_by(cluster.nodes.values(), NodeRow::platform).into_iter().map(describe).collect()

@@ -1,8 +1,8 @@
 //! Coordinates access to PodDisruptionBudgets within the process.
 //!
-//! Each PDB can be reserved by one in-flight eviction, or by a resolution that needs its allowed disruptions. The
-//! module also passes on the user's requests to skip a pod. All drains and resolutions of a process share one
-//! `Reservations`.
+//! Each PDB can be reserved by one in-flight eviction, or by a resolution that needs its allowed disruptions.
+//! The module also passes on the user's requests to skip a pod. All drains and resolutions of a process share
+//! one `Reservations`.
 
 use pitstop_domain::{BudgetKey, PodKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,8 +52,8 @@ impl Reservations {
         }
     }
 
-    /// Requests that the drain waiting for `pod` skip it. Returns `false`, and withdraws the request, if no drain
-    /// acknowledges it within `timeout`.
+    /// Requests that the drain waiting for `pod` skip it. Returns `false`, and withdraws the request, if no
+    /// drain acknowledges it within `timeout`.
     pub async fn request_skip(&self, pod: &PodKey, timeout: Duration) -> bool {
         let mut pending = self.skip_requests.subscribe();
         self.skip_requests.send_modify(|pods| pods.extend([pod.clone()]));
@@ -137,18 +137,22 @@ mod tests {
         let eviction = reservations.try_reserve(&key("web"), ReservationPurpose::Eviction).expect("free");
         assert!(reservations.clone().try_reserve(&key("web"), ReservationPurpose::Eviction).is_none());
         assert!(reservations.try_reserve(&key("db"), ReservationPurpose::Eviction).is_some(), "another PDB");
+
         let waiting = tokio::spawn({
             let reservations = reservations.clone();
             async move { reservations.reserve(&key("web")).await }
         });
+
         tokio::task::yield_now().await;
         assert_eq!(reservations.purpose(&key("web")), Some(ReservationPurpose::Eviction));
         drop(eviction);
+
         let reservation = waiting.await.expect("the word");
         assert_eq!(
             (reservation.budget(), reservations.purpose(&key("web"))),
             (&key("web"), Some(ReservationPurpose::Resolution))
         );
+
         drop(reservation);
         assert_eq!(reservations.purpose(&key("web")), None);
     }

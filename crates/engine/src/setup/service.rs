@@ -64,7 +64,8 @@ pub struct ServiceOptions {
     pub kubeadm_flags: Vec<String>,
     /// Path of an archive of the upgrade images that exists on every host. If `None`, the images are pulled.
     pub images: Option<String>,
-    /// Why a configured safeguard or command would not take effect. Each of these refuses a run that disrupts anything.
+    /// Why a configured safeguard or command would not take effect. Each of these refuses a run that disrupts
+    /// anything.
     pub defects: Vec<Failure>,
     /// Why a configured safeguard or command may not take effect. Every front end shows these.
     pub warnings: Vec<String>,
@@ -132,6 +133,7 @@ impl ServiceOptions {
         ] {
             commands.extend(command.as_ref().map(|command| (name.to_owned(), &command.argv[..])));
         }
+
         if let RebootMethod::Command(argv) = &self.reboot_method {
             commands.push(("reboot.command".to_owned(), argv));
         }
@@ -144,6 +146,7 @@ impl ServiceOptions {
         for check in self.health.checks.iter().filter(|check| check.bounds.is_none()) {
             commands.push((format!("health check {}", check.name), &check.args));
         }
+
         for (name, argv) in commands {
             match shell::find_mistake(argv) {
                 Some(Mistake::Certain(why)) => {
@@ -179,7 +182,8 @@ impl RebootMethod {
     }
 }
 
-/// Returns an error message if the program in `argv` cannot be found locally. Called before any node is changed.
+/// Returns an error message if the program in `argv` cannot be found locally. Called before any node is
+/// changed.
 pub fn missing_program_error(argv: &[String]) -> Option<String> {
     let program = argv.first()?;
     let is_program = |path: &Path| {
@@ -191,12 +195,14 @@ pub fn missing_program_error(argv: &[String]) -> Option<String> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).any(|dir| is_program(&dir.join(program)))
     };
+
     if exists {
         return None;
     }
     if Path::new(program).is_file() && program.contains('/') {
         return Some(format!("command {program} is not executable"));
     }
+
     let advice = prefixed("; ", local::advice_for_missing(program));
     Some(format!("command {} is not on PATH or does not exist{advice}", redact(program)))
 }

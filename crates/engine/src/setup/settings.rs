@@ -124,13 +124,15 @@ impl Timing {
         self.verify_interval * 3
     }
 
-    /// Returns whether the time between the two passes of a node's verification can serve as a settle period of this length.
-    /// A longer period was chosen to watch the node under load, so all of it follows the uncordon.
+    /// Returns whether the time between the two passes of a node's verification can serve as a settle period
+    /// of this length. A longer period was chosen to watch the node under load, so all of it follows the
+    /// uncordon.
     pub fn is_covered_by_verification(&self, period: Duration) -> bool {
         period <= self.verify_interval
     }
 
-    /// Returns the time allowed for one round of checks: two etcd samples plus the timeouts of the individual requests.
+    /// Returns the time allowed for one round of checks: two etcd samples plus the timeouts of the individual
+    /// requests.
     pub fn checks_timeout(&self) -> Duration {
         self.etcd_sample_interval + Duration::from_mins(1)
     }

@@ -1,6 +1,7 @@
 //! Lists the system pods that the checks and the component checklist inspect.
 //!
-//! On a large cluster they are a small fraction of all pods, so this avoids listing the other namespaces repeatedly.
+//! On a large cluster they are a small fraction of all pods, so this avoids listing the other namespaces
+//! repeatedly.
 
 use crate::setup::settings::Backends;
 use pitstop_backend::Error;

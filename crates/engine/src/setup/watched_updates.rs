@@ -1,6 +1,7 @@
 //! Persists observed rolling updates so that their timelines survive a restart.
 //!
-//! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every write.
+//! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every
+//! write.
 
 use super::settings::Backends;
 use pitstop_backend::clock::now;
@@ -43,8 +44,8 @@ pub fn context_dir(state_dir: &Path, context: &str) -> PathBuf {
 
 /// Writes the rolling updates of one context.
 ///
-/// A file lock allows one writing process at a time, so an update has a single timeline however many processes watch
-/// it. Another process takes over when the holder exits.
+/// A file lock allows one writing process at a time, so an update has a single timeline however many
+/// processes watch it. Another process takes over when the holder exits.
 #[derive(Debug)]
 pub struct UpdateWriter {
     state_dir: PathBuf,
@@ -135,8 +136,8 @@ fn prune(dir: &Path) {
     }
 }
 
-/// Loads the newest rolling update of `context` if it was observed within the last day. Returns `None` if its file
-/// cannot be read.
+/// Loads the newest rolling update of `context` if it was observed within the last day. Returns `None` if its
+/// file cannot be read.
 pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<WatchedUpdate> {
     let path = list_files(&context_dir(state_dir, context)).into_iter().next()?;
     let stored = read(&path)?;
@@ -165,7 +166,8 @@ pub fn list(state_dir: &Path) -> Vec<(String, WatchedUpdate)> {
 
 /// Observes the cluster once, continuing the update that `watch` or the console has saved, if any.
 pub async fn observe_once(backends: &Backends) -> Result<WatchedUpdate, Failure> {
-    let (cluster, settings) = (&backends.cluster, &backends.settings);
+    let cluster = &backends.cluster;
+    let settings = &backends.settings;
     let (nodes, pods, budgets) =
         futures::try_join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets())?;
     let mut state = ClusterState::from_nodes(nodes);
@@ -175,6 +177,7 @@ pub async fn observe_once(backends: &Backends) -> Result<WatchedUpdate, Failure>
     state.store_result(TableKind::Volumes, cluster.list_volumes().await, |state, rows| {
         state.volumes = rows.into_iter().collect();
     });
+
     let saved = load(&settings.state_dir, &settings.context, now());
     let mut update =
         saved.filter(|saved| saved.is_rolling() && saved.is_same_cluster(&state.nodes)).unwrap_or_default();
@@ -197,7 +200,8 @@ mod tests {
     fn second_writer_takes_over_when_first_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let new_writer = || UpdateWriter::new(dir.path().to_owned(), "lab".to_owned());
-        let (mut first, mut second) = (new_writer(), new_writer());
+        let mut first = new_writer();
+        let mut second = new_writer();
         assert!(first.save(&update_started_at(1_000)).unwrap());
         assert!(!second.save(&update_started_at(1_400)).unwrap(), "the other one has it");
         assert!(first.save(&update_started_at(1_000)).unwrap());

@@ -1,5 +1,5 @@
-//! Reads a node's boot ID from its host over SSH, or else from its kubelet. A host pod would add nothing, because it
-//! needs that kubelet, and its failure does not show that the host is down.
+//! Reads a node's boot ID from its host over SSH, or else from its kubelet. A host pod would add nothing,
+//! because it needs that kubelet, and its failure does not show that the host is down.
 
 use crate::context::StepContext;
 use futures::{FutureExt, StreamExt as _};
@@ -19,8 +19,9 @@ pub(super) async fn fetch_boot_id(ctx: &StepContext, row: &NodeRow) -> Result<St
 
 /// Fetches the boot ID of a host after a reboot request, which was sent during boot `before`.
 ///
-/// An attempt that began while the host was down can hang until its timeout. It is replaced by a new connection as soon as
-/// the kubelet reports another boot. Unlike a short timeout, this still allows a slow login.
+/// An attempt that began while the host was down can hang until its timeout. It is replaced by a new
+/// connection as soon as the kubelet reports another boot. Unlike a short timeout, this still allows a slow
+/// login.
 pub(super) async fn fetch_boot_id_after_request(
     ctx: &StepContext,
     row: &NodeRow,
@@ -36,6 +37,7 @@ pub(super) async fn fetch_boot_id_after_request(
             }
         }
     };
+
     tokio::select! {
         biased;
         result = hosts.boot_id(row).boxed() => return result,
@@ -50,7 +52,8 @@ pub(super) fn has_ssh(ctx: &StepContext, row: &NodeRow) -> bool {
     ctx.backends().ssh_hosts_of(row).is_some()
 }
 
-/// Paces the readings of a boot ID. If only the kubelet reports it, a change of the Node brings the next reading forward.
+/// Paces the readings of a boot ID. If only the kubelet reports it, a change of the Node brings the next
+/// reading forward.
 pub(super) struct BootPace(Option<WatchStream<NodeRow>>);
 
 impl BootPace {
@@ -76,8 +79,8 @@ impl BootPace {
 
 /// Tracks across polls whether the reported boot ID is current.
 ///
-/// A response from the host is always current. A Node object keeps the old boot ID while its machine is down, so it
-/// counts only while the kubelet keeps sending heartbeats.
+/// A response from the host is always current. A Node object keeps the old boot ID while its machine is down,
+/// so it counts only while the kubelet keeps sending heartbeats.
 #[derive(Default)]
 pub(super) struct BootEvidence {
     last_heartbeat: Option<Stamp>,
@@ -99,13 +102,15 @@ impl BootEvidence {
             self.last_heartbeat = node.heartbeat.or(self.last_heartbeat);
             return Ok(node.boot_id);
         };
+
         self.confirmed_at = None;
         let boot = hosts.boot_id(row).await?;
         self.confirmed_at = Some(now());
         Ok(boot)
     }
 
-    /// Returns whether the host's last response or a new kubelet heartbeat confirmed the boot ID within `max_age`.
+    /// Returns whether the host's last response or a new kubelet heartbeat confirmed the boot ID within
+    /// `max_age`.
     pub(super) fn is_confirmed(&self, max_age: Duration) -> bool {
         self.confirmed_at.is_some_and(|confirmed_at| now().since(confirmed_at) <= max_age)
     }

@@ -1,7 +1,7 @@
 //! The one gate before a request that disrupts a node, and the only source of a [`Clearance`].
 //!
-//! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take long, so
-//! `confirm` repeats whatever has become stale since.
+//! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take
+//! long, so `confirm` repeats whatever has become stale since.
 
 use super::{defragment, gates, node_check, power_check, recheck, residual, stable_peers};
 use crate::check::gate::GateInput;
@@ -18,7 +18,8 @@ use std::time::Duration;
 const MAX_DELAY: Duration = Duration::from_secs(2);
 /// How often that check is repeated before the step fails.
 const MAX_REPEATS: u32 = 2;
-/// How old the cluster's checks may be once the node has been read. Beyond that, a wait or a retry came in between.
+/// How old the cluster's checks may be once the node has been read. Beyond that, a wait or a retry came in
+/// between.
 const MAX_AGE: Duration = Duration::from_secs(25);
 /// The time that is reserved for withdrawing a request that was journaled and not sent.
 const WITHDRAWAL_TIME: Duration = Duration::from_secs(15);
@@ -28,9 +29,11 @@ const WITHDRAWAL_TIME: Duration = Duration::from_secs(15);
 pub(super) enum Disruption<'a> {
     /// Takes a healthy node out of service: a reboot, kubeadm or a custom command.
     Service,
-    /// Restarts the kubelet, which restarts the static pods. A retry must be able to repair an unhealthy node.
+    /// Restarts the kubelet, which restarts the static pods. A retry must be able to repair an unhealthy
+    /// node.
     KubeletRestart,
-    /// Runs the patch command, which can restart the runtime and the kubelet. A retry must be able to repair the host.
+    /// Runs the patch command, which can restart the runtime and the kubelet. A retry must be able to repair
+    /// the host.
     Patch,
     /// Removes a lost node, which was never cordoned or drained.
     Removal,
@@ -64,8 +67,8 @@ impl Round {
         now.since(self.started) > MAX_AGE
     }
 
-    /// Returns whether not even a second round counts. The checks of a large cluster can exceed the limit by themselves, and
-    /// a third round would be no fresher. A wait after them is not excused.
+    /// Returns whether not even a second round counts. The checks of a large cluster can exceed the limit by
+    /// themselves, and a third round would be no fresher. A wait after them is not excused.
     fn has_expired(self, now: Stamp) -> bool {
         now.since(self.read) > MAX_AGE
     }
@@ -102,6 +105,7 @@ pub(super) fn check<'a>(
             return Err(failure!(Denied, "this pod may not disrupt {}", disruption.node(ctx)?)
                 .with_hint(format!("run {resume}")));
         }
+
         let mut round = check_once(ctx, disruption).await?;
         if round.is_stale(now()) {
             round = check_once(ctx, disruption).await?;
@@ -109,6 +113,7 @@ pub(super) fn check<'a>(
         if round.has_expired(now()) {
             return Err(expired_failure(disruption.node(ctx)?));
         }
+
         ensure_confirmation_is_current(ctx)?;
         Ok(Checked { ctx, disruption, at: now(), was_sent_before: is_marked_sent(ctx) })
     }
@@ -157,6 +162,7 @@ async fn wait_for_peers(
             }
             started = ctx.checkpoint().rechecked.unwrap_or_else(now);
         }
+
         let read = now();
         match find_obstacle(ctx, disruption).boxed().await? {
             None => return Ok(Round { started, read }),
@@ -165,42 +171,49 @@ async fn wait_for_peers(
     }
 }
 
-/// Reads the nodes, the node's pods and etcd now, whatever earlier checks have found. Returns a problem of the other nodes,
-/// which may clear. Fails on a problem of the node itself.
+/// Reads the nodes, the node's pods and etcd now, whatever earlier checks have found. Returns a problem of
+/// the other nodes, which may clear. Fails on a problem of the node itself.
 async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Option<Failure>, Failure> {
     let is_control_plane = ctx.shared.plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdQuorum));
     if is_control_plane {
         reach_etcd(ctx).boxed().await?;
     }
+
     let returns = async {
         if is_control_plane {
             ctx.backends().read_etcd_returns().await;
         }
     };
+
     let peers = GateInput::fetch_peers(ctx.backends(), ctx.node()?, gates::pre_service_purpose(ctx));
     let (mut input, ()) = futures::join!(peers.boxed(), returns);
     input.is_control_plane = is_control_plane;
     input.sibling_nodes = ctx.shared.siblings();
+
     if is_control_plane && let Some(peer) = input.find_silent_peer(ctx.backends()).boxed().await {
         let failure = failure!(Denied, "control-plane node {peer} has stopped sending heartbeats");
         return Ok(Some(failure.with_hint(format!("recover {peer}, then retry"))));
     }
+
     if disruption != Disruption::Removal {
         // In this order, a node that is still cordoned cannot have received pods since they were listed.
         let empty = residual::ensure_empty(ctx).await;
         node_check::recheck_node(ctx).await?;
         empty?;
     }
+
     // etcd comes last, because it shows a failure at once. A Node stays Ready for 40s.
     if is_control_plane {
         input.sample_etcd_once(ctx.backends()).await;
     }
+
     let results = input.evaluate_peers();
     let failure = gates::checks_failure(&results);
     let was_held = ctx.held_by.borrow().is_some();
     if failure.is_some() || was_held {
         ctx.emit_gates(&results).await;
     }
+
     let mut obstacle = failure.or_else(|| stable_peers::ensure(ctx, &input).err());
     if obstacle.is_none() && disruption == Disruption::Service {
         obstacle = recheck::ensure_within_quota(ctx, &input).err();
@@ -208,7 +221,8 @@ async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<
     Ok(obstacle)
 }
 
-/// Fails if a user has confirmed just this step, and it has had to wait since. That user may no longer be watching.
+/// Fails if a user has confirmed just this step, and it has had to wait since. That user may no longer be
+/// watching.
 fn ensure_confirmation_is_current(ctx: &StepContext) -> Result<(), Failure> {
     let Some(problem) = ctx.held_by.borrow().clone() else { return Ok(()) };
     let is_automatic = ctx.shared.events.with_view(|view| view.automatic) == Some(true);
@@ -247,8 +261,8 @@ impl Checked<'_> {
         self.confirm_after(std::future::ready(Ok(())).boxed()).await
     }
 
-    /// Like [`Self::confirm`], but first awaits `record`, which announces the request. On any failure, the run's record
-    /// shows again that nothing was sent.
+    /// Like [`Self::confirm`], but first awaits `record`, which announces the request. On any failure, the
+    /// run's record shows again that nothing was sent.
     pub(super) async fn confirm_after(self, record: BeforeSend<'_>) -> Result<Clearance, Failure> {
         let ctx = self.ctx;
         let work = async {
@@ -280,6 +294,7 @@ impl Checked<'_> {
                 return Err(expired_failure(self.disruption.node(ctx)?));
             }
             repeats += 1;
+
             let mut held_by = ctx.held_by.subscribe();
             checked = tokio::select! {
                 biased;
@@ -292,6 +307,7 @@ impl Checked<'_> {
             };
             ctx.ensure_lock().await?;
         }
+
         if ctx.cancel.is_cancelled() {
             bail!(Cancelled, "stopped before the request was sent");
         }

@@ -1,10 +1,10 @@
-//! Runs all cluster-wide checks twice and compares the results with the state before the first node. This happens
-//! between the nodes of a drain-only roll and at the end of every roll.
+//! Runs all cluster-wide checks twice and compares the results with the state before the first node. This
+//! happens between the nodes of a drain-only roll and at the end of every roll.
 //!
-//! A node that stays cordoned has not rebooted, so its host is not probed. The checks cover the rest of the cluster,
-//! which must now work without it: API servers and leaders, all nodes (including the drained one), static and
-//! system-critical pods (an unschedulable one is an offender), networking, DNS and etcd. They ignore the roll's
-//! intentional cordons, its own lock, PDBs and the age of backups.
+//! A node that stays cordoned has not rebooted, so its host is not probed. The checks cover the rest of the
+//! cluster, which must now work without it: API servers and leaders, all nodes (including the drained one),
+//! static and system-critical pods (an unschedulable one is an offender), networking, DNS and etcd. They
+//! ignore the roll's intentional cordons, its own lock, PDBs and the age of backups.
 
 use super::gates::summarize_passed;
 use crate::check::gate::{
@@ -57,13 +57,14 @@ fn roll_baseline(ctx: &StepContext) -> Baseline {
 
 /// Runs all checks until they pass twice in a row.
 ///
-/// In a node run, a timeout fails the step so that no other node starts. In the final check it is only a warning,
-/// because the roll is already complete.
+/// In a node run, a timeout fails the step so that no other node starts. In the final check it is only a
+/// warning, because the roll is already complete.
 pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
     let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.verify_timeout;
     let mut first_pass = ctx.shared.first_pass.lock().take();
     first_pass.take_if(|(first, _)| first.elapsed() > timing.stale_after);
+
     let mut details = DetailCache::default();
     loop {
         if let Some((first, _)) =
@@ -72,6 +73,7 @@ pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
             ctx.set_status("all checks passed once; waiting for the second pass");
             wait_for_next_pass(ctx, *first + timing.verify_interval).await;
         }
+
         let steady = first_pass.as_ref().map(|(_, steady)| steady.clone());
         let (input, gates) = check_cluster_once(ctx, steady, &mut details).await;
         let failing = failed_gates(&gates);
@@ -84,25 +86,28 @@ pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
             first_pass = Some((Instant::now(), Box::new(StabilitySnapshot::capture(&input))));
             continue;
         }
+
         discard_final_pass(ctx);
         first_pass = None;
         if Instant::now() >= deadline {
             return handle_timeout(ctx, &failing).await;
         }
+
         super::gates::report_failing(ctx, &failing);
         tokio::time::sleep(timing.poll).await;
     }
 }
 
-/// Waits between two passes of a node's checks. The last node of a roll uses that time for the first pass of the roll's
-/// final check.
+/// Waits between two passes of a node's checks. The last node of a roll uses that time for the first pass of
+/// the roll's final check.
 pub(super) async fn wait_for_next_pass(ctx: &StepContext, until: Instant) {
     let is_last = ctx.shared.siblings().is_empty();
     let roll = ctx.shared.siblings.as_ref().filter(|roll| {
         is_last && roll.is_queue_empty.load(Ordering::Relaxed) && roll.first_pass.lock().is_none()
     });
     if let Some(roll) = roll {
-        let (baseline, concurrent) = (Box::new(roll_baseline(ctx)), BTreeSet::new());
+        let baseline = Box::new(roll_baseline(ctx));
+        let concurrent = BTreeSet::new();
         let purpose = CheckPurpose::Between { is_node_run: false, baseline, steady: None, concurrent };
         if let Ok(input) = timeout_at(until, GateInput::fetch(ctx.backends(), None, purpose)).await {
             // The node is still cordoned, so only the second pass can check the cordons.
@@ -130,12 +135,14 @@ async fn check_cluster_once(
     steady: Option<Box<StabilitySnapshot>>,
     details: &mut DetailCache,
 ) -> (GateInput, Vec<Gate>) {
-    let (is_node_run, baseline) = (drained_node(ctx).is_some(), Box::new(roll_baseline(ctx)));
+    let is_node_run = drained_node(ctx).is_some();
+    let baseline = Box::new(roll_baseline(ctx));
     let concurrent = if is_node_run { ctx.shared.siblings() } else { BTreeSet::new() };
     let purpose = CheckPurpose::Between { is_node_run, baseline, steady, concurrent };
     if let Err(failure) = Box::pin(crate::context::host_access::reach_etcd(ctx)).await {
         ctx.warn(failure.to_line()).await;
     }
+
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     let apply_overrides =
         |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind).with_deadline(ctx.deadline);

@@ -36,6 +36,7 @@ pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>,
         "run command {name} locally for {node} (timeout {}), then wait for {node} to be Ready",
         format_duration(timeout)
     );
+
     Step {
         timeout: timeout * 2 + settings.timing.ready_timeout + SHORT_TIMEOUT + CHECK_TIMEOUT,
         undo: Some("cannot be undone; the command's changes remain".to_owned()),
@@ -44,7 +45,8 @@ pub(crate) fn plan(node: &NodeName, name: &str, position: Option<&RollPosition>,
     }
 }
 
-/// Turns the built-in `reboot` step into one that runs the command `name`, which is declared to reboot its node.
+/// Turns the built-in `reboot` step into one that runs the command `name`, which is declared to reboot its
+/// node.
 pub(crate) fn plan_as_reboot(
     reboot: Step,
     node: &NodeName,
@@ -57,7 +59,8 @@ pub(crate) fn plan_as_reboot(
     Step { what, command, timeout: reboot.timeout + timeout, ..reboot }
 }
 
-/// Returns the roll's command, if the steps of the built-in reboot run it. Its position in the roll is filled in.
+/// Returns the roll's command, if the steps of the built-in reboot run it. Its position in the roll is filled
+/// in.
 pub(super) fn rebooting_command(ctx: &StepContext) -> Result<Option<CommandSpec>, Failure> {
     if !matches!(ctx.shared.plan.roll_action(), Some(RollAction::Command(_))) {
         return Ok(None);
@@ -94,6 +97,7 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
             (before, format!("after {}", format_duration(took)))
         }
     };
+
     let finish = async {
         let row = Box::pin(wait_until_back(ctx, &before)).await?;
         let changed = record_node_changes(ctx, &row)?.unwrap_or_default();
@@ -102,6 +106,7 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
         }
         Ok(Outcome::Done(format!("{name} succeeded {when}; {node} is Ready; {changed}")))
     };
+
     let result = finish.await;
     ctx.save(|checkpoint| checkpoint.awaits_return = false)?;
     result
@@ -117,15 +122,18 @@ async fn execute(
     ensure_no_interrupted_command(ctx, &format!("command {name}"))?;
     // Rerun the guard, whose result may have changed during the drain.
     run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone()).await?;
+
     let program = expand(ctx, &command.argv, row)?;
     // A check that cannot be expanded must stop the command.
     check_command(ctx, name, row)?;
+
     let change = Change::Command { node: row.name.clone(), name: name.to_owned() };
     ctx.permit().check(&change)?;
     // Keep the node state from before the first attempt as the baseline for retries.
     ctx.save(|checkpoint| {
         checkpoint.node.get_or_insert_with(|| row.clone());
     })?;
+
     let checked = clearance::check(ctx, Disruption::Service).await?;
     let started = Instant::now();
     let on_exit = |checkpoint: &mut Checkpoint, status| {
@@ -151,8 +159,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Runs the guard program that must exit 0 before a roll's command may run.
 ///
-/// It runs for the node of a node run, or for the first node of each role in a whole roll. Returns its output, or
-/// `None` if no guard is configured.
+/// It runs for the node of a node run, or for the first node of each role in a whole roll. Returns its
+/// output, or `None` if no guard is configured.
 pub async fn run_guard(
     backends: &Backends,
     plan: &Plan,
@@ -164,20 +172,24 @@ pub async fn run_guard(
     let (Some(guard), Some(command)) = (service.guards.get(name), service.commands.get(name)) else {
         return Ok(None);
     };
+
     let mut outputs = BTreeMap::new();
     for node in &plan.nodes {
         let position = roll.position_of(node);
         if position.as_ref().is_some_and(|position| !position.is_first) {
             continue;
         }
+
         let argv = fill_position(guard, position.as_ref().or(roll.place.as_ref()));
         let guard = backends.command(&argv, node, address(node).as_deref())?;
         let argv = guard.argv().to_vec();
         if outputs.contains_key(&argv) {
             continue;
         }
+
         let (status, lines) = local::run_check(&guard, command.timeout).await?;
-        let (command_line, lines) = (redact(&shell::join(&argv)), excerpt(&lines, " | "));
+        let command_line = redact(&shell::join(&argv));
+        let lines = excerpt(&lines, " | ");
         if status != 0 {
             return Err(failure!(
                 Denied,
@@ -186,13 +198,15 @@ pub async fn run_guard(
             .with_cause(lines)
             .with_hint(format!("it must exit with status 0; see [cluster.CONTEXT.command.{name}] before")));
         }
+
         let message = format!("{command_line} succeeded{}{lines}", if lines.is_empty() { "" } else { ": " });
         outputs.insert(argv, message);
     }
     Ok(Some(join(outputs.values(), "; ")))
 }
 
-/// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to the log.
+/// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to
+/// the log.
 async fn run_post_check(ctx: &StepContext, name: &str, check: &LocalCommand) -> Result<(), Failure> {
     let (status, last_line) = run_logged(ctx, check, || CHECK_TIMEOUT).await?;
     if status == 0 {
@@ -207,15 +221,17 @@ fn fill_position(argv: &[String], position: Option<&RollPosition>) -> Vec<String
     position.map_or_else(|| argv.to_vec(), |position| position.expand_placeholders(argv))
 }
 
-/// Fails once if an earlier process exited while running a command for the node, because only the user can determine
-/// the result.
+/// Fails once if an earlier process exited while running a command for the node, because only the user can
+/// determine the result.
 pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str) -> Result<(), Failure> {
     let Some(started) = ctx.checkpoint().command_started else { return Ok(()) };
     ctx.save(|checkpoint| {
         checkpoint.command_started = None;
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true);
     })?;
-    let (node, age) = (ctx.node()?, format_duration(now().since(started)));
+
+    let node = ctx.node()?;
+    let age = format_duration(now().since(started));
     let failure = failure!(
         Unexpected,
         "{description} was started for {node} {age} ago by a process that has exited; its result is unknown"
@@ -227,8 +243,8 @@ pub(super) fn ensure_no_interrupted_command(ctx: &StepContext, description: &str
 
 /// Runs a local program as a journaled change, logs its output and returns its exit status.
 ///
-/// The checkpoint update made by `on_exit` is saved together with the program's completion, so a crash cannot record
-/// one without the other. A program that disrupts a node requires `checked`.
+/// The checkpoint update made by `on_exit` is saved together with the program's completion, so a crash cannot
+/// record one without the other. A program that disrupts a node requires `checked`.
 pub(super) async fn run_journaled(
     ctx: &StepContext,
     change: &Change,
@@ -246,6 +262,7 @@ pub(super) async fn run_journaled(
             return Err(failure);
         }
     }
+
     let result = run_logged(ctx, command, || timeout + ctx.extra_time()).await.map(|(status, _)| status);
     ctx.record_result(change, &result);
     match &result {
@@ -262,9 +279,11 @@ pub(super) async fn run_journaled(
     Ok(result?)
 }
 
-/// Records and returns how the node differs from before the command. Returns `None` if no command has run for it.
+/// Records and returns how the node differs from before the command. Returns `None` if no command has run for
+/// it.
 ///
-/// Called again after the post-return checks pass, because a machine may go down only after the command exits.
+/// Called again after the post-return checks pass, because a machine may go down only after the command
+/// exits.
 pub(super) fn record_node_changes(ctx: &StepContext, row: &NodeRow) -> Result<Option<String>, Failure> {
     let checkpoint = ctx.checkpoint();
     let (Some(_), Some(before)) = (&checkpoint.serviced, &checkpoint.node) else { return Ok(None) };
@@ -288,12 +307,14 @@ fn configured_command(ctx: &StepContext) -> Result<(String, CommandSpec), Failur
         .with_hint("set [cluster.CONTEXT.command.NAME] in the configuration"))
 }
 
-/// Returns how long a node is observed if it shows no new boot after its command, which may have scheduled one unseen.
+/// Returns how long a node is observed if it shows no new boot after its command, which may have scheduled
+/// one unseen.
 fn observation_period(timing: &Timing) -> Duration {
     timing.verify_interval * 12
 }
 
-/// Waits until the node is back. A command can return before its effect, so the first Ready status proves nothing.
+/// Waits until the node is back. A command can return before its effect, so the first Ready status proves
+/// nothing.
 async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow, Failure> {
     let node = ctx.node()?;
     let timing = &ctx.settings().timing;
@@ -301,6 +322,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
     let period = observation_period(timing);
     let mut timeout = period + timing.ready_timeout;
     ctx.extend(period);
+
     let mut evidence: Option<ReturnEvidence> = None;
     let mut is_going_down = false;
     loop {
@@ -313,6 +335,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
                 if is_observing {
                     evidence.discard_heartbeat(&row);
                 }
+
                 let Some(missing) = evidence.find_missing(ctx.backends().hosts_of(&row), &row).await else {
                     adopt_node(ctx, &row)?;
                     if is_going_down {
@@ -320,6 +343,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
                     }
                     return Ok(row);
                 };
+
                 if matches!(missing, Missing::Shutdown(_)) && !is_going_down {
                     is_going_down = true;
                     timeout += timing.shutdown_timeout + timing.boot_timeout;
@@ -327,6 +351,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
                     ctx.note(format!("{}; waiting for its return", missing.describe(&row))).await;
                     Box::pin(reboot_record::set_observed(ctx, &row)).await;
                 }
+
                 if is_observing && missing == Missing::Heartbeat {
                     format!(
                         "observing {node} for {}, in case the command reboots it",
@@ -337,6 +362,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
                 }
             }
         };
+
         if started.elapsed() >= timeout {
             return Err(failure!(
                 Timeout,
@@ -346,13 +372,14 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
             .with_cause(text)
             .with_hint("inspect the machine; a retry reruns the command"));
         }
+
         ctx.set_status(text);
         ctx.sleep_poll_interval().await;
     }
 }
 
-/// Records the node's new UID if the command recreated it. That is expected, and the new object has none of this run's
-/// annotations.
+/// Records the node's new UID if the command recreated it. That is expected, and the new object has none of
+/// this run's annotations.
 fn adopt_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
     if ctx.checkpoint().node_uid.as_ref() == Some(&row.uid) {
         return Ok(());

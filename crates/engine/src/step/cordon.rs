@@ -21,7 +21,8 @@ pub(crate) fn plan(node: &NodeName) -> Step {
     }
 }
 
-/// Plans a cordon that also annotates the node, so that autoscalers do not delete it while it is empty for the reboot.
+/// Plans a cordon that also annotates the node, so that autoscalers do not delete it while it is empty for
+/// the reboot.
 pub(crate) fn plan_for_service(node: &NodeName) -> Step {
     let guards: Vec<String> = AUTOSCALER_GUARDS.iter().map(|key| format!("{key}=true")).collect();
     Step {
@@ -60,8 +61,8 @@ fn is_own_node_run(ctx: &StepContext, run: &RunId) -> bool {
     ctx.shared.events.with_roll(has_run) == Some(true)
 }
 
-/// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run must
-/// uncordon it.
+/// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run
+/// must uncordon it.
 fn is_inherited(ctx: &StepContext, row: &NodeRow) -> bool {
     let note = row.cordon.as_ref().filter(|note| note.prior_cordoned == Some(false));
     let Some(owner) = note.and_then(|note| note.run.as_ref()) else { return false };
@@ -94,12 +95,14 @@ pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
     if let Some(departure) = departure {
         own_node::depart(ctx, departure).await?;
     }
+
     let node = ctx.node()?;
     let state = match cordoned {
         Cordoned::ByThisRun => "is cordoned",
         Cordoned::Inherited => "stays cordoned (inherited from the earlier run)",
         Cordoned::ByAnother(message) => return Ok(Outcome::not_needed(message)),
     };
+
     let mut message = format!("{node} {state}");
     if ctx.shared.plan.kind == Kind::Reboot {
         message += " and protected from autoscalers";
@@ -125,16 +128,20 @@ async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
     let result = ctx.retry("reading the node", || ctx.cluster().fetch_node_object(node)).await;
     let row = result.map_err(|failure| super::node_check::explain_not_found(failure, node))?;
     ensure_same_node(ctx, &row)?;
+
     if has_cordoned(ctx, &row) && !row.cordoned {
         // A conflict marks the cordon as unconfirmed, so a retry applies it again.
         return Err(failure!(Conflict, "{node} was uncordoned by another user or tool during this run")
             .with_hint("find out who uncordoned it; then abort, or retry to cordon it again"));
     }
+
     if ctx.shared.plan.drain.skip {
-        // With no drain there was no forecast to record the applications, and their pods will stop with the node.
+        // With no drain there was no forecast to record the applications, and their pods will stop with the
+        // node.
         let pods = ctx.retry("listing pods", || ctx.cluster().list_pods()).await?;
         super::workload_recovery::record_app_baseline(ctx, node, pods.all()).await?;
     }
+
     let is_inherited = is_inherited(ctx, &row);
     if row.cordoned && !owns_cordon(ctx, &row) && !is_inherited {
         let message =
@@ -142,6 +149,7 @@ async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
         release_own_marks(ctx, &row).await?;
         return Ok(Cordoned::ByAnother(message));
     }
+
     let mut fresh = Some(row.clone());
     let row = ctx.retry("cordoning", || try_cordon(ctx, &row, fresh.take())).await.map_err(add_rbac_hint)?;
     if row.cordoned && !owns_cordon(ctx, &row) {
@@ -150,13 +158,15 @@ async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
         release_own_marks(ctx, &row).await?;
         return Ok(Cordoned::ByAnother(message));
     }
+
     if !row.cordoned {
         bail!(Unexpected, "{node} is still schedulable after cordoning");
     }
     Ok(if is_inherited { Cordoned::Inherited } else { Cordoned::ByThisRun })
 }
 
-/// Makes one cordon attempt and returns the resulting node. A concurrent cordon by another client is not claimed.
+/// Makes one cordon attempt and returns the resulting node. A concurrent cordon by another client is not
+/// claimed.
 async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow>) -> Result<NodeRow, Error> {
     let cluster = ctx.cluster();
     // Re-read on retries: the previous request may have succeeded even though its response was lost.
@@ -170,6 +180,7 @@ async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow
     if row.cordoned && !is_inherited(ctx, &row) {
         return Ok(row);
     }
+
     let note = CordonNote {
         run: Some(ctx.shared.run.clone()),
         holder: ctx.settings().holder.clone(),
@@ -180,6 +191,7 @@ async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow
         )),
         prior_cordoned: Some(false),
     };
+
     ctx.apply_change(
         &Change::Cordon(row.name.clone()),
         cluster.cordon(&row, &note, ctx.permit(), &ctx.cancel),
@@ -205,9 +217,9 @@ fn add_rbac_hint(failure: Failure) -> Failure {
     failure
 }
 
-/// Removes the annotations of this run's earlier cordon from a node that someone else has cordoned since. They would keep
-/// autoscalers off the node permanently. A step that leaves the cordon to its new owner also drops it from the record, so no
-/// later step would remove them.
+/// Removes the annotations of this run's earlier cordon from a node that someone else has cordoned since.
+/// They would keep autoscalers off the node permanently. A step that leaves the cordon to its new owner also
+/// drops it from the record, so no later step would remove them.
 async fn release_own_marks(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
     if !ctx.changes().contains(&Change::Cordon(row.name.clone())) {
         return Ok(());
@@ -235,7 +247,9 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
         }
         row => row?,
     };
-    let (uid, change) = (row.uid.clone(), Change::Uncordon(node.clone()));
+
+    let uid = row.uid.clone();
+    let change = Change::Uncordon(node.clone());
     let cluster = ctx.cluster();
     if !row.cordoned {
         let has_pending_cordon =
@@ -255,12 +269,14 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
             }
         }
     }
+
     // The node may have been cordoned again while its annotations were being removed.
     if !row.cordoned {
         ctx.set_caveat(Caveat::for_uncordoned(&row));
         let already = if row.blocking_taints().next().is_none() { " already" } else { "" };
         return Ok(Outcome::not_needed(format!("{node} is{already} {}", row.describe_scheduling())));
     }
+
     super::patch::deny_uncordon_while_running(ctx)?;
     if !is_standalone {
         ensure_same_node(ctx, &row)?;
@@ -268,7 +284,9 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
             return keep_foreign_cordon(ctx, &row).await;
         }
     }
-    let (previous_owner, was_excluded) = (describe_cordon_owner(&row), row.is_excluded_by_pitstop());
+
+    let previous_owner = describe_cordon_owner(&row);
+    let was_excluded = row.is_excluded_by_pitstop();
     let attempt = || async {
         let row = cluster.fetch_node_object(node).await?;
         if row.uid != uid {
@@ -280,10 +298,12 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
         }
         ctx.apply_change(&change, cluster.uncordon(&row, ctx.permit(), &ctx.cancel)).await
     };
+
     let row = ctx.retry("uncordoning", attempt).await.map_err(add_rbac_hint)?;
     if row.cordoned && !is_standalone && !owns_cordon(ctx, &row) {
         return keep_foreign_cordon(ctx, &row).await;
     }
+
     if row.cordoned {
         bail!(Unexpected, "{node} is still unschedulable after uncordoning");
     }
@@ -291,6 +311,7 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
         super::load_balancer::record_return(ctx, node);
     }
     ctx.set_caveat(Caveat::for_uncordoned(&row));
+
     let owner_note =
         if is_standalone { format!("; it was cordoned {previous_owner}") } else { String::new() };
     Ok(Outcome::Done(format!("{node} is {}{owner_note}", row.describe_scheduling())))

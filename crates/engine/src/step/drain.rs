@@ -18,10 +18,12 @@ pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
 
 /// Plans a single step that drains several nodes concurrently.
 pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step {
-    let (names, parallel) = (join(nodes, ", "), options.parallel);
+    let names = join(nodes, ", ");
+    let parallel = options.parallel;
     let first = nodes.first().cloned().unwrap_or_else(|| NodeName::from(""));
     let single = plan(&first, options);
     let rounds = nodes.len().div_ceil(options.parallel.max(1));
+
     let action = if options.disable_eviction { "delete the pods on" } else { "evict the pods on" };
     let bypass =
         if options.disable_eviction { ", bypassing PDBs" } else { ", one eviction per PDB at a time" };
@@ -41,9 +43,12 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
     if let Some(outcome) = Box::pin(crate::step::resolve::check_before_deletions(ctx)).await? {
         return Ok(outcome);
     }
+
     super::load_balancer::before_drain(ctx).await?;
-    // Evictions are not copied one by one, so a user on another machine must at least see that they have started.
+    // Evictions are not copied one by one, so a user on another machine must at least see that they have
+    // started.
     ctx.shared.sync_journal_copy(ctx.index, false).await;
+
     let outcome = match crate::step::eviction::run(ctx).await? {
         Outcome::Warned(message) => ctx.finding_outcome(&GateId::PodsLeft, message).await,
         outcome => outcome,

@@ -17,9 +17,12 @@ use tokio::time::Instant;
 
 /// Returns the checks of the current step, with the failures that were accepted for this run.
 pub(super) fn checks(ctx: &StepContext) -> StepChecks<'_> {
-    let (shared, step) = (&ctx.shared, &ctx.step);
+    let shared = &ctx.shared;
+    let step = &ctx.step;
     let is_patched = shared.events.any_step(StepKind::Patch, |step| step.state.is_done_or_skipped());
-    let (backends, plan, accepted) = (&shared.backends, &shared.plan, &shared.accepted);
+    let backends = &shared.backends;
+    let plan = &shared.plan;
+    let accepted = &shared.accepted;
     StepChecks { backends, plan, step, accepted, siblings: shared.siblings(), is_patched }
 }
 
@@ -39,8 +42,8 @@ pub(super) async fn evaluate_checks(
     Ok((input, gates))
 }
 
-/// Formats a summary such as `11 checks passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
-/// checks are not counted.
+/// Formats a summary such as `11 checks passed, 1 accepted`, with `qualifier` inserted after "passed".
+/// Inapplicable checks are not counted.
 pub(crate) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
     let accepted = gates.iter().filter(|gate| matches!(gate.verdict, Verdict::Accepted(_))).count();
@@ -83,8 +86,8 @@ pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
     Some(Failure { hint, ..failure })
 }
 
-/// Summarizes the failing checks in one line, for example `kube-scheduler is missing on cp-2`. The check names are left
-/// to the failure's causes.
+/// Summarizes the failing checks in one line, for example `kube-scheduler is missing on cp-2`. The check
+/// names are left to the failure's causes.
 pub(super) fn summarize_failing(failing: &[&Gate]) -> String {
     if let Some(alarm) = nospace_alarm(failing.iter().copied()) {
         return alarm.describe();
@@ -102,8 +105,8 @@ pub(super) fn summarize_failing(failing: &[&Gate]) -> String {
 const MAX_LISTED: usize = 3;
 /// How long the initial preflight waits for transient failures to clear.
 const PREFLIGHT_GRACE: Duration = Duration::from_secs(15);
-/// How long checks wait for transient failures once the run has made changes. An API server may briefly lose etcd when
-/// the leader moves.
+/// How long checks wait for transient failures once the run has made changes. An API server may briefly lose
+/// etcd when the leader moves.
 pub(super) const POST_CHANGE_GRACE: Duration = Duration::from_mins(1);
 
 /// Polls until all checks pass, failing early on a failure that is not transient.
@@ -119,19 +122,22 @@ pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, Gate
         let (input, gates) = evaluate_checks(ctx, pre_service_purpose(ctx), &mut details).await?;
         ensure_node_exists(ctx, &input)?;
         ensure_plan_still_valid(ctx, &input)?;
+
         // The pod and the API server of a member that has just returned take a while to become Ready.
         if super::stable_peers::has_recent_return(&input) {
             grace = POST_CHANGE_GRACE;
         }
+
         let failing = failed_gates(&gates);
         // later in a run, a restarting API server or sshd may reject valid credentials for a moment
         let is_permanent =
             |gate: &&Gate| needs_intervention(gate) || is_first && is_misconfigured(gate, &input);
         let should_fail = began.elapsed() >= grace || failing.iter().any(is_permanent);
+
         match checks_failure(&gates) {
             None => return Ok((started, input, gates)),
-            // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and its new
-            // pods may still be starting.
+            // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and
+            // its new pods may still be starting.
             Some(failure) if should_fail && !super::upgrade::has_kubeadm_started(ctx) => return Err(failure),
             Some(failure) => {
                 report_failing(ctx, &failing);
@@ -142,8 +148,8 @@ pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, Gate
     }
 }
 
-/// Fails if the plan skips the backup or the leader transfer although the node now hosts a control plane or an etcd
-/// member.
+/// Fails if the plan skips the backup or the leader transfer although the node now hosts a control plane or
+/// an etcd member.
 pub(super) fn ensure_plan_still_valid(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let steps = ctx.shared.plan.steps.iter().filter(|step| step.node == ctx.step.node);
     let mut skipped = steps.filter(|step| step.not_applicable.is_some());
@@ -161,8 +167,8 @@ pub(super) fn pre_service_purpose(ctx: &StepContext) -> CheckPurpose {
     before_change(&ctx.shared.plan, Some(ctx.shared.lock_owner().clone()), ctx.shared.renewer().is_some())
 }
 
-/// Recounts the components and returns a summary. Fails if any has fewer pods than before or the counts cannot be
-/// compared.
+/// Recounts the components and returns a summary. Fails if any has fewer pods than before or the counts
+/// cannot be compared.
 pub(super) async fn recount_components(ctx: &StepContext) -> Result<String, String> {
     let Some(before) = ctx.checkpoint().components else {
         return Err("no application baseline was recorded to compare against".to_owned());
@@ -170,7 +176,8 @@ pub(super) async fn recount_components(ctx: &StepContext) -> Result<String, Stri
     let counted = checklist::recount(ctx.backends(), &before).await;
     let components =
         counted.map_err(|failure| format!("could not count application pods: {}", failure.to_line()))?;
-    let (worse, overview) = (regressions(&components), summary(&components));
+    let worse = regressions(&components);
+    let overview = summary(&components);
     ctx.shared.events.emit(RunChange::Counted { step: ctx.index, components }).await;
     if worse.is_empty() { Ok(overview) } else { Err(format!("fewer pods than before: {}", worse.join("; "))) }
 }
@@ -185,7 +192,8 @@ pub(super) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) -> Result
     }
 }
 
-/// Records that the step waits for `failure` to clear. Logs the first one, because not every front end shows progress.
+/// Records that the step waits for `failure` to clear. Logs the first one, because not every front end shows
+/// progress.
 pub(super) async fn report_hold(ctx: &StepContext, failure: &Failure) {
     let is_first = ctx.held_by.borrow().is_none();
     ctx.mark_held(&failure.message);

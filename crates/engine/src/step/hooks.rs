@@ -9,7 +9,8 @@ use pitstop_domain::base::shell;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, NodeName, Outcome, Plan, Step, StepKind};
 
-/// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.
+/// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get
+/// no hooks.
 pub(crate) fn insert_hooks(mut plan: Plan, input: &PlanInput) -> Plan {
     let needs_hooks = plan.kind.rules().reboots && !plan.nodes.is_empty() && !plan.is_query();
     let position_of = |plan: &Plan, kind| plan.steps.iter().position(|step| step.kind == kind);
@@ -48,8 +49,8 @@ fn plan_hook(kind: StepKind, command: &CommandSpec, first_node: &NodeName) -> St
     }
 }
 
-/// Ends the step of a hook that is not configured. A pod that wraps up a run has the cluster's current configuration, so a
-/// hook that it lacks was removed on purpose.
+/// Ends the step of a hook that is not configured. A pod that wraps up a run has the cluster's current
+/// configuration, so a hook that it lacks was removed on purpose.
 pub(super) async fn report_missing(ctx: &StepContext) -> StepResult {
     if ctx.shared.wrap_up.is_none() {
         return Err(failure!(Local, "this hook is not configured on this machine")

@@ -17,7 +17,8 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     }
 }
 
-/// Transfers leadership if the node's member is the leader, and records that it must not lead when the node goes down.
+/// Transfers leadership if the node's member is the leader, and records that it must not lead when the node
+/// goes down.
 pub(crate) async fn move_leader(ctx: &StepContext) -> StepResult {
     let outcome = transfer_if_leader(ctx).await?;
     if !ctx.checkpoint().leads_elsewhere {
@@ -56,16 +57,19 @@ async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
     if let Some(reason) = ctx.backends().datastore().other() {
         return Ok(Outcome::not_needed(reason));
     }
+
     let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     let clusters: Vec<&EtcdView> =
         view.clusters().filter(|cluster| cluster.member_on(node).is_some()).collect();
     if clusters.is_empty() {
         return Ok(Outcome::not_needed(format!("{node} hosts no known etcd member")));
     }
+
     let voters = |cluster: &EtcdView| cluster.quorum().map_or(0, |quorum| quorum.voters);
     if clusters.iter().all(|cluster| voters(cluster) == 1) {
         return Ok(Outcome::not_needed(format!("{node} hosts the only etcd member")));
     }
+
     let mut other_leaders = Vec::new();
     for cluster in &clusters {
         match cluster.leader() {
@@ -79,10 +83,12 @@ async fn transfer_if_leader(ctx: &StepContext) -> StepResult {
             }
         }
     }
+
     if other_leaders.len() == clusters.len() {
         other_leaders.dedup();
         return Ok(Outcome::not_needed(format!("the leader is {}, not {node}", other_leaders.join(", "))));
     }
+
     let change = Change::MoveLeader(node.clone());
     let leader = ctx
         .retry("transferring leadership", || ctx.apply_change(&change, etcd.move_leader(node, ctx.permit())))

@@ -1,6 +1,7 @@
 //! Excludes a node from external load balancers before its pods stop, and waits for the traffic to move.
 //!
-//! This is part of the cordon and drain steps. The uncordon removes the label in the same patch as the cordon.
+//! This is part of the cordon and drain steps. The uncordon removes the label in the same patch as the
+//! cordon.
 
 use crate::context::StepContext;
 use crate::setup::settings::Backends;
@@ -17,13 +18,15 @@ const MAX_NAMED: usize = 3;
 
 /// Returns whether the run labels its nodes.
 ///
-/// A node that stays drained is labeled only on request, because `kubectl uncordon` would leave it without traffic.
+/// A node that stays drained is labeled only on request, because `kubectl uncordon` would leave it without
+/// traffic.
 fn applies(plan: &Plan) -> bool {
     let only_drains = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
     plan.kind.rules().drains && (!only_drains || plan.drain.exclude_from_load_balancers)
 }
 
-/// Returns the nodes among `targets` to label, and a warning for each that is the last one of a load balancer.
+/// Returns the nodes among `targets` to label, and a warning for each that is the last one of a load
+/// balancer.
 ///
 /// With `is_cumulative`, the targets are out of service at the same time.
 fn select<'a>(
@@ -33,7 +36,8 @@ fn select<'a>(
     mut unavailable: BTreeSet<NodeName>,
     is_cumulative: bool,
 ) -> (Vec<&'a NodeRow>, Vec<String>) {
-    let (mut selected, mut warnings) = (Vec::new(), Vec::new());
+    let mut selected = Vec::new();
+    let mut warnings = Vec::new();
     for row in targets.iter().filter_map(|name| nodes.iter().copied().find(|row| row.name == *name)) {
         match exclusion(row, services, nodes, &unavailable) {
             Exclusion::Needed => {
@@ -68,12 +72,14 @@ pub(crate) async fn preview(
         Err(error) => return (None, vec![skipped(&error.into())]),
     };
     let is_cumulative = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
+
     // The run removes stale labels first.
     let without_label = |row: &&NodeRow| {
         let mut row = (*row).clone();
         row.labels.remove(EXCLUDE_LABEL);
         row
     };
+
     let (stale, others): (Vec<&NodeRow>, Vec<&NodeRow>) =
         nodes.iter().partition(|row| row.has_stale_marks && row.is_excluded_by_pitstop());
     let returned: Vec<NodeRow> = stale.iter().map(without_label).collect();
@@ -84,6 +90,7 @@ pub(crate) async fn preview(
         [row] => format!("{} is", row.name),
         rows => format!("each of {} is", pluralize(rows.len(), "node")),
     };
+
     let names = abbreviate(services.iter().map(|service| &service.name), MAX_NAMED);
     let delay = format_duration(backends.settings.timing.load_balancer_delay);
     let text = format!(
@@ -118,7 +125,8 @@ pub(super) async fn after_cordon(ctx: &StepContext) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for the load balancers. A drain of several nodes labels each only now, so that the others keep taking traffic.
+/// Waits for the load balancers. A drain of several nodes labels each only now, so that the others keep
+/// taking traffic.
 pub(super) async fn before_drain(ctx: &StepContext) -> Result<(), Failure> {
     let all = ctx.shared.plan.nodes.as_slice();
     let nodes = ctx.step.node.as_ref().map_or(all, std::slice::from_ref);
@@ -149,6 +157,7 @@ async fn try_exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Fail
     if services.is_empty() {
         return Ok(());
     }
+
     let rows = ctx.retry("listing nodes", || cluster.list_node_objects()).await?;
     let rows: Vec<&NodeRow> = rows.iter().collect();
     let (selected, warnings) = select(targets, &services, &rows, ctx.shared.siblings(), true);
@@ -157,11 +166,14 @@ async fn try_exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Fail
         select(targets, &services, &rows, unavailable, true).0.len() < selected.len()
     })
     .await;
+
     for warning in warnings {
         ctx.warn(warning).await;
     }
+
     for row in selected {
-        let (node, change) = (&row.name, Change::Exclude(row.name.clone()));
+        let node = &row.name;
+        let change = Change::Exclude(row.name.clone());
         let label = || async {
             // Saved first, so that a resumed run that finds the label still waits.
             ctx.save(|checkpoint| checkpoint.excluded_at.extend([(node.clone(), now())]))?;
@@ -177,7 +189,8 @@ async fn try_exclude(ctx: &StepContext, targets: &[NodeName]) -> Result<(), Fail
 
 /// Sleeps until the configured time has passed since this run labeled the last of `nodes`.
 async fn wait(ctx: &StepContext, nodes: &[NodeName]) {
-    let (labeled, changes) = (ctx.checkpoint().excluded_at, ctx.changes());
+    let labeled = ctx.checkpoint().excluded_at;
+    let changes = ctx.changes();
     let is_excluded = |node: &&NodeName| changes.contains(&Change::Exclude((*node).clone()));
     let Some(since) = nodes.iter().filter(is_excluded).filter_map(|node| labeled.get(node)).max() else {
         return;
@@ -192,7 +205,8 @@ pub(super) fn record_return(ctx: &StepContext, node: &NodeName) {
     }
 }
 
-/// Lets the load balancers register `nodes`, which have just lost a stale label, before the run labels others.
+/// Lets the load balancers register `nodes`, which have just lost a stale label, before the run labels
+/// others.
 pub(super) async fn wait_for_registration(ctx: &StepContext, nodes: &[NodeName]) {
     if nodes.is_empty() || !applies(&ctx.shared.plan) {
         return;
@@ -202,7 +216,8 @@ pub(super) async fn wait_for_registration(ctx: &StepContext, nodes: &[NodeName])
     }
 }
 
-/// Registering a node takes time too. Waits for the nodes that the roll has just returned if a Service depends on them.
+/// Registering a node takes time too. Waits for the nodes that the roll has just returned if a Service
+/// depends on them.
 async fn wait_for_returned_nodes(ctx: &StepContext, depends_on: impl FnOnce(BTreeSet<NodeName>) -> bool) {
     let Some(roll) = &ctx.shared.siblings else { return };
     let mut recent = roll.returned_to_load_balancers.lock().clone();

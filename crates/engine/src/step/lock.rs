@@ -26,14 +26,15 @@ pub(crate) fn plan_release(node: &NodeName, settings: &Settings) -> Step {
     Step::for_node(StepKind::Unlock, node, "release the maintenance lock", release_command(settings))
 }
 
-/// Returns the command that frees the lock. Like pitstop, it keeps the Lease, which the operator role may not delete.
+/// Returns the command that frees the lock. Like pitstop, it keeps the Lease, which the operator role may not
+/// delete.
 fn release_command(settings: &Settings) -> String {
     let patch = r#"{"spec":{"holderIdentity":null}}"#;
     cmd!("kubectl -n {} patch lease pitstop --type merge -p {}", settings.lease_namespace, patch)
 }
 
-/// Plans the step that clears an abandoned lock. It does not depend on the node in the lease, which may no longer
-/// exist.
+/// Plans the step that clears an abandoned lock. It does not depend on the node in the lease, which may no
+/// longer exist.
 pub(crate) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
     let namespace = &settings.lease_namespace;
     let what = format!(
@@ -79,6 +80,7 @@ async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, Stri
         adopt: false,
         observed: None,
     };
+
     let held = ctx.retry("acquiring the maintenance lock", || try_acquire(ctx, claim.clone())).await;
     let held = held.map_err(|failure| add_acquire_hint(failure, &claim.namespace))?;
     let previous_run =
@@ -89,9 +91,11 @@ async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, Stri
         }
         _ => format!("acquired as {}", claim.holder),
     };
+
     let renewer = LeaseRenewer::start(ctx.cluster().clone(), held, ctx.permit().clone());
     renewer.cancel_on_takeover(ctx.shared.stop.clone(), ctx.shared.copier());
     renewer.cancel_on_handover_request(ctx.shared.hand_over.clone());
+
     let renewer = Arc::new(renewer);
     ctx.shared.replace_renewer(Some(Arc::clone(&renewer)));
     if previous_run.is_some() {
@@ -100,7 +104,8 @@ async fn acquire_and_renew(ctx: &StepContext) -> Result<(Arc<LeaseRenewer>, Stri
     Ok((renewer, message))
 }
 
-/// Returns a message if a power operation can skip the lock because another run of the same holder has it for this node.
+/// Returns a message if a power operation can skip the lock because another run of the same holder has it for
+/// this node.
 ///
 /// The operation then only helps the run that is waiting for the node.
 async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure> {
@@ -125,14 +130,18 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
     if may_be_second_pod && Box::pin(copier.is_begun_elsewhere()).await? {
         return Err(yield_to_other_pod(ctx).await.into());
     }
+
     if let Some(lease) = lease {
         let is_of_run = lease.run.as_ref() == Some(&claim.run);
         if !is_of_run && lease.conflict(&claim.holder, ctx.shared.plan.lock, now()).is_some() {
             return Err(refusal_to_error(LeaseError::Held(Box::new(lease))));
         }
-        // The lease is known to be idle if it was already observed, or if it was taken under this journal, which only
-        // one process can hold. Until a run has recorded its lock, no other process can own the run.
+
+        // The lease is known to be idle if it was already observed, or if it was taken under this journal,
+        // which only one process can hold. Until a run has recorded its lock, no other process can own the
+        // run.
         let locked = ctx.checkpoint().locked;
+
         // Neither holds in a Job, whose pods share one journal.
         let is_own_journal = is_of_run && !ctx.shared.attendance.is_job();
         // Another user can resume the query of a roll with `--if-needed` before the roll itself has the lock.
@@ -151,6 +160,7 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         };
         claim.adopt = true;
     }
+
     // A lock that is free does not show that another process has held it since this one read the journal.
     if claim.observed.is_none()
         && let Some(holder) = Box::pin(copier.find_ended_elsewhere()).await
@@ -158,6 +168,7 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
         let failure = failure!(Refused, "{holder} has completed or aborted run {} meanwhile", claim.run);
         return Err(failure.with_hint(format!("run {}", cmd!("pitstop runs show {}", claim.run))).into());
     }
+
     let request = async {
         let held = cluster.acquire_lease(&claim, ctx.permit()).await.map_err(refusal_to_error)?;
         // Save this before the response is journaled, so that a resumed run recognizes its lock.
@@ -167,7 +178,8 @@ async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLea
     ctx.apply_change(&Change::TakeLock, request).await
 }
 
-/// Stops this process, so that the Job's next pod finds the run in the cluster and waits for it or resumes it.
+/// Stops this process, so that the Job's next pod finds the run in the cluster and waits for it or resumes
+/// it.
 async fn yield_to_other_pod(ctx: &StepContext) -> Failure {
     let pod = ctx.settings().runner.as_ref().map(|runner| runner.pod.clone());
     if let Err(failure) = ctx.save(|checkpoint| checkpoint.vacated_by = pod) {
@@ -223,6 +235,7 @@ async fn release_held(ctx: &StepContext, renewer: &LeaseRenewer) -> StepResult {
         ctx.shared.replace_renewer(None);
         return Ok(Outcome::Warned(format!("the lock was already lost: {message}")));
     }
+
     let released = ctx
         .retry("releasing the maintenance lock", || {
             ctx.apply_change(&Change::ReturnLock, renewer.release(None))
@@ -240,6 +253,7 @@ pub(crate) async fn clear(ctx: &StepContext) -> StepResult {
     let Some(lease) = fetch_lease(ctx).await? else {
         return Ok(Outcome::not_needed("the maintenance lock is not held"));
     };
+
     let holder = lease.describe(now());
     let attempt = || async {
         let mut observed = lease.clone();
@@ -253,6 +267,7 @@ pub(crate) async fn clear(ctx: &StepContext) -> StepResult {
             async { cluster.clear_lease(namespace, &observed, ctx.permit()).await.map_err(refusal_to_error) };
         ctx.apply_change(&Change::ClearLock, request).await
     };
+
     ctx.retry("clearing the maintenance lock", attempt).await.map_err(add_active_holder_hint)?;
     Ok(match leftover_cordon_warning(ctx, &lease).await {
         None => Outcome::Done(format!("cleared (was held by {holder})")),
@@ -271,7 +286,8 @@ fn add_active_holder_hint(failure: Failure) -> Failure {
 
 /// Returns a warning if the run that held the lease left its node cordoned.
 async fn leftover_cordon_warning(ctx: &StepContext, lease: &LeaseRow) -> Option<String> {
-    let (node, run) = (lease.node.as_ref()?, lease.run.as_ref()?);
+    let node = lease.node.as_ref()?;
+    let run = lease.run.as_ref()?;
     let node_row = ctx.cluster().fetch_node(node).await.ok()?;
     let note = node_row.cordon.filter(|note| note.run.as_ref() == Some(run))?;
     let command = cmd!("pitstop uncordon {}", node);

@@ -1,7 +1,7 @@
 //! Step implementations, with one module per step kind or group of related kinds.
 //!
-//! A step reads before it writes, journals each change before making it, verifies the effect and returns a summary. It
-//! may be dropped at any await point, since the journal already records what it started.
+//! A step reads before it writes, journals each change before making it, verifies the effect and returns a
+//! summary. It may be dropped at any await point, since the journal already records what it started.
 //!
 //! A step is planned in `plan::kinds`, and `run::dispatch` calls it.
 

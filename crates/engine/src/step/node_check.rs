@@ -1,5 +1,5 @@
-//! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a removed
-//! cordon.
+//! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a
+//! removed cordon.
 
 use super::cordon::{describe_cordon_owner, has_cordoned, owns_cordon};
 use crate::context::StepContext;
@@ -60,7 +60,8 @@ pub(super) async fn recheck_node(ctx: &StepContext) -> Result<(), Failure> {
 /// Returns a warning if another user or tool has taken over this run's cordon.
 pub(super) fn cordon_takeover_warning(ctx: &StepContext, row: &NodeRow) -> Option<String> {
     let is_lost = has_cordoned(ctx, row) && row.cordoned && !owns_cordon(ctx, row);
-    let (node, owner) = (&row.name, describe_cordon_owner(row));
+    let node = &row.name;
+    let owner = describe_cordon_owner(row);
     is_lost.then(|| {
         format!("this run no longer owns the cordon on {node}: it is cordoned {owner} and will stay cordoned")
     })
@@ -75,7 +76,8 @@ pub(super) fn describe_external_change(ctx: &StepContext, row: &NodeRow) -> Opti
     has_cordoned(ctx, row).then(|| format!("another user or tool uncordoned {}; {risk}", row.name))
 }
 
-/// Returns the outcome of a step that has passed with `message`, and may have seen an external `change` to the cordon.
+/// Returns the outcome of a step that has passed with `message`, and may have seen an external `change` to
+/// the cordon.
 pub(super) async fn outcome_after_reboot(
     ctx: &StepContext,
     message: String,
@@ -83,7 +85,8 @@ pub(super) async fn outcome_after_reboot(
 ) -> Outcome {
     let Some(change) = change else { return Outcome::Done(message) };
     let message = format!("{message}; {change}");
-    // This finding never clears, so it would stop every later Job too. A wrap-up starts no node that it could protect.
+    // This finding never clears, so it would stop every later Job too. A wrap-up starts no node that it could
+    // protect.
     if ctx.shared.wrap_up.is_some() {
         return Outcome::Done(message);
     }

@@ -1,4 +1,5 @@
-//! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
+//! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report
+//! Ready.
 
 use super::boot_id::{BootPace, fetch_boot_id_after_request, has_ssh};
 use super::boot_trace::BootTrace;
@@ -17,7 +18,8 @@ use std::time::Duration;
 
 /// How long a node usually takes at most from its boot to Ready.
 const EARLY_PERIOD: Duration = Duration::from_secs(30);
-/// How many times more often the Node is read until then. Its stability window starts when it is first seen Ready.
+/// How many times more often the Node is read until then. Its stability window starts when it is first seen
+/// Ready.
 const EARLY_POLL_FACTOR: u32 = 4;
 /// How long a host key mismatch is tolerated while the host boots.
 const HOST_KEY_GRACE: Duration = Duration::from_mins(2);
@@ -42,17 +44,22 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let Some(before) = checkpoint.boot_before.clone() else {
         bail!(Unexpected, "the previous boot ID is unknown")
     };
+
     let row = last_known_node(ctx).await?;
     let started = now();
     let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
-    let (node, elapsed) = (&row.name, format_timer(now().since(started)));
-    let (old, new) = (short_boot_id(&before), short_boot_id(&boot));
+    let node = &row.name;
+    let elapsed = format_timer(now().since(started));
+    let old = short_boot_id(&before);
+    let new = short_boot_id(&boot);
     ctx.note(format!("{node} responded with boot ID {new} after {elapsed}")).await;
+
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
     *ctx.shared.seen_ready.lock() = Some((current.boot_id.clone(), tokio::time::Instant::now()));
     ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
     super::reboot_record::close(ctx, &current).await;
     Box::pin(super::command::check_after_reboot(ctx, &current)).await?;
+
     let message =
         format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
     let external_change = super::node_check::describe_external_change(ctx, &current);
@@ -66,7 +73,8 @@ async fn wait_for_new_boot(
     before: &str,
     started: Stamp,
 ) -> Result<String, Failure> {
-    let (timing, mut pace) = (&ctx.settings().timing, BootPace::new(ctx, row));
+    let timing = &ctx.settings().timing;
+    let mut pace = BootPace::new(ctx, row);
     loop {
         let result = fetch_boot_id_after_request(ctx, row, before).await;
         let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
@@ -80,18 +88,20 @@ async fn wait_for_new_boot(
             Err(error) if error.kind.is_transient() && has_ssh(ctx, row) => {
                 format!("waiting for SSH on {}", row.name)
             }
-            // sshd may refuse connections just after boot, and until then another machine may respond at one of the
-            // host's addresses. A host key mismatch that persists is fatal.
+            // sshd may refuse connections just after boot, and until then another machine may respond at one
+            // of the host's addresses. A host key mismatch that persists is fatal.
             Err(error) if error.kind != FailureKind::Identity || now().since(started) < HOST_KEY_GRACE => {
                 format!("{}: {error}, {elapsed}", row.name)
             }
             Err(error) => return Err(error.to_failure()),
         };
+
         if now() >= deadline {
             let timeout = format_timer(timing.boot_timeout + ctx.extra_time());
             let failure = failure!(Timeout, "{} did not report a new boot ID within {timeout}", row.name);
             return Err(add_diagnostics(ctx, row, failure.with_cause(text)).await);
         }
+
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
         pace.wait(ctx).await;
     }
@@ -114,6 +124,7 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
         }
         Err(error) => format!("the API request failed: {error}"),
     };
+
     let power = power::describe_power_state(ctx).await;
     let power = power.unwrap_or_else(|| "power state unknown: no BMC is configured for the node".to_owned());
     let mut hint =
@@ -122,10 +133,12 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
         let cycle = cmd!("pitstop power-cycle {}", node);
         hint += &format!(". Power-cycle it with {cycle} (:power-cycle {node} in the console), then retry");
     }
+
     let replace = cmd!("pitstop replace {}", node);
     hint += &format!(
         ". If it is permanently lost, abort and replace it with {replace} (:replace {node} in the console)"
     );
+
     let repair = row.auto_repair().map(|repair| repair.description.to_owned());
     failure.with_cause(current).with_cause(power).with_causes(repair).with_hint(hint)
 }
@@ -140,7 +153,8 @@ async fn fetch_reports(ctx: &StepContext, row: &NodeRow) -> NodeReports {
     NodeReports { has_member, is_ready: Some(false), ..NodeReports::of_row(row) }.with_etcd(view.as_ref())
 }
 
-/// Returns what to do about the node. A notification and the in-cluster copy have this, and not the log's lines.
+/// Returns what to do about the node. A notification and the in-cluster copy have this, and not the log's
+/// lines.
 fn next_step(row: &NodeRow, chain: Option<&StartupChain>) -> String {
     if row.platform() == Some(Platform::Talos) {
         let address = row.address.as_deref().unwrap_or(row.name.as_str());
@@ -217,12 +231,14 @@ fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Opt
     if current.boot_id != boot {
         return Some(format!("{name}: the kubelet has not reported boot ID {} yet", short_boot_id(boot)));
     }
+
     if !current.is_ready() {
         return Some(format!(
             "{name} reports the new boot ID but is not Ready yet{}",
             prefixed(": ", current.ready_message.as_ref())
         ));
     }
+
     match (checkpoint.heartbeat_before, current.heartbeat) {
         (Some(before), Some(heartbeat)) if heartbeat <= before => {
             Some(format!("{name} is Ready but has sent no heartbeat since the reboot"))

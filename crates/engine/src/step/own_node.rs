@@ -20,17 +20,20 @@ pub(crate) enum Departure {
     Stay,
 }
 
-/// Moves the runner's node behind the other nodes of its role. Groups belong to positions, so another worker becomes the canary.
+/// Moves the runner's node behind the other nodes of its role. Groups belong to positions, so another worker
+/// becomes the canary.
 pub(crate) fn order_own_node_last(nodes: &mut [RollNode], settings: &Settings) {
     let Some(runner) = &settings.runner else { return };
     let Some(own) = nodes.iter().position(|entry| entry.node == runner.node) else { return };
     for index in own + 1..nodes.len() {
-        let (before, after) = (nodes[index - 1].group, nodes[index].group);
+        let before = nodes[index - 1].group;
+        let after = nodes[index].group;
         if before.role() != after.role() {
             break;
         }
         nodes.swap(index - 1, index);
-        (nodes[index - 1].group, nodes[index].group) = (before, after);
+        nodes[index - 1].group = before;
+        nodes[index].group = after;
     }
 }
 
@@ -45,22 +48,26 @@ pub(crate) async fn plan_departure(ctx: &StepContext) -> Result<Option<Departure
     if ctx.checkpoint().vacated_by.is_some() {
         return Ok(Some(Departure::Stay));
     }
+
     let read = || Box::pin(read_cluster(ctx.cluster(), runner));
     let cluster = ctx.retry("finding a node for the next pod", read).await?;
     let pod = own_pod(&cluster, runner);
     let Some(obstacles) = describe_obstacles(&cluster, pod, runner) else {
         return Ok(Some(Departure::Leave));
     };
+
     let only_drains = plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly);
     if only_drains || pod.is_some_and(|pod| pod.tolerates_cordon) {
         return Ok(Some(Departure::Stay));
     }
+
     let node = &runner.node;
     let hint = if cluster.nodes.len() == 1 {
         "on a single node, add a toleration for node.kubernetes.io/unschedulable to the chart's tolerations"
     } else {
         "make another node available to the Job, or change the chart's tolerations, nodeSelector or resources"
     };
+
     Err(failure!(
         Denied,
         "the runner is on {node}, and no node could run its successor while {node} is cordoned"
@@ -106,8 +113,8 @@ fn own_pod<'a>(cluster: &'a ClusterState, runner: &RunnerIdentity) -> Option<&'a
     pods.find(|pod| pod.key.namespace == runner.namespace && pod.key.name == runner.pod)
 }
 
-/// Describes why no other node can run a pod like `pod`, or returns `None` if one can. If the runner's pod was deleted, its
-/// constraints are unknown and any schedulable node counts.
+/// Describes why no other node can run a pod like `pod`, or returns `None` if one can. If the runner's pod
+/// was deleted, its constraints are unknown and any schedulable node counts.
 fn describe_obstacles(
     cluster: &ClusterState,
     pod: Option<&PodRow>,

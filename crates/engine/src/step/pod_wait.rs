@@ -29,7 +29,8 @@ pub(crate) fn plan(nodes: &[NodeName], options: &DrainOptions) -> Option<Step> {
         }
         _ => (None, cmd!("kubectl get pods -A -o wide -w")),
     };
-    // The step enforces the timeout itself. The margin covers an API server that is unavailable at that moment.
+    // The step enforces the timeout itself. The margin covers an API server that is unavailable at that
+    // moment.
     let timeout =
         if wait.timeout.is_zero() { wait.timeout } else { wait.timeout.saturating_add(SHORT_TIMEOUT) };
     Some(Step { node, timeout, may_skip: true, ..Step::new(StepKind::WaitForPods, what, command) })
@@ -40,6 +41,7 @@ pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
     let plan = &ctx.shared.plan;
     let Some(wait) = &plan.drain.wait else { return Ok(Outcome::not_needed("no pods are selected")) };
     wait.validate().map_err(|message| Failure::new(FailureKind::Local, message))?;
+
     let nodes = ctx.step.node.as_ref().map_or(plan.nodes.as_slice(), std::slice::from_ref);
     let deadline = start_or_resume(ctx, wait)?;
     let mut seen: BTreeSet<PodKey> = BTreeSet::new();
@@ -51,10 +53,12 @@ pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
                 count => format!("{} ended: {}", pluralize(count, "pod"), abbreviate(&seen, MAX_NAMED_PODS)),
             }));
         }
+
         let deadline = deadline.map(|deadline| deadline.plus(ctx.extra_time()));
         if deadline.is_some_and(|deadline| now() >= deadline) {
             return Box::pin(handle_timeout(ctx, nodes, wait, &running)).await;
         }
+
         let pods = pluralize(running.len(), "pod");
         if seen.is_empty() {
             // Round up, so that a wait of 60m is not announced as 59m.
@@ -63,6 +67,7 @@ pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
             ctx.warn(format!("waiting{} for {pods} to finish: {names}", prefixed(" up to ", remaining)))
                 .await;
         }
+
         seen.extend(running.iter().map(|pod| pod.key.clone()));
         ctx.progress(Progress {
             text: format!("waiting for {pods} to finish"),
@@ -76,7 +81,8 @@ pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
 
 /// Returns the deadline of this attempt, or `None` if there is no timeout.
 ///
-/// An interrupted wait keeps its deadline. One that has expired starts again, unless the user has accepted that.
+/// An interrupted wait keeps its deadline. One that has expired starts again, unless the user has accepted
+/// that.
 fn start_or_resume(ctx: &StepContext, wait: &PodWait) -> Result<Option<Stamp>, Failure> {
     if wait.timeout.is_zero() {
         return Ok(None);
@@ -93,7 +99,8 @@ fn start_or_resume(ctx: &StepContext, wait: &PodWait) -> Result<Option<Stamp>, F
 
 /// Lists the pods to wait for. Fails if a node was uncordoned, because new pods would keep arriving.
 async fn list_running(ctx: &StepContext, nodes: &[NodeName], wait: &PodWait) -> Result<Vec<PodRow>, Failure> {
-    let (cluster, mut running) = (ctx.cluster(), Vec::new());
+    let cluster = ctx.cluster();
+    let mut running = Vec::new();
     for node in nodes {
         let row = ctx.retry("reading the node", || cluster.fetch_node_object(node)).await;
         if !row.map_err(|failure| explain_not_found(failure, node))?.cordoned {
@@ -123,16 +130,19 @@ async fn handle_timeout(
         format_duration(wait.timeout + ctx.extra_time()),
         abbreviate(running.iter().map(|pod| &pod.key), MAX_NAMED_PODS)
     );
+
     if !ctx.is_finding_accepted(&GateId::PodsRunning, &message).await {
         let hint = "resume the run to wait again, or abort it to uncordon; to evict the pods, add --accept pods-running=\"REASON\"";
         let cause = format!("no pod was evicted from {}", join(nodes, ", "));
         return Err(Failure::new(FailureKind::Denied, message).with_cause(cause).with_hint(hint));
     }
+
     // The earlier forecast assumed that these pods would finish.
     let options = DrainOptions { wait: None, ..ctx.shared.plan.drain.clone() };
     if options.skip {
         return Ok(Outcome::Done(message));
     }
+
     let prediction =
         ctx.retry("reading nodes, pods and PDBs", || forecast(ctx.cluster(), nodes, &options)).await?;
     ensure_pods_movable(&prediction.nodes.iter().flat_map(|node| node.pods.clone()).collect::<Vec<_>>())?;

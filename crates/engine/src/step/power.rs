@@ -38,6 +38,7 @@ fn base_step(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
         let what = format!("power-cycle {node} immediately, without a graceful shutdown");
         ("cycle", 4, "cannot be undone".to_owned(), what)
     };
+
     let step =
         Step::for_node(StepKind::Power, node, what, format!("{} power {action}", chassis_command(node)));
     Step { timeout: Duration::from_mins(minutes), undo: Some(undo), unchecked, ..step }
@@ -58,11 +59,13 @@ fn configured_bmc<'a>(service: &'a ServiceOptions, node: &NodeName) -> Result<&'
     })
 }
 
-/// Verifies that this machine has the configuration, the password file and the programs for the BMC of `node`.
+/// Verifies that this machine has the configuration, the password file and the programs for the BMC of
+/// `node`.
 pub(crate) fn check_setup(service: &ServiceOptions, node: &NodeName) -> Result<(), Failure> {
     let bmc = configured_bmc(service, node)?;
     let hint = format!("fix [cluster.CONTEXT.bmc.{node}] in the configuration");
     bmc.check_password_file(node).map_err(|error| Failure::from(error).with_hint(hint.clone()))?;
+
     let missing = match &bmc.protocol {
         Protocol::Ipmi { program, .. } => missing_program_error(&[program.display().to_string()]),
         Protocol::Redfish { .. } => None,
@@ -86,8 +89,10 @@ async fn clear(journal: BeforeSend<'_>, checked: Checked<'_>) -> Result<Clearanc
 }
 
 async fn power_off(ctx: &StepContext) -> StepResult {
-    let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
+    let node = ctx.node()?;
+    let bmc = require_bmc(ctx)?;
     ctx.set_status("contacting the BMC");
+
     let change = Change::PowerOff(node.clone());
     let checked = clearance::check(ctx, Disruption::PowerCut).await?;
     let request =
@@ -101,7 +106,8 @@ async fn power_off(ctx: &StepContext) -> StepResult {
     }))
 }
 
-/// Cycles the power. If an earlier process was interrupted after sending the request, fails once instead of repeating it.
+/// Cycles the power. If an earlier process was interrupted after sending the request, fails once instead of
+/// repeating it.
 async fn power_cycle(ctx: &StepContext) -> StepResult {
     super::command::ensure_no_interrupted_command(ctx, "a power cycle").map_err(|failure| {
         let hint = "check whether the node has booted; then abort the run, or resume it to power-cycle again";
@@ -113,14 +119,17 @@ async fn power_cycle(ctx: &StepContext) -> StepResult {
 }
 
 async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
-    let (node, bmc) = (ctx.node()?, require_bmc(ctx)?);
+    let node = ctx.node()?;
+    let bmc = require_bmc(ctx)?;
     ctx.set_status("contacting the BMC");
+
     let change = Change::PowerCycle(node.clone());
     let checked = clearance::check(ctx, Disruption::PowerCut).await?;
     let request =
         |journal| bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, clear(journal, checked));
     let before =
         ctx.apply_irreversible(&change, |saved| saved.command_started = Some(now()), request).await?;
+
     let started = now();
     let deadline = started.plus(POWER_ON_TIMEOUT);
     loop {
@@ -135,6 +144,7 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
             let message = format!("{node} did not power on within {timeout} of the power cycle");
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
         }
+
         ctx.progress(pitstop_domain::run::progress::Progress {
             text,
             deadline: Some(deadline),
@@ -142,6 +152,7 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
         });
         ctx.sleep_poll_interval().await;
     }
+
     Ok(Outcome::Done(format!(
         "power-cycled (was {before}, now on); check the boot ID to confirm that {node} booted"
     )))

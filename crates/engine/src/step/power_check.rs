@@ -22,10 +22,12 @@ const MAX_HEARTBEAT_AGE: Duration = Duration::from_secs(20);
 ///
 /// Those rules deny only what is known to be unsafe, so this also waits until enough is known.
 pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> {
-    let (node, deadline) = (ctx.node()?, Instant::now() + EVIDENCE_TIMEOUT);
+    let node = ctx.node()?;
+    let deadline = Instant::now() + EVIDENCE_TIMEOUT;
     loop {
         let reading = Reading::fetch(ctx).await;
         reading.apply_rules(ctx, node)?;
+
         let doubt = match &reading.nodes {
             NodeList::Read { clock: Some(clock) } => reading.doubt_about_peers(node, *clock),
             NodeList::Read { clock: None } => {
@@ -39,7 +41,8 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
                 }
                 None
             }
-            // The API server worked when the lock was acquired, so the cluster has changed since the confirmation.
+            // The API server worked when the lock was acquired, so the cluster has changed since the
+            // confirmation.
             NodeList::Unanswered if ctx.shared.renewer().is_some() && !reading.is_etcd_healthy() => {
                 Some("the nodes cannot be read".to_owned())
             }
@@ -50,6 +53,7 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
                 None
             }
         };
+
         let Some(doubt) = doubt else { return Ok(()) };
         if Instant::now() >= deadline {
             let hint = if matches!(reading.nodes, NodeList::Unanswered) {
@@ -60,6 +64,7 @@ pub(super) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> 
             let message = format!("cutting the power of {node} is denied: {doubt}");
             return Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
         }
+
         ctx.set_status(format!("waiting to cut the power: {doubt}"));
         ctx.sleep_poll_interval().await;
     }
@@ -95,6 +100,7 @@ impl Reading {
             Ok(Err(error)) if error.kind == FailureKind::Forbidden => reading.nodes = NodeList::Refused,
             Ok(Err(_)) | Err(_) => {}
         }
+
         if let Some(etcd) = &backends.etcd {
             reading.cluster.etcd_hosts = etcd.hosts();
             reading.cluster.etcd = timeout(READ_TIMEOUT, etcd.fetch_status()).await.ok().and_then(Result::ok);

@@ -47,12 +47,14 @@ const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
 
 /// Forecasts whether each pod moves, stays or is blocked, and whether the drain will finish.
 ///
-/// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its finding.
+/// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its
+/// finding.
 pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     ctx.set_status("reading nodes, pods and PDBs");
     let cluster = ctx.cluster();
     let options = &ctx.shared.plan.drain;
+
     // The run's other nodes consume the same PDBs and are unschedulable too.
     let plan = &ctx.shared.plan;
     let is_drain = plan.kind == Kind::Drain && plan.nodes.contains(node);
@@ -63,22 +65,26 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         let read = || Box::pin(forecast_inspecting(cluster, &waves, std::slice::from_ref(node), options));
         let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
         prediction.nodes.retain(|entry| entry.node == *node);
+
         // Other nodes of the roll use up allowed disruptions only temporarily.
         let waiting_helps = match prediction.verdict() {
             DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
             _ => false,
         };
+
         // They may also have just evicted the pod of a webhook.
         let is_transient =
             prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::Transient(_)));
         if plan.parent.is_none() || !(waiting_helps || is_transient) || Instant::now() >= deadline {
             break prediction;
         }
+
         let message =
             format!("{}; rechecking because other nodes were just drained", prediction.verdict().describe());
         ctx.set_status(message);
         tokio::time::sleep(ctx.settings().timing.poll.max(Duration::from_secs(1))).await;
     };
+
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
     for text in &prediction.notes {
         ctx.warn(text.clone()).await;
@@ -88,10 +94,12 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
             ctx.warn(format!("{}: {warning}", pod.pod)).await;
         }
     }
+
     let text = format!("{} on {node}", pluralize(pods.len(), "pod"));
     let items = pods.iter().map(|pod| format_pod_line(pod)).collect();
     ctx.progress(Progress { text, items, ..Progress::default() });
     emit_forecast(ctx, pods.iter().copied()).await;
+
     if !prediction.stuck_attachments.is_empty() {
         ctx.save(|checkpoint| checkpoint.stuck_attachments.extend(prediction.stuck_attachments.clone()))?;
     }
@@ -102,7 +110,8 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     evaluate_forecast(ctx, &prediction).await
 }
 
-/// Saves the owners all of whose pods on the node are pinned to it, so that the drain does not wait for their replacements.
+/// Saves the owners all of whose pods on the node are pinned to it, so that the drain does not wait for their
+/// replacements.
 fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
     let mut owners: BTreeMap<&Text, bool> = BTreeMap::new();
     for pod in prediction.nodes.iter().flat_map(|node| &node.pods) {
@@ -111,18 +120,21 @@ fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Fa
         let is_pinned = matches!(pod.replacement, Replacement::Nowhere { tied_to: Some(_), .. });
         *owners.entry(&owner.uid).or_insert(true) &= is_pinned;
     }
+
     // The run's other nodes have their own forecasts.
     let mut pinned = ctx.checkpoint().pinned;
     pinned.retain(|owner| !owners.contains_key(owner));
     pinned.extend(owners.into_iter().filter(|(_, is_pinned)| *is_pinned).map(|(owner, _)| owner.clone()));
+
     if pinned == ctx.checkpoint().pinned {
         return Ok(());
     }
     ctx.save(|checkpoint| checkpoint.pinned = pinned)
 }
 
-/// Saves the owners of the pods that are reported as unable to start again. If the operator confirms the next step
-/// after that finding, the drain evicts them. A run that does not pause for this needs the finding to be accepted.
+/// Saves the owners of the pods that are reported as unable to start again. If the operator confirms the next
+/// step after that finding, the drain evicts them. A run that does not pause for this needs the finding to be
+/// accepted.
 fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
     if !plan.kind.rules().confirms_each_step && plan.parent.is_none() {
@@ -143,6 +155,7 @@ fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(
 async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> StepResult {
     let pods: Vec<Forecast> = prediction.nodes.iter().flat_map(|node| node.pods.clone()).collect();
     ensure_pods_movable(&pods)?;
+
     let mut parts = vec![format!("{} ({})", prediction.verdict().describe(), summarize_pods(&pods))];
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {
         let first = blocks.iter().find_map(|block| block.budget.as_ref());
@@ -155,6 +168,7 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
         }));
         parts.extend(pitstop_domain::forecast::drain::DrainBlock::lines(blocks));
     }
+
     let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));
     parts.extend(waiting.map(format_pod_line));
     Ok(findings_outcome(ctx, prediction, parts, true).await)
@@ -166,8 +180,8 @@ pub(crate) async fn emit_forecast(ctx: &StepContext, pods: impl Iterator<Item = 
     ctx.shared.events.emit(RunChange::Forecast { step: ctx.index, pods }).await;
 }
 
-/// Adds the forecast's findings to the message `parts`. The outcome is a warning unless `all_accepted` is set and every
-/// finding is accepted.
+/// Adds the forecast's findings to the message `parts`. The outcome is a warning unless `all_accepted` is set
+/// and every finding is accepted.
 pub(crate) async fn findings_outcome(
     ctx: &StepContext,
     prediction: &DrainForecast,

@@ -1,4 +1,5 @@
-//! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
+//! Runs all checks before anything is changed and records the baseline that the node's return is compared
+//! with.
 
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
 use super::recheck::Patience;
@@ -33,6 +34,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     ctx.set_status("running checks");
     let (input, mut gates) = wait_for_checks(ctx).await?;
+
     // a resumed roll may have a node that is down for its reboot
     if ctx.checkpoint().node_uid.is_none() {
         let (later, warnings) = checks(ctx).later_hosts(&input, Some(ctx)).await?;
@@ -46,6 +48,7 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
         }
         checks_failure(&gates).map_or(Ok(()), Err)?;
     }
+
     let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
     let guard_output = super::command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
     if ctx.checkpoint().node_uid.is_none() && ctx.shared.plan.parent.is_none() {
@@ -54,6 +57,7 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     }
     save_baseline(ctx, &input)?;
     ensure_not_patched_elsewhere(ctx, &input)?;
+
     // Within a roll, the roll itself limits how many workers may be unavailable.
     let unready = if ctx.shared.plan.parent.is_some() { Vec::new() } else { unready_workers(&input) };
     let mut passed = format!("{}; {}", summarize_passed(&gates, ""), count_components(ctx, &input).await?);
@@ -61,6 +65,7 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     if unready.is_empty() {
         return Ok(Outcome::Done(passed));
     }
+
     let message = format!("{passed}; already NotReady: {}", unready.join(", "));
     Ok(ctx.finding_outcome(&GateId::NodesAway, message).await)
 }
@@ -85,9 +90,11 @@ async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Fa
     }
 }
 
-/// Fails if another process may have patched and rebooted the node for this run, which an outdated journal would not show.
+/// Fails if another process may have patched and rebooted the node for this run, which an outdated journal
+/// would not show.
 ///
-/// Without a patch, the reboot step sees the new boot ID. A patch must be followed by a reboot, which would be the second.
+/// Without a patch, the reboot step sees the new boot ID. A patch must be followed by a reboot, which would
+/// be the second.
 fn ensure_not_patched_elsewhere(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let (Some(row), Some(before)) = (input.target(), ctx.checkpoint().boot_at_start) else { return Ok(()) };
     let is_due = |step: &StepView| step.step.not_applicable.is_none() && !step.state.is_done_or_skipped();
@@ -138,6 +145,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     if ctx.checkpoint().node_uid.is_some() {
         return Ok(());
     }
+
     let view = input.etcd_view();
     let on_node = |view: &EtcdView| member_baseline(view, input.node.as_ref()?);
     let member = view.and_then(on_node);
@@ -148,6 +156,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let lost = row.map(|row| LostNode { row: row.clone(), members, is_requested: false, is_made: false });
     let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
     let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
+
     let manifests = manifest_hashes(input.cluster.pods());
     let current = input.target().map(|row| row.boot_id.clone());
     let initial = ctx.shared.siblings.as_ref().and_then(|roll| roll.initial_boot(input.node.as_ref()?));
@@ -156,10 +165,12 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     if let Some(actual) = input.unreported_boot().filter(|_| boot == current) {
         stale_boot = boot.replace(actual.to_owned());
     }
+
     let before = input.target().filter(|_| ctx.shared.plan.kind == Kind::Reboot).map(|row| {
         let pods = input.cluster.pods().on_node(&row.name).iter().map(|pod| &**pod);
         (row.name.clone(), NodeBaseline::record(row, pods))
     });
+
     ctx.save(|checkpoint| {
         checkpoint.node_uid = uid;
         checkpoint.nodes_before.extend(before);

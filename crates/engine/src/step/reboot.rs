@@ -28,7 +28,8 @@ const SSH_FAILURE: i32 = 255;
 
 /// Plans the step that requests the reboot of `node`.
 pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
-    let (settings, service) = (&input.settings, &input.settings.service);
+    let settings = &input.settings;
+    let service = &input.settings.service;
     let outage = causes_outage(node, &input.cluster).then(|| format!(". Until it is back, {OUTAGE_IMPACT}"));
     let what = match &service.reboot_method {
         RebootMethod::Ssh => format!("reboot {node}"),
@@ -39,6 +40,7 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
             format!("reboot {node} manually, before or after confirming; pitstop verifies the boot ID")
         }
     };
+
     // Allow time to wait out an earlier request with an unknown result before sending another.
     let timeout = SHORT_TIMEOUT
         + settings.timing.shutdown_timeout
@@ -78,9 +80,9 @@ pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
 
 /// Requests the reboot.
 ///
-/// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and the boot
-/// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
-/// host that was rebooted externally since the run started.
+/// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and
+/// the boot ID has changed, the host has rebooted and gets no second request, whatever the response was. The
+/// same applies to a host that was rebooted externally since the run started.
 pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
     let method = match command::rebooting_command(ctx)? {
         Some(command) => RebootMethod::Command(command.argv),
@@ -92,27 +94,34 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
     if let Some(message) = reboot_check::resolve_pending_request(ctx).await? {
         return Ok(Outcome::Done(message));
     }
+
     let row = fetch_node(ctx).await?;
     let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await?;
     if let Some(outcome) = reboot_check::detect_completed_reboot(ctx, &row, &boot).await? {
         return Ok(outcome);
     }
+
     if ctx.checkpoint().shows_boot_after(&row, &boot) {
-        let (host, node, reported) = (short_boot_id(&boot), &row.name, short_boot_id(&row.boot_id));
+        let host = short_boot_id(&boot);
+        let node = &row.name;
+        let reported = short_boot_id(&row.boot_id);
         bail!(
             Identity,
             "not the same machine: the host reports boot ID {host}, but Node {node} reports {reported}"
         );
     }
+
     command::ensure_no_interrupted_command(ctx, "the roll's command")?;
     Box::pin(command::run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone())).await?;
     loop {
         if method == RebootMethod::Ssh {
             crate::context::host_access::hold(ctx, &row.name).await?;
         }
+
         let checked = clearance::check(ctx, Disruption::Service).await?;
         match Box::pin(record_and_send(ctx, &method, &row, &boot, checked)).await {
-            // A check failed after the request was journaled. It has been withdrawn, so the wait can start over.
+            // A check failed after the request was journaled. It has been withdrawn, so the wait can start
+            // over.
             Err(failure) if failure.kind == FailureKind::Conflict && !clearance::is_marked_sent(ctx) => {
                 ctx.sleep_poll_interval().await;
                 if ctx.retry("reading the boot ID", || fetch_boot_id(ctx, &row)).await? != boot {
@@ -124,7 +133,8 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
     }
 }
 
-/// Records the request in the journal and on the Node, and sends it. Removes both records if it does not leave.
+/// Records the request in the journal and on the Node, and sends it. Removes both records if it does not
+/// leave.
 async fn record_and_send(
     ctx: &StepContext,
     method: &RebootMethod,
@@ -142,6 +152,7 @@ async fn record_and_send(
         checkpoint.is_reboot_presumed = false;
         is_recorded.store(true, Ordering::Relaxed);
     };
+
     let change = Change::Reboot(row.name.clone());
     let record = async {
         ctx.begin_irreversible(&change, save).await?;
@@ -152,14 +163,17 @@ async fn record_and_send(
         is_cleared.store(true, Ordering::Relaxed);
         Ok::<_, Error>(clearance)
     };
+
     // The request is for the host's boot, which a silent kubelet has not reported.
     let host = NodeRow { boot_id: boot.to_owned(), ..row.clone() };
     let response = send_reboot_request(ctx, method, &host, Box::pin(before_send)).await;
     ctx.record_result(&change, &response);
+
     let is_recorded = is_recorded.load(Ordering::Relaxed);
     if is_recorded && !is_cleared.load(Ordering::Relaxed) {
         ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
     }
+
     let result = handle_reboot_response(ctx, method, response, row, short_boot_id(boot)).await;
     // An earlier request can still take effect, whatever has become of this one.
     if is_recorded && !row.is_reboot_pending && ctx.checkpoint().reboot_requested.is_none() {
@@ -201,7 +215,8 @@ async fn handle_reboot_response(
             let result = reboot_check::confirm_unanswered_request(ctx).await;
             result.map(Outcome::Done).map_err(|failure| failure.with_cause(error.to_string()))
         }
-        // The request may still have arrived after a transient error, or if a command failed after sending it.
+        // The request may still have arrived after a transient error, or if a command failed after sending
+        // it.
         Err(error)
             if error.kind.is_transient()
                 || matches!(method, RebootMethod::Command(_)) && error.kind == FailureKind::Refused =>
@@ -237,12 +252,14 @@ async fn send_reboot_request(
             let timeout =
                 of_roll.as_ref().map_or(ctx.settings().service.command_timeout, |command| command.timeout);
             before_send.await?.redeem(&row.name)?;
+
             // Only the user's extensions of the step, from here on, apply to the command.
             let granted = ctx.extra_time();
             if of_roll.is_some() {
                 // It can do more than reboot, so a resume must not start it a second time unnoticed.
                 ctx.save(|checkpoint| checkpoint.command_started = Some(now()))?;
             }
+
             let (status, last_line) =
                 run_logged(ctx, &program, || timeout + ctx.extra_time().saturating_sub(granted)).await?;
             if of_roll.is_some() {
@@ -251,12 +268,14 @@ async fn send_reboot_request(
                     checkpoint.reboot_requested = Some(now());
                 })?;
             }
+
             if status == 0 {
                 return Ok(RebootResponse::Requested { status: Some(0) });
             }
             if status == SSH_FAILURE {
                 return Ok(RebootResponse::Requested { status: None });
             }
+
             let message = format!("{} exited with status {status}", program.program());
             Err(Error::new(FailureKind::Refused, "reboot", row.name.as_str(), message).because(last_line))
         }
@@ -273,11 +292,13 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
     let before = checkpoint.boot_before.unwrap_or_default();
     let row = last_known_node(ctx).await?;
-    let (started, mut pace) = (now(), BootPace::new(ctx, &row));
+    let started = now();
+    let mut pace = BootPace::new(ctx, &row);
     loop {
         if let Some(outcome) = detect_shutdown_via_api(ctx, &row, started).await {
             return Ok(outcome);
         }
+
         match fetch_boot_id_after_request(ctx, &row, &before).await {
             Ok(boot) if boot != before => {
                 let boot = short_boot_id(&boot);
@@ -286,7 +307,8 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
             Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
             Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
-                let (node, elapsed) = (&row.name, format_duration(now().since(started)));
+                let node = &row.name;
+                let elapsed = format_duration(now().since(started));
                 return Ok(Outcome::Done(format!("{node} stopped responding after {elapsed}")));
             }
             // A different host key means a different host.
@@ -309,8 +331,8 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
 
 /// Reports what is delaying the shutdown and extends the step's deadline.
 ///
-/// A visibly blocked shutdown gets until systemd forces the reboot. Otherwise the timeout is tripled, because not every
-/// cause of delay is visible.
+/// A visibly blocked shutdown gets until systemd forces the reboot. Otherwise the timeout is tripled, because
+/// not every cause of delay is visible.
 async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
     let name = &row.name;
     let is_manual = ctx.settings().service.reboot_method == RebootMethod::Manual;
@@ -318,12 +340,14 @@ async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Dura
         Some(hosts) if !is_manual => hosts.describe_shutdown_delay(row).await.ok().flatten(),
         _ => None,
     };
+
     let elapsed_text = format_timer(elapsed);
     ctx.set_status(match &blocker {
         Some(blocker) => format!("{name} is shutting down, {elapsed_text}: {blocker}"),
         None if is_manual => format!("reboot {name} manually now; no reboot detected yet, {elapsed_text}"),
         None => format!("{name} has not rebooted yet, {elapsed_text}"),
     });
+
     if !is_manual {
         ctx.extend_to(if blocker.is_some() { FORCED_REBOOT_TIMEOUT } else { ctx.step.timeout * 3 });
     }
@@ -331,13 +355,15 @@ async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Dura
 
 /// Detects the shutdown without SSH by the node becoming NotReady. Returns `None` to keep polling.
 ///
-/// A reboot shorter than the kubelet's grace period is never observed this way. The step is then skipped, and the next
-/// one waits for the node's return.
+/// A reboot shorter than the kubelet's grace period is never observed this way. The step is then skipped, and
+/// the next one waits for the node's return.
 async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stamp) -> Option<Outcome> {
     if has_ssh(ctx, row) {
         return None;
     }
-    let (elapsed, timing) = (now().since(started), &ctx.settings().timing);
+
+    let elapsed = now().since(started);
+    let timing = &ctx.settings().timing;
     match ctx.cluster().fetch_node(&row.name).await {
         Ok(node) if !node.is_ready() => {
             Some(Outcome::Done(format!("{} became NotReady after {}", row.name, format_duration(elapsed))))
@@ -353,8 +379,8 @@ async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stam
     }
 }
 
-/// Returns the node as recorded before the reboot, since the API may now be unavailable. Fetches it if none was
-/// recorded.
+/// Returns the node as recorded before the reboot, since the API may now be unavailable. Fetches it if none
+/// was recorded.
 pub(super) async fn last_known_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
     match ctx.checkpoint().node {
         Some(row) => Ok(row),

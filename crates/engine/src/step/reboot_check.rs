@@ -1,5 +1,5 @@
-//! Detects whether a host has already rebooted, either after a request with an unknown result or externally since the
-//! run started.
+//! Detects whether a host has already rebooted, either after a request with an unknown result or externally
+//! since the run started.
 
 use super::boot_id::{BootEvidence, has_ssh};
 use super::reboot::last_known_node;
@@ -10,8 +10,8 @@ use pitstop_domain::base::text::short_boot_id;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, cmd};
 
-/// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or `None` if
-/// it has not.
+/// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or
+/// `None` if it has not.
 ///
 /// No further request is sent, regardless of who rebooted the host. Its return is verified as usual.
 pub(super) async fn detect_completed_reboot(
@@ -20,8 +20,8 @@ pub(super) async fn detect_completed_reboot(
     boot: &str,
 ) -> Result<Option<Outcome>, Failure> {
     let checkpoint = ctx.checkpoint();
-    // This is set just before a request. Even a host that reported an error may have rebooted, if systemctl gave up
-    // after queuing the job.
+    // This is set just before a request. Even a host that reported an error may have rebooted, if systemctl
+    // gave up after queuing the job.
     if let Some(before) = &checkpoint.boot_before
         && before != boot
     {
@@ -29,7 +29,9 @@ pub(super) async fn detect_completed_reboot(
     }
     let Some(start) = checkpoint.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
     ctx.save(|saved| (saved.node, saved.boot_before) = (Some(row.clone()), Some(start.clone())))?;
-    let (boot, start) = (short_boot_id(boot), short_boot_id(&start));
+
+    let boot = short_boot_id(boot);
+    let start = short_boot_id(&start);
     let message = format!(
         "{} has rebooted since this run started (boot ID {boot}, was {start}); not rebooting it again",
         row.name
@@ -56,12 +58,12 @@ fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
     )
 }
 
-/// Determines the result of an earlier reboot request whose response was lost, for example because the process was
-/// killed.
+/// Determines the result of an earlier reboot request whose response was lost, for example because the
+/// process was killed.
 ///
-/// Returns a message if the host went down or has a new boot ID. Returns `None` if no request is pending, or if the
-/// host or a live kubelet still reports the old boot ID after the shutdown timeout. Fails if there is no such evidence,
-/// since another request would be unsafe.
+/// Returns a message if the host went down or has a new boot ID. Returns `None` if no request is pending, or
+/// if the host or a live kubelet still reports the old boot ID after the shutdown timeout. Fails if there is
+/// no such evidence, since another request would be unsafe.
 pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<String>, Failure> {
     let checkpoint = ctx.checkpoint();
     let (Some(requested), Some(before)) = (checkpoint.reboot_requested, checkpoint.boot_before) else {
@@ -92,8 +94,8 @@ fn unchanged_message(ctx: &StepContext) -> Result<String, Failure> {
     Ok(format!("the boot ID of {} has not changed for {timeout}", ctx.node()?))
 }
 
-/// Watches the node after a request with an unknown result. Returns a message if no further request may be sent, or
-/// `None` if the request was lost.
+/// Watches the node after a request with an unknown result. Returns a message if no further request may be
+/// sent, or `None` if the request was lost.
 async fn observe_request(
     ctx: &StepContext,
     requested: Stamp,
@@ -104,7 +106,9 @@ async fn observe_request(
     // Allow time for the next kubelet heartbeat.
     let earliest = if has_ssh(ctx, &row) { now() } else { now().plus(timing.stale_after) };
     let deadline = requested.plus(timing.shutdown_timeout).max(earliest);
-    let (mut missed, mut evidence) = (0, BootEvidence::default());
+
+    let mut missed = 0;
+    let mut evidence = BootEvidence::default();
     loop {
         match evidence.poll_boot_id(ctx, &row).await {
             Ok(boot) if boot != before => return Ok(Some(already_rebooted_message(&row, &boot, before))),
@@ -113,7 +117,8 @@ async fn observe_request(
             // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_transient() && missed < 2 => missed += 1,
             Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
-                let (node, boot) = (&row.name, short_boot_id(before));
+                let node = &row.name;
+                let boot = short_boot_id(before);
                 let message =
                     format!("{node} is unreachable after an earlier reboot request (boot ID {boot})");
                 return presume_reboot(ctx, message);
@@ -121,21 +126,26 @@ async fn observe_request(
             // A host that is shutting down refuses logins.
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
         }
+
         let is_unknown = now() >= deadline && !evidence.is_confirmed(timing.stale_after);
-        // The node has gone down, or a pod could not deliver another request. The next steps wait for a new boot ID.
+        // The node has gone down, or a pod could not deliver another request. The next steps wait for a new
+        // boot ID.
         if evidence.is_unready || is_unknown && ctx.backends().host_pods().is_some() {
-            let (node, boot) = (&row.name, short_boot_id(before));
+            let node = &row.name;
+            let boot = short_boot_id(before);
             return presume_reboot(
                 ctx,
                 format!("{node} stopped reporting after the reboot request (boot ID {boot})"),
             );
         }
+
         if is_unknown {
             return Err(unknown_state_failure(&row, requested));
         }
         if now() >= deadline {
             return Ok(None);
         }
+
         ctx.set_status(format!(
             "{} may have received a reboot request {} ago but is still up; waiting before resending",
             row.name,
@@ -152,7 +162,8 @@ fn presume_reboot(ctx: &StepContext, message: String) -> Result<Option<String>, 
 }
 
 fn unknown_state_failure(row: &NodeRow, requested: Stamp) -> Failure {
-    let (node, age) = (&row.name, format_duration(now().since(requested)));
+    let node = &row.name;
+    let age = format_duration(now().since(requested));
     let reason = "it refuses SSH logins or its kubelet is not reporting";
     failure!(Timeout, "the state of {node} is unknown {age} after the reboot request: {reason}")
         .with_hint("inspect the machine; a retry always checks the boot ID before requesting a reboot")

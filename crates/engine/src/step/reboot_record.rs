@@ -1,5 +1,5 @@
-//! Records a requested reboot on the Node. A host can stay Ready for minutes after the request, and until its boot ID
-//! changes, this record is all that tells another run that the node is about to go down.
+//! Records a requested reboot on the Node. A host can stay Ready for minutes after the request, and until its
+//! boot ID changes, this record is all that tells another run that the node is about to go down.
 
 use crate::context::StepContext;
 use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
@@ -17,7 +17,8 @@ pub(super) async fn set(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure>
     })
 }
 
-/// Sets the record for a shutdown that a command has scheduled. The host goes down either way, so a failure is only a warning.
+/// Sets the record for a shutdown that a command has scheduled. The host goes down either way, so a failure
+/// is only a warning.
 pub(super) async fn set_observed(ctx: &StepContext, row: &NodeRow) {
     let request = ctx.cluster().set_reboot_requested(row, true, ctx.permit());
     if let Err(error) = ctx.apply_change(&Change::Annotate(row.name.clone()), request).await {
@@ -25,7 +26,8 @@ pub(super) async fn set_observed(ctx: &StepContext, row: &NodeRow) {
     }
 }
 
-/// Returns whether the record shows that a reboot was requested in boot `boot`. It stays until the node is uncordoned.
+/// Returns whether the record shows that a reboot was requested in boot `boot`. It stays until the node is
+/// uncordoned.
 pub(super) async fn was_requested_in(ctx: &StepContext, row: &NodeRow, boot: &str) -> Result<bool, Failure> {
     let fetch = || ctx.cluster().fetch_node_annotation(&row.name, REBOOT_REQUESTED);
     Ok(ctx.retry("reading the node", fetch).await?.as_deref() == Some(boot))

@@ -23,11 +23,12 @@ const MAX_RESULT_AGE: Duration = Duration::from_secs(15);
 /// How far in the future a timestamp may be before the clock is assumed to have been set back.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when the checks
-/// ran.
+/// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when
+/// the checks ran.
 pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     Box::pin(super::backup::refresh_snapshot(ctx)).await?;
     ctx.set_status("rerunning checks");
+
     let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
     let (started, input, gates) = loop {
         let results = wait_until_passing(ctx).await?;
@@ -38,6 +39,7 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
             Err(failure) => patience.wait(failure).await?,
         }
     };
+
     match input.target() {
         // A lost node was never cordoned.
         Some(row) if ctx.shared.plan.kind == Kind::Replace => super::node_check::ensure_same_node(ctx, row)?,
@@ -45,6 +47,7 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
         None => {}
     }
     super::backup::ensure_snapshot_recent(ctx)?;
+
     let leader_note = super::leader::ensure_not_leader(ctx, input.etcd_view()).await?;
     let containers = input.target().and_then(|row| ContainerStarts::record(row, input.cluster.pods().all()));
     report_new_differences(ctx, &input).await;
@@ -53,8 +56,10 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
             checkpoint.boot_differences = next_boot.differences.iter().map(|it| it.subject.clone()).collect();
             checkpoint.host_before = Some(next_boot.facts.clone());
         }
-        (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers);
+        checkpoint.rechecked = Some(started);
+        checkpoint.containers_before = containers;
     })?;
+
     let passed = summarize_passed(&gates, " again");
     Ok(Outcome::Done(leader_note.into_iter().fold(passed, |message, note| message + "; " + &note)))
 }
@@ -146,12 +151,15 @@ fn is_fresh(checked_at: Option<Stamp>, now: Stamp) -> bool {
     })
 }
 
-/// Reruns the checks if their results have expired, for example while the user was deciding whether to reboot.
+/// Reruns the checks if their results have expired, for example while the user was deciding whether to
+/// reboot.
 pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
-    let (checked_at, now) = (ctx.checkpoint().rechecked, now());
+    let checked_at = ctx.checkpoint().rechecked;
+    let now = now();
     if is_fresh(checked_at, now) {
         return Ok(());
     }
+
     let age = match checked_at {
         Some(timestamp) if timestamp <= now => {
             format!("last ran {} ago", format_duration(now.since(timestamp)))

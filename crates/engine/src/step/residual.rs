@@ -1,4 +1,5 @@
-//! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
+//! Verifies after a drain that only the expected pods remain on the node and that all other volumes are
+//! detached.
 
 use super::volumes::AttachedVolumes;
 use crate::check::attachments::describe;
@@ -31,6 +32,7 @@ pub(crate) fn plan(node: &NodeName) -> Step {
 pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let cluster = ctx.cluster();
+
     // A takeover repeats this step in case the reboot request was lost. If it was not, none is sent again.
     if let Some(before) = ctx.checkpoint().boot_before {
         let row = ctx.fetch_node(node).await;
@@ -38,6 +40,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
             return Ok(Outcome::not_needed(format!("{node} has already rebooted")));
         }
     }
+
     super::node_check::recheck_node(ctx).await?;
     loop {
         let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
@@ -45,6 +48,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         let attached = ctx
             .retry("listing volume attachments", || cluster.list_attachments(std::slice::from_ref(node)))
             .await?;
+
         let (staying, others): (Vec<PodRow>, Vec<PodRow>) =
             pods.into_iter().partition(|pod| pod.mirror || pod.is_daemon());
         let skipped = ctx.checkpoint().excused;
@@ -53,14 +57,17 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         let remaining: Vec<&PodRow> = staying.iter().chain(&leftover).chain(&own).collect();
         let attached = AttachedVolumes::new(ctx, attached, &remaining).await?;
         let volumes = &attached.pending;
+
         let is_accepted = ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind);
         if (volumes.is_empty() || is_accepted) && leaving.is_empty() {
             if !volumes.is_empty() {
                 ctx.is_finding_accepted(&GateId::VolumesAttached, &attached.describe_pending()).await;
             }
             super::node_check::recheck_node(ctx).await?;
+
             let leftover = leftover.iter().filter_map(|pod| Some((stay_reason(ctx, &skipped, pod)?, pod)));
             let (summary, is_expected) = summarize_remaining(&staying, leftover, &attached);
+
             // Pods that were left on purpose keep running through a kubelet upgrade.
             let action = ctx.shared.plan.roll_action();
             let stays_up = matches!(action, Some(RollAction::Upgrade(Upgrade { reboots: false, .. })));
@@ -70,9 +77,11 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
                 ctx.finding_outcome(&GateId::PodsLeft, summary).await
             });
         }
+
         let pods = leaving.iter().map(|pod| format!("{} is still on the node", pod.key));
         let items = pods.chain(volumes.iter().map(describe)).collect();
-        let (pod_count, volume_count) = (pluralize(leaving.len(), "pod"), pluralize(volumes.len(), "volume"));
+        let pod_count = pluralize(leaving.len(), "pod");
+        let volume_count = pluralize(volumes.len(), "volume");
         let text = format!("{pod_count} and {volume_count} remaining");
         ctx.progress(Progress { text, items, ..Progress::default() });
         ctx.sleep_poll_interval().await;
@@ -87,15 +96,19 @@ pub(super) async fn ensure_empty(ctx: &StepContext) -> Result<(), Failure> {
     if ctx.shared.plan.drain.skip || events.any_step(StepKind::Residual, is_left_out) {
         return Ok(());
     }
-    let (node, skipped) = (ctx.node()?, ctx.checkpoint().excused);
+
+    let node = ctx.node()?;
+    let skipped = ctx.checkpoint().excused;
     let mut pods = ctx.retry("listing the node's pods", || ctx.cluster().list_pods_on_node(node)).await?;
     pods.retain(|pod| {
         let is_exempt = pod.mirror || pod.is_daemon() || pod.is_pitstop() || pod.tolerates_cordon;
         !is_exempt && !pod.is_finished() && stay_reason(ctx, &skipped, pod).is_none()
     });
+
     if pods.is_empty() {
         return Ok(());
     }
+
     let names = pods.iter().take(MAX_NAMED_PODS).map(|pod| format!("{} is on the node", pod.key));
     Err(failure!(
         Denied,
@@ -167,16 +180,19 @@ fn summarize_remaining<'a>(
         .chain(attached.pending.iter().map(|one| &one.volume))
         .map(String::as_str)
         .collect();
+
     let volumes = match attached.retained {
         _ if !others.is_empty() => format!("still attached: {}", others.join(", ")),
         0 => "no volumes attached".to_owned(),
         retained => format!("{} attached to remaining pods", pluralize(retained, "volume")),
     };
     let summary = format!("{} remaining (DaemonSet or static), {volumes}", pluralize(staying.len(), "pod"));
+
     let mut reasons: BTreeMap<StayReason, Vec<String>> = BTreeMap::new();
     for (reason, pod) in leftover {
         reasons.entry(reason).or_default().push(pod.key.to_string());
     }
+
     let is_expected =
         reasons.keys().all(|reason| matches!(reason, StayReason::ToleratesCordon | StayReason::Stranded));
     let leftover =

@@ -1,7 +1,7 @@
 //! The one rule for "the node is back", after a reboot, an upgrade or a custom command.
 //!
-//! A Node stays Ready for 40s after its machine has gone down, and for as long as a shutdown is only scheduled. Evidence
-//! therefore counts only if it is newer than the action.
+//! A Node stays Ready for 40s after its machine has gone down, and for as long as a shutdown is only
+//! scheduled. Evidence therefore counts only if it is newer than the action.
 
 use futures::FutureExt as _;
 use pitstop_backend::Hosts;
@@ -47,7 +47,8 @@ impl ReturnEvidence {
         self.old_heartbeat = row.heartbeat;
     }
 
-    /// Returns what is still missing, or `None` if the node is back. `hosts` is `None` if the host cannot be queried.
+    /// Returns what is still missing, or `None` if the node is back. `hosts` is `None` if the host cannot be
+    /// queried.
     pub(super) async fn find_missing(&mut self, hosts: Option<&Hosts>, row: &NodeRow) -> Option<Missing> {
         if let Some(hosts) = hosts
             && let Some(shutdown) = self.query_host(hosts, row).boxed().await
@@ -71,6 +72,7 @@ impl ReturnEvidence {
         if self.doomed_boot.as_ref() == Some(&row.boot_id) {
             return Some("has not returned from its shutdown".to_owned());
         }
+
         // The host is down, or a command has changed how it is reached. Only the next heartbeat shows which.
         if !self.is_host_silent {
             self.is_host_silent = true;

@@ -30,38 +30,44 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 /// How long the final checks wait for transient failures to clear.
 const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
 
-/// Waits for the settle period, then runs the final checks and recounts the components. Problems are reported as a
-/// finding.
+/// Waits for the settle period, then runs the final checks and recounts the components. Problems are reported
+/// as a finding.
 pub(crate) async fn settle(ctx: &StepContext) -> StepResult {
     debug_assert_eq!(ctx.step.kind, StepKind::Settle);
     let mut grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
     let mut patience = Some(ctx.settings().timing.verify_timeout);
-    let (started, mut details) = (Instant::now(), DetailCache::default());
+    let started = Instant::now();
+    let mut details = DetailCache::default();
     let (input, gates, components) = loop {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose = CheckPurpose::Settle { checkpoint, concurrent: concurrent_nodes(ctx) };
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
-        // The verification does not wait for other nodes or for DNS that needs this one, so they get its time here, with this
-        // node back in service.
+
+        // The verification does not wait for other nodes or for DNS that needs this one, so they get its time
+        // here, with this node back in service.
         if failed_gates(&gates).iter().any(|gate| gate.name == GateId::Dns || fails_elsewhere(gate, &input))
             && let Some(patience) = patience.take()
         {
             ctx.extend(patience);
             grace += patience;
         }
+
         let is_last = started.elapsed() >= grace;
         if failed_gates(&gates).is_empty() || is_last {
-            // A DaemonSet that is being updated, such as kube-proxy during an upgrade, is briefly short of a pod.
+            // A DaemonSet that is being updated, such as kube-proxy during an upgrade, is briefly short of a
+            // pod.
             let components = recount_components(ctx).await;
             if components.is_ok() || is_last {
                 break (input, gates, components);
             }
         }
+
         if !failed_gates(&gates).is_empty() {
             report_failing(ctx, &failed_gates(&gates));
         }
         ctx.sleep_poll_interval().await;
     };
+
     let failing = failed_gates(&gates);
     let node = ctx.node()?;
     let schedulable = input.target().map_or("in an unknown state".to_owned(), NodeRow::describe_scheduling);
@@ -74,6 +80,7 @@ pub(crate) async fn settle(ctx: &StepContext) -> StepResult {
         Ok(_) => {}
         Err(problem) => problems.push(problem),
     }
+
     let message = format!("{node} is {schedulable}, but {}", problems.join("; "));
     Ok(ctx.finding_outcome(&GateId::LastCheck, message).await)
 }

@@ -1,6 +1,8 @@
-//! Removes the label, annotations and conditions that earlier runs left on nodes that another tool has uncordoned.
+//! Removes the label, annotations and conditions that earlier runs left on nodes that another tool has
+//! uncordoned.
 //!
-//! `kubectl uncordon` clears only the cordon. The marks block nothing, so a failure to remove them is only a warning.
+//! `kubectl uncordon` clears only the cordon. The marks block nothing, so a failure to remove them is only a
+//! warning.
 
 use crate::context::StepContext;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, StepKind, cmd};
@@ -14,6 +16,7 @@ pub(crate) async fn remove_if_due(ctx: &StepContext) {
     if plan.stale_marks.is_empty() || !is_due || may_belong_to_other_run(ctx).await {
         return;
     }
+
     let mut returned = Vec::new();
     for node in &plan.stale_marks {
         match remove(ctx, node).await {
@@ -23,7 +26,8 @@ pub(crate) async fn remove_if_due(ctx: &StepContext) {
             Ok(_) => {}
             Err(failure) if failure.kind == FailureKind::NotFound => {}
             Err(failure) => {
-                let (why, command) = (failure.message, cmd!("pitstop uncordon {}", node));
+                let why = failure.message;
+                let command = cmd!("pitstop uncordon {}", node);
                 ctx.warn(format!("{node} keeps the marks of an earlier run ({why}); run {command}")).await;
             }
         }

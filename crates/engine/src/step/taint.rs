@@ -1,5 +1,5 @@
-//! Taints the pending nodes of a roll and removes the taints again. They count as a temporary change until the last one
-//! is removed.
+//! Taints the pending nodes of a roll and removes the taints again. They count as a temporary change until
+//! the last one is removed.
 
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
@@ -45,9 +45,11 @@ pub(crate) async fn taint_pending(ctx: &StepContext) -> StepResult {
         let open = node_runs.filter(|node_run| view.steps.get(node_run.step).is_some_and(is_open));
         open.map(|node_run| node_run.node.clone()).filter(|node| pending.contains(node)).collect()
     };
+
     let open = ctx.shared.events.with_view(open_nodes).unwrap_or_default();
     // Journal the change before the first node is tainted.
     record_tainted(ctx, open.clone()).await?;
+
     for (done, node) in open.iter().enumerate() {
         ctx.set_status(format!("{done} of {} tainted", pluralize(open.len(), "node")));
         let change = Change::Mark(node.clone());

@@ -46,10 +46,12 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut evidence: Option<ReturnEvidence> = None;
     let mut trace = super::boot_trace::BootTrace::new(ctx);
     let started = Instant::now();
+
     // No sample from before the node's return may count.
     if let Some(etcd) = &ctx.backends().etcd {
         etcd.discard_samples();
     }
+
     loop {
         let checkpoint = Box::new(ctx.checkpoint());
         let purpose =
@@ -58,6 +60,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
         let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
         ensure_node_exists(ctx, &input)?;
         timer.observe(input.target());
+
         if let Some(row) = input.target() {
             evidence.get_or_insert_with(|| ReturnEvidence::new(row));
             super::node_check::ensure_same_node(ctx, row)?;
@@ -72,6 +75,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 last_warning = Some(message);
             }
         }
+
         let failing = failed_gates(&gates);
         if failing.is_empty() {
             let unproven =
@@ -84,6 +88,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 {
                     evidence.discard_heartbeat(row);
                 }
+
                 if let Some((evidence, row)) = evidence.as_mut().zip(input.target())
                     && let Some(missing) = evidence.find_missing(ctx.backends().ssh_hosts_of(row), row).await
                 {
@@ -91,16 +96,20 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                     tokio::time::sleep(poll).await;
                     continue;
                 }
+
                 let qualifier = format!(" twice, {} apart", format_duration(first.elapsed()));
                 return conclude(ctx, &input, summarize_passed(&gates, &qualifier), last_warning).await;
             }
+
             steady.get_or_insert_with(|| Box::new(StabilitySnapshot::capture(&input)));
             let (remaining, reason) = unproven.unwrap_or_default();
             let delay = (began + remaining).max(first + interval).saturating_duration_since(Instant::now());
             let message =
                 format!("all checks passed once; second pass within {}{reason}", format_duration(delay));
             ctx.set_status(message);
-            // If a reading halfway finds a restart, two new passes still fit into the time that the node must be Ready.
+
+            // If a reading halfway finds a restart, two new passes still fit into the time that the node must
+            // be Ready.
             let delay = if delay >= interval * 2 { delay / 2 } else { delay };
             wait_for_next_pass(ctx, Instant::now() + delay).await;
         } else {
@@ -108,9 +117,11 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 ctx.note(format!("restarting the verification: {}", summarize_failing(&failing))).await;
                 discard_final_pass(ctx);
             }
-            (passed_since, steady) = (None, None);
+            passed_since = None;
+            steady = None;
             report_failing(ctx, &failing);
             ensure_member_has_data(&input)?;
+
             if let Some(row) =
                 input.target().filter(|_| started.elapsed() >= USUAL_RECOVERY && trace.is_due())
             {
@@ -156,7 +167,8 @@ async fn conclude(
     Ok(super::node_check::outcome_after_reboot(ctx, message, external_change).await)
 }
 
-/// Measures how long a node has been Ready in its current boot. Uses the local monotonic clock, so clock skew has no effect.
+/// Measures how long a node has been Ready in its current boot. Uses the local monotonic clock, so clock skew
+/// has no effect.
 struct ReadyTimer {
     since: Instant,
     boot_id: Option<String>,
@@ -167,9 +179,11 @@ struct ReadyTimer {
 }
 
 impl ReadyTimer {
-    /// Starts the timer. `transition` is the time of the Ready condition that an earlier step saw in the new boot.
+    /// Starts the timer. `transition` is the time of the Ready condition that an earlier step saw in the new
+    /// boot.
     ///
-    /// If that step ran in this process, `seen` is that boot's ID and the time from which the node counts as Ready.
+    /// If that step ran in this process, `seen` is that boot's ID and the time from which the node counts as
+    /// Ready.
     fn new(transition: Option<Stamp>, seen: Option<(String, Instant)>) -> Self {
         let (boot_id, since) = seen.unzip();
         Self {
@@ -187,22 +201,26 @@ impl ReadyTimer {
         let has_booted = self.boot_id.replace(node.boot_id.clone()).is_some_and(|last| last != node.boot_id);
         let has_changed = std::mem::replace(&mut self.transition, node.ready_since) != node.ready_since;
         if has_booted || has_changed || !node.is_ready() {
-            (self.since, self.first_heartbeat, self.is_gap_taken) = (Instant::now(), None, false);
+            self.since = Instant::now();
+            self.first_heartbeat = None;
+            self.is_gap_taken = false;
         }
         self.first_heartbeat = self.first_heartbeat.or(node.heartbeat);
     }
 
-    /// Returns `true`, once, if the node's heartbeats do not cover `window`. It may then have died while still Ready.
+    /// Returns `true`, once, if the node's heartbeats do not cover `window`. It may then have died while
+    /// still Ready.
     fn take_heartbeat_gap(&mut self, node: &NodeRow, window: Duration) -> bool {
-        // The Ready condition, which counts as a heartbeat, follows the first renewal of the Lease by about this much.
+        // The Ready condition, which counts as a heartbeat, follows the first renewal of the Lease by about
+        // this much.
         const TOLERANCE: Duration = Duration::from_secs(3);
         let covered = node.heartbeat.zip(self.first_heartbeat).map(|(last, first)| last.since(first));
         covered.unwrap_or_default() + TOLERANCE < window && !std::mem::replace(&mut self.is_gap_taken, true)
     }
 }
 
-/// Fails immediately if the etcd member came back without its data, since continuing would endanger the other members'
-/// data.
+/// Fails immediately if the etcd member came back without its data, since continuing would endanger the other
+/// members' data.
 fn ensure_member_has_data(input: &GateInput) -> Result<(), Failure> {
     let Some(evidence) = detect_data_loss(input) else { return Ok(()) };
     let hint = "leave the node cordoned; first remove the old etcd member, then add this one as a learner";
@@ -211,15 +229,16 @@ fn ensure_member_has_data(input: &GateInput) -> Result<(), Failure> {
 
 /// Returns how much longer the node must stay Ready, and why, or `None` if it has been Ready for long enough.
 ///
-/// A flapping node can pass twice by chance. It must be Ready for three check intervals, or for twelve if it went
-/// NotReady after its return or was unstable before the run.
+/// A flapping node can pass twice by chance. It must be Ready for three check intervals, or for twelve if it
+/// went NotReady after its return or was unstable before the run.
 fn remaining_stability_wait(
     ctx: &StepContext,
     input: &GateInput,
     observed: Duration,
 ) -> Option<(Duration, String)> {
     let interval = ctx.settings().timing.verify_interval;
-    let (checkpoint, row) = (ctx.checkpoint(), input.target()?);
+    let checkpoint = ctx.checkpoint();
+    let row = input.target()?;
     let has_flapped =
         row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
     let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
@@ -227,11 +246,16 @@ fn remaining_stability_wait(
         (_, true) => (interval * 12, "it was flapping before the run"),
         _ => (ctx.settings().timing.ready_window(), "it just came back"),
     };
-    // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
+
+    // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves
+    // nothing then.
     let reported = row.ready_since.filter(|_| !has_rebooted(ctx, row)).map(|since| input.clock.since(since));
     let ready_for = observed.max(reported.unwrap_or_default());
     let remaining = required.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
-    let (node, ready_for, required) = (&row.name, format_duration(ready_for), format_duration(required));
+    let node = &row.name;
+
+    let ready_for = format_duration(ready_for);
+    let required = format_duration(required);
     Some((
         remaining,
         format!("; {node} has been Ready for {ready_for} of the required {required} ({reason})"),

@@ -32,7 +32,8 @@ impl AttachedVolumes {
         attached: Vec<Attachment>,
         staying: &[&PodRow],
     ) -> Result<Self, Failure> {
-        let (known, total) = (ctx.checkpoint().stuck_attachments, attached.len());
+        let known = ctx.checkpoint().stuck_attachments;
+        let total = attached.len();
         let (stuck, mut pending): (Vec<_>, Vec<_>) =
             attached.into_iter().partition(|one| known.contains(&one.name));
         if !pending.is_empty() {
@@ -58,6 +59,7 @@ async fn volumes_in_use(ctx: &StepContext, pods: &[&PodRow]) -> Result<BTreeSet<
     if claims.is_empty() {
         return Ok(BTreeSet::new());
     }
+
     let volumes = ctx.retry("listing volumes", || ctx.cluster().list_volumes()).await?;
     let bound =
         volumes.into_iter().filter(|volume| volume.claim.as_ref().is_some_and(|key| claims.remove(key)));
@@ -83,7 +85,8 @@ async fn fetch(ctx: &StepContext, nodes: &[NodeName]) -> Result<AttachedVolumes,
 pub(super) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome) -> StepResult {
     let (Outcome::Done(drained) | Outcome::Warned(drained)) = &outcome else { return Ok(outcome) };
     let nodes = ctx.step.node.as_ref().map_or(ctx.shared.plan.nodes.as_slice(), std::slice::from_ref);
-    let (started, last) = (now(), ctx.shared.events.last_progress(ctx.index).unwrap_or_default());
+    let started = now();
+    let last = ctx.shared.events.last_progress(ctx.index).unwrap_or_default();
     loop {
         let volumes = match fetch(ctx, nodes).await {
             Err(failure) if failure.kind == FailureKind::Forbidden => {
@@ -92,10 +95,12 @@ pub(super) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome) -> Step
             }
             volumes => volumes?,
         };
+
         if volumes.pending.is_empty() {
             ctx.progress(last);
             return Ok(outcome);
         }
+
         let limit = ctx.deadline.map_or(Duration::MAX, |at| at.since(started).saturating_sub(TIMEOUT_MARGIN));
         let deadline = started.plus(DETACH_TIMEOUT.min(limit) + ctx.extra_time());
         if now() >= deadline || ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind) {
@@ -105,6 +110,7 @@ pub(super) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome) -> Step
             let is_done = is_accepted && matches!(outcome, Outcome::Done(_));
             return Ok(if is_done { Outcome::Done(message) } else { Outcome::Warned(message) });
         }
+
         ctx.progress(Progress {
             text: format!("waiting for {} to detach", pluralize(volumes.pending.len(), "volume")),
             items: volumes.pending.iter().map(describe).collect(),

@@ -1,7 +1,7 @@
 //! Waits for the applications that had pods on a node to recover before the next node starts.
 //!
-//! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls that predate
-//! the run are logged up front and ignored.
+//! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls
+//! that predate the run are logged up front and ignored.
 
 use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};
@@ -37,8 +37,8 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
     Step { node: None, ..plan(&join(nodes, ", ").into()) }
 }
 
-/// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the pods on all
-/// nodes.
+/// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the
+/// pods on all nodes.
 pub(crate) async fn record_app_baseline<'a>(
     ctx: &StepContext,
     node: &NodeName,
@@ -48,18 +48,22 @@ pub(crate) async fn record_app_baseline<'a>(
     let local_apps = group_by_app(pods.clone().filter(is_on_node));
     let namespaces: BTreeSet<&Text> = local_apps.keys().map(|app| &app.namespace).collect();
     let all = group_by_app(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+
     let mut baseline = ctx.checkpoint().apps;
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
     for (app, pods) in affected() {
         let is_new = !baseline.iter().any(|before| before.app == *app);
-        let (ready, starts_in, api_version) =
-            (pods.ready.len(), pods.startup_time(), pods.custom_api_version());
+        let ready = pods.ready.len();
+        let starts_in = pods.startup_time();
+        let api_version = pods.custom_api_version();
         baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready, starts_in, api_version }));
     }
+
     if let Some(siblings) = &ctx.shared.siblings {
         let on_node = local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len()));
         siblings.record_node_pods(node, on_node, &mut baseline);
     }
+
     // An application that lost Ready pods during this run is not excused.
     let is_excused = |app: &Application, pods: &AppPods<'_>| {
         !pods.unready.is_empty()
@@ -75,7 +79,8 @@ pub(crate) async fn record_app_baseline<'a>(
     ctx.save(|checkpoint| checkpoint.apps = baseline)
 }
 
-/// Compares the applications with the run's baseline once, and returns the result as the finding `applications`.
+/// Compares the applications with the run's baseline once, and returns the result as the finding
+/// `applications`.
 pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
     let (offenders, _) = find_shortfalls(ctx, &ctx.checkpoint().apps).await?;
     Ok(finding(ctx, offenders, &mut DetailCache::default()).await)
@@ -97,7 +102,8 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     if before.is_empty() {
         return Ok(Outcome::not_needed("no applications were affected"));
     }
-    let (started, mut details) = (Instant::now(), DetailCache::default());
+    let started = Instant::now();
+    let mut details = DetailCache::default();
 
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
@@ -110,6 +116,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             let message = format!("Ready pod count restored for {}", pluralize(before.len(), "application"));
             return Ok(Outcome::Done(message));
         }
+
         if offenders.is_empty() {
             let when = match ctx.node() {
                 Ok(node) => format!("{node} is schedulable ({})", cmd!("pitstop uncordon {}", node)),
@@ -118,6 +125,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             let message = format!("under-replicated until {when}: {}", unschedulable.join(", "));
             return Ok(Outcome::Done(message));
         }
+
         let lagging = before.iter().filter(|entry| is_offender(entry, &offenders));
         let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
         let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
@@ -126,6 +134,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         if started.elapsed() >= timeout {
             return handle_timeout(ctx, gate).await;
         }
+
         ctx.progress(Progress {
             text: format!("{} under-replicated", pluralize(gate.offenders.len(), "application")),
             items: gate.offenders.iter().map(|entry| entry.line(now())).collect(),
@@ -144,7 +153,8 @@ fn is_offender(entry: &AppBefore, offenders: &[Offender]) -> bool {
     offenders.iter().any(matches_app)
 }
 
-/// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for later nodes.
+/// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for
+/// later nodes.
 async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
     // A notification quotes the outcome, and its readers may not be allowed to read a pod's log.
     let without_log = |entry: &Offender| Offender { log: None, ..entry.clone() }.line(gate.at);
@@ -154,7 +164,8 @@ async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
     Ok(if is_accepted { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
 }
 
-/// Returns whether this is the run's last node and it stays cordoned, after a drain or because it was already cordoned.
+/// Returns whether this is the run's last node and it stays cordoned, after a drain or because it was already
+/// cordoned.
 ///
 /// In that case no later step can make things worse for pods that can only run on a cordoned node.
 fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
@@ -168,15 +179,17 @@ fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
     stays_cordoned && plan.parent.is_none() && !has_more
 }
 
-/// Returns the under-replicated applications and, separately, descriptions of those that only lack pods that need a
-/// drained node.
+/// Returns the under-replicated applications and, separately, descriptions of those that only lack pods that
+/// need a drained node.
 async fn find_shortfalls(
     ctx: &StepContext,
     before: &[AppBefore],
 ) -> Result<(Vec<Offender>, Vec<String>), Failure> {
     let cluster = ctx.cluster();
-    let (is_last, mut unschedulable) = (is_last_and_stays_cordoned(ctx), Vec::new());
+    let is_last = is_last_and_stays_cordoned(ctx);
+    let mut unschedulable = Vec::new();
     let namespaces: BTreeSet<&Text> = before.iter().map(|entry| &entry.app.namespace).collect();
+
     let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
     let rebooted = containers_before.filter(|before| boot_before.as_ref() == Some(&before.boot_id));
     let mut offenders = Vec::new();
@@ -185,22 +198,27 @@ async fn find_shortfalls(
         for pod in &mut rows {
             pod.ready &= !rebooted.as_ref().is_some_and(|before| before.is_unchanged(pod));
         }
-        let (apps, empty) = (group_by_app(&rows), AppPods::default());
+
+        let apps = group_by_app(&rows);
+        let empty = AppPods::default();
         let required = |entry: &AppBefore| {
             let roll = ctx.shared.siblings.as_ref();
             let displaced = roll.map_or(0, |roll| roll.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
             entry.ready.saturating_sub(displaced)
         };
+
         let in_namespace = before.iter().filter(|entry| entry.app.namespace == *namespace);
         let candidates = in_namespace.map(|entry| (entry, apps.get(&entry.app).unwrap_or(&empty)));
         let candidates: Vec<_> =
             candidates.filter(|(entry, pods)| pods.ready.len() < required(entry)).collect();
+
         let mut is_scaled_down = false;
         for (entry, pods) in candidates {
             let fetched = cluster.fetch_app_size(&entry.app, entry.api_version.as_deref()).await;
             let size = fetched.as_ref().ok().and_then(Option::as_ref);
             let needed = required_ready(required(entry), size.map(|size| size.desired));
             is_scaled_down |= needed < required(entry);
+
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
             if ready < needed && is_last && ready + unplaced >= needed {
@@ -215,6 +233,7 @@ async fn find_shortfalls(
                 offenders.push(offender);
             }
         }
+
         if offenders.is_empty() && unschedulable.is_empty() && !is_scaled_down {
             offenders.extend(find_degraded_services(ctx, namespace).await);
         }
@@ -222,8 +241,8 @@ async fn find_shortfalls(
     Ok((offenders, unschedulable))
 }
 
-/// Returns the Services in `namespace` that have fewer ready endpoints than before. Returns none while other node runs
-/// are active.
+/// Returns the Services in `namespace` that have fewer ready endpoints than before. Returns none while other
+/// node runs are active.
 async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offender> {
     let all = ctx.checkpoint().endpoints;
     let service_name =
@@ -233,6 +252,7 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
     if before.is_empty() || !ctx.shared.siblings().is_empty() {
         return Vec::new();
     }
+
     let Ok(ready) = ctx.cluster().list_ready_endpoints(namespace).await else { return Vec::new() };
     let current = |name: &String| ready.get(name).map_or(0, Vec::len);
     let mut lost = Vec::new();
@@ -241,6 +261,7 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
             lost.push((name, previous));
         }
     }
+
     lost.into_iter()
         .map(|(name, previous)| {
             if let Some(siblings) = &ctx.shared.siblings {

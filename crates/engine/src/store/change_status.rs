@@ -1,4 +1,5 @@
-//! Compares the leftover changes in a run's journal with the current state of the cluster, without changing anything.
+//! Compares the leftover changes in a run's journal with the current state of the cluster, without changing
+//! anything.
 
 use super::journal::Record;
 use futures::future::join_all;
@@ -48,6 +49,7 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
             hpa.map(|hpa| if_same(hpa.uid == autoscaler.uid, ObjectReading::Count(hpa.min.unwrap_or(1))))
         }
     };
+
     match result {
         Err(error) if error.kind == FailureKind::NotFound => Ok(ObjectReading::Gone),
         result => result,
@@ -80,7 +82,8 @@ pub async fn is_same_cluster(cluster: &Cluster, record: &Record) -> bool {
     kinship(cluster, record).await != Kinship::Different
 }
 
-/// Returns each of the run's leftover changes with its current state. The maintenance lock is looked up in `namespace`.
+/// Returns each of the run's leftover changes with its current state. The maintenance lock is looked up in
+/// `namespace`.
 pub async fn verify(cluster: &Cluster, namespace: &str, record: &Record) -> Vec<LeftoverChange> {
     if !is_same_cluster(cluster, record).await {
         return unverified(record, "its context now has different nodes and may point to another cluster");

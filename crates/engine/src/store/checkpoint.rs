@@ -40,7 +40,8 @@ pub struct LostNode {
     pub is_made: bool,
 }
 
-/// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main snapshot.
+/// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main
+/// snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RemoteBackup {
@@ -71,12 +72,13 @@ pub struct Checkpoint {
     pub(crate) has_cordoned: bool,
     #[serde(default)]
     pub(crate) cordoned: BTreeSet<NodeName>,
-    /// The runner pod that handed the run over in order to leave the node, or because another pod had begun the run.
+    /// The runner pod that handed the run over in order to leave the node, or because another pod had begun
+    /// the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vacated_by: Option<String>,
     pub rechecked: Option<Stamp>,
-    /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run requests
-    /// a reboot, someone else rebooted the node.
+    /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run
+    /// requests a reboot, someone else rebooted the node.
     pub boot_at_start: Option<String>,
     /// The earlier boot ID that the Node still had at the start, because its kubelet was not reporting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,8 +99,8 @@ pub struct Checkpoint {
     pub awaits_return: bool,
     pub changed: Option<String>,
     pub member_before: Option<MemberBefore>,
-    /// Whether the step that transfers etcd leadership has run. If so, the node must not be the leader when it goes
-    /// down.
+    /// Whether the step that transfers etcd leadership has run. If so, the node must not be the leader when
+    /// it goes down.
     #[serde(default)]
     pub leads_elsewhere: bool,
     pub snapshot_taken: Option<Stamp>,
@@ -150,13 +152,15 @@ pub struct Checkpoint {
     /// Nodes with pods that the user may not evict, which the run's last drain step retries.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub undrained: BTreeSet<pitstop_domain::NodeName>,
-    /// UIDs of pods that were evicted or disappeared, keyed by drain step. Rebuilt from the results in the journal.
+    /// UIDs of pods that were evicted or disappeared, keyed by drain step. Rebuilt from the results in the
+    /// journal.
     #[serde(skip)]
     pub moved: BTreeMap<usize, BTreeSet<String>>,
     /// Pod termination times in milliseconds, keyed by owner, such as `ReplicaSet/shop/web-5d9`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stops: BTreeMap<String, Vec<u64>>,
-    /// The API servers and leader leases that were healthy before a defragmentation; `None` if not recorded yet.
+    /// The API servers and leader leases that were healthy before a defragmentation; `None` if not recorded
+    /// yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy_before_defrag: Option<BTreeSet<ControlPlanePart>>,
     pub snapshot: Option<PathBuf>,
@@ -171,7 +175,8 @@ pub struct Checkpoint {
     /// Every temporary change, including reverted ones, each with the value from before the first change.
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "borrowed")]
     pub temporary_changes: Vec<TemporaryChange>,
-    /// In a journal line, stands for a long list of tainted nodes in `pending_reverts`: their positions among the run's nodes.
+    /// In a journal line, stands for a long list of tainted nodes in `pending_reverts`: their positions among
+    /// the run's nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) tainted: Vec<Range<usize>>,
 }
@@ -182,14 +187,15 @@ impl Checkpoint {
         !row.boot_id.is_empty() && row.boot_id != before && self.stale_boot.as_ref() != Some(&row.boot_id)
     }
 
-    /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
-    /// this run or by a roll's command.
+    /// Returns whether `row` is a different machine with the same name as the run's original node, replaced
+    /// either by this run or by a roll's command.
     pub fn is_replacement(&self, row: &NodeRow) -> bool {
         let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
         before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
     }
 
-    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track cordons.
+    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track
+    /// cordons.
     pub fn sync_cordons(&mut self, changes: &RecordedChanges) {
         let confirmed = changes.in_undo_order().filter(|change| changes.is_confirmed(change));
         let node =
@@ -198,7 +204,8 @@ impl Checkpoint {
         self.has_cordoned = !self.cordoned.is_empty();
     }
 
-    /// Records a temporary change. Only the first change to an object is kept, since it holds the original value.
+    /// Records a temporary change. Only the first change to an object is kept, since it holds the original
+    /// value.
     pub fn record_temporary_change(&mut self, change: TemporaryChange) {
         // A host pod replaces no value that the end of the run could compare.
         let history = (!change.is_host_pod()).then_some(&mut self.temporary_changes);
@@ -216,7 +223,8 @@ impl Checkpoint {
         })
     }
 
-    /// Moves a long list of tainted nodes to `tainted`. A roll takes its nodes nearly in order, so a few ranges cover them.
+    /// Moves a long list of tainted nodes to `tainted`. A roll takes its nodes nearly in order, so a few
+    /// ranges cover them.
     pub(crate) fn fold_taints(&mut self, run_nodes: &[NodeName]) {
         let Some(nodes) = self.tainted_nodes().filter(|nodes| nodes.len() > LARGE_RUN) else { return };
         let mut rest: BTreeSet<NodeName> = std::mem::take(nodes).into_iter().collect();
@@ -231,9 +239,11 @@ impl Checkpoint {
         self.tainted = ranges;
     }
 
-    /// Reverses [`Self::fold_taints`]. The ranges may come from an edited copy, so none can name a node twice.
+    /// Reverses [`Self::fold_taints`]. The ranges may come from an edited copy, so none can name a node
+    /// twice.
     pub(crate) fn unfold_taints(&mut self, run_nodes: &[NodeName]) {
-        let (ranges, mut next) = (std::mem::take(&mut self.tainted), 0);
+        let ranges = std::mem::take(&mut self.tainted);
+        let mut next = 0;
         let Some(nodes) = self.tainted_nodes() else { return };
         for range in ranges {
             nodes.extend_from_slice(run_nodes.get(range.start.max(next)..range.end).unwrap_or_default());
@@ -280,8 +290,10 @@ mod tests {
         };
         let mut folded = original.clone();
         folded.fold_taints(&run_nodes);
+
         let line = serde_json::to_string(&folded).unwrap();
         assert!(!line.contains("worker-"), "{line}");
+
         let mut read: Checkpoint = serde_json::from_str(&line).unwrap();
         read.tainted.extend([0..500, 499..usize::MAX]);
         read.unfold_taints(&run_nodes);

@@ -1,7 +1,8 @@
 //! Keeps a copy of a run's journal in the cluster, next to its lock, so that another user can resume the run.
 //!
-//! The copy is written after each step and before anything irreversible. If it cannot be written, the run continues and
-//! warns once that it can only be resumed on this machine. Only a run in a Job depends on the copy.
+//! The copy is written after each step and before anything irreversible. If it cannot be written, the run
+//! continues and warns once that it can only be resumed on this machine. Only a run in a Job depends on the
+//! copy.
 
 use super::journal::{self, Allowance, JournalCopy, JournalPacker, MAX_COPY_MEMORY, Record, directory};
 use super::lock::{LeaseRenewer, taken_over_failure};
@@ -24,10 +25,11 @@ const FORMAT_VERSION: u32 = 1;
 const MAX_BYTES: usize = 1_000_000;
 /// The share of `MAX_BYTES` reserved for copies of finished runs.
 const OTHER_RUNS_MAX_BYTES: usize = 300_000;
-/// The size from which a copy counts as large. Each write stores the whole ConfigMap in etcd again, so a run with a large
-/// copy writes less often, and leaves only this much room to runs that are complete or aborted.
+/// The size from which a copy counts as large. Each write stores the whole ConfigMap in etcd again, so a run
+/// with a large copy writes less often, and leaves only this much room to runs that are complete or aborted.
 const LARGE_BYTES: usize = 32_000;
-/// The size from which a roll writes its copy only when a successor depends on it, so that the bytes per node do not grow.
+/// The size from which a roll writes its copy only when a successor depends on it, so that the bytes per node
+/// do not grow.
 const HUGE_BYTES: usize = 64_000;
 /// The memory that each compressed byte of a copy may need, whatever the other copies need. Most need less.
 const MEMORY_PER_BYTE: usize = 64;
@@ -65,8 +67,8 @@ struct CopierState {
     is_discarded: bool,
 }
 
-/// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to its end,
-/// which is the unique part.
+/// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to
+/// its end, which is the unique part.
 pub(crate) fn entry_name(run: &RunId) -> String {
     let id = run.as_str();
     format!("{}.v{FORMAT_VERSION}.gz", &id[id.ceil_char_boundary(id.len().saturating_sub(230))..])
@@ -79,8 +81,8 @@ pub(crate) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Rec
 
 /// Decodes several copies, and returns each with its name.
 ///
-/// Each has a share of memory in proportion to its size, and all draw on one reserve beyond that. The total is therefore
-/// bounded by the size of the ConfigMap, and oversized entries cannot displace an ordinary one.
+/// Each has a share of memory in proportion to its size, and all draw on one reserve beyond that. The total
+/// is therefore bounded by the size of the ConfigMap, and oversized entries cannot displace an ordinary one.
 pub(crate) fn decode_copies<'a>(
     entries: impl Iterator<Item = (&'a String, &'a Vec<u8>)>,
     context: &str,
@@ -98,7 +100,8 @@ pub(crate) fn decode_copies<'a>(
     })
 }
 
-/// Fails if the copy is invalid or too large, or if its format is unknown or newer than this version supports.
+/// Fails if the copy is invalid or too large, or if its format is unknown or newer than this version
+/// supports.
 fn decode_within(
     name: &str,
     bytes: &[u8],
@@ -125,7 +128,8 @@ struct Expired {
     unreadable: Vec<String>,
 }
 
-/// Selects the entries that are expired or corrupt, and the oldest ones if other runs exceed their share of the space.
+/// Selects the entries that are expired or corrupt, and the oldest ones if other runs exceed their share of
+/// the space.
 fn expired_entries(copies: &JournalCopies, own_name: &str, is_large: bool) -> Expired {
     let mut others: Vec<_> = decode_copies(copies.entries.iter().filter(|(name, _)| *name != own_name), "")
         .map(|(name, record)| {
@@ -140,6 +144,7 @@ fn expired_entries(copies: &JournalCopies, own_name: &str, is_large: bool) -> Ex
         })
         .collect();
     others.sort_by(|a, b| b.cmp(a));
+
     let mut total_bytes = 0;
     others.retain(|(last_active, _, length, is_over)| {
         let share = if is_large && *is_over { LARGE_BYTES } else { OTHER_RUNS_MAX_BYTES };
@@ -148,6 +153,7 @@ fn expired_entries(copies: &JournalCopies, own_name: &str, is_large: bool) -> Ex
         total_bytes += if is_expired { 0 } else { *length };
         is_expired
     });
+
     let unreadable = others.iter().filter(|(last_active, ..)| last_active.is_none());
     Expired {
         unreadable: unreadable.map(|(_, name, ..)| sanitize(name)).collect(),
@@ -190,8 +196,8 @@ impl Copier {
             .then(|| format!("{} resumed run {} (now {state})", header.holder, header.run))
     }
 
-    /// If the cluster's copy shows that a process which this journal does not know has completed the run or begun to undo it,
-    /// returns who did.
+    /// If the cluster's copy shows that a process which this journal does not know has completed the run or
+    /// begun to undo it, returns who did.
     pub(crate) async fn find_ended_elsewhere(&self) -> Option<String> {
         let local = journal::read(&self.path).ok().filter(|local| !local.later_headers.is_empty())?;
         let copies = self.cluster.fetch_journal_copies().await.ok()?;
@@ -230,20 +236,24 @@ impl Copier {
 
     /// Uploads the journal if it has changed.
     ///
-    /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is set.
+    /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is
+    /// set.
     pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_required: bool) -> Option<String> {
         let mut state = self.state.lock().await;
         // Whoever holds the lock also owns the copy.
         if state.is_disabled || renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some()) {
             return None;
         }
+
         let error = self.write(&mut state, renewer).await.err();
         let error = error.filter(|error| error.kind != FailureKind::Cancelled)?;
         tracing::warn!("could not copy the journal to the cluster: {error}");
-        // Other users would act on a copy that is no longer updated, so an error from the API server ends the writes
-        // only if there is no copy. A journal that cannot be packed will not shrink.
+
+        // Other users would act on a copy that is no longer updated, so an error from the API server ends the
+        // writes only if there is no copy. A journal that cannot be packed will not shrink.
         let may_recover = error.kind != FailureKind::Local && !state.written.is_empty();
         state.is_disabled = !error.kind.is_transient() && !may_recover;
+
         let should_warn = is_required || !error.kind.is_transient();
         let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
         (should_warn && !is_lock_lost && !std::mem::replace(&mut state.has_warned, true)).then(|| {
@@ -269,15 +279,18 @@ impl Copier {
         if state.is_discarded {
             return Ok(());
         }
+
         let bytes = state.packer.pack(MAX_BYTES.saturating_sub(state.other_bytes))?;
         self.size.store(bytes.len(), Ordering::Relaxed);
         if bytes == state.written {
             return Ok(());
         }
+
         // After a suspend, another process may have taken over the run and its copy.
         if let Some(renewer) = renewer {
             renewer.ensure_held().await?;
         }
+
         let mut is_retry = false;
         loop {
             let cached = match &mut state.cached {
@@ -290,6 +303,7 @@ impl Copier {
                     {
                         return Err(taken_over_failure(&message).into());
                     }
+
                     state.expired = expired_entries(&cached, &self.name, self.is_large());
                     let stays =
                         |name: &String| *name != self.name && !state.expired.deletions.contains_key(name);
@@ -298,6 +312,7 @@ impl Copier {
                     none.insert(cached)
                 }
             };
+
             let mut entries = state.expired.deletions.clone();
             entries.insert(self.name.clone(), Some(bytes.clone()));
             match self.cluster.write_journal_copies(cached.version.as_deref(), &entries, &self.permit).await {

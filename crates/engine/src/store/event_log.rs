@@ -48,7 +48,8 @@ impl EventLog {
         event
     }
 
-    /// Emits an event that must not be dropped, waiting while the channel is full. A closed channel is ignored.
+    /// Emits an event that must not be dropped, waiting while the channel is full. A closed channel is
+    /// ignored.
     pub async fn emit(&self, change: RunChange) {
         let event = self.apply_and_persist(change);
         drop(self.events.send(event).await);
@@ -71,7 +72,8 @@ impl EventLog {
             .await;
     }
 
-    /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes it.
+    /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes
+    /// it.
     pub fn progress(&self, step: usize, progress: Progress) {
         self.try_emit(RunChange::Progressed { step, progress });
     }
@@ -122,7 +124,8 @@ impl EventLog {
         self.view.lock().as_ref()?.steps.get(step)?.progress.clone()
     }
 
-    /// Journals something that has already happened. If the disk is full, the line is buffered and written later.
+    /// Journals something that has already happened. If the disk is full, the line is buffered and written
+    /// later.
     pub fn record_or_buffer(&self, line: &JournalLine, is_durable: bool) {
         if let Some(journal) = &self.journal
             && let Err(failure) = journal.write_or_buffer(line, is_durable)
@@ -131,8 +134,8 @@ impl EventLog {
         }
     }
 
-    /// Writes a line that is not an event to the journal, syncing it to disk if `is_durable` is set. Fails if there is
-    /// no journal.
+    /// Writes a line that is not an event to the journal, syncing it to disk if `is_durable` is set. Fails if
+    /// there is no journal.
     pub fn record(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
         let journal = self.journal.as_ref();
         journal

@@ -30,6 +30,7 @@ pub async fn hand_over(
     if let Some(why) = record.view.as_ref().filter(|_| !record.is_alive).and_then(resume_blocker) {
         return Err(denied(&why));
     }
+
     let is_local = record.copy.is_none();
     // The journal's file lock proves that the local process that took this lease has exited.
     let has_exited = |lock: &LeaseRow| is_local && !record.is_alive && lock.since == record.checkpoint.locked;
@@ -49,12 +50,14 @@ pub async fn hand_over(
         }
         None => false,
     };
+
     if is_local
         && !was_released
         && let Some(why) = Copier::new(backends, run, permit).copy(None, true).await
     {
         return Err(Failure::new(FailureKind::Denied, why));
     }
+
     let deadline = Instant::now() + if was_released { FINAL_COPY } else { Duration::ZERO };
     loop {
         let copy = remote_runs::find(backends, run.as_str()).await?.and_then(|copy| copy.view);
@@ -85,13 +88,15 @@ async fn wait_for_holder(
     mut lock: LeaseRow,
     notify: &impl Fn(String),
 ) -> Result<bool, Failure> {
-    let (mut unchanged_since, mut reported) = (Instant::now(), None);
+    let mut unchanged_since = Instant::now();
+    let mut reported = None;
     loop {
         if reported.as_ref() != Some(&lock.step) {
             let step = lock.step.clone().map_or_else(|| "unknown".to_owned(), String::from);
             notify(format!("waiting for {} to stop the run after its current step: {step}", lock.holder));
             reported = Some(lock.step.clone());
         }
+
         sleep(backends.settings.timing.poll).await;
         match held(backends, record).await {
             Ok(None) => return Ok(true),
@@ -102,7 +107,8 @@ async fn wait_for_holder(
                 );
             }
             Ok(Some(row)) if !row.is_unchanged_since(&lock) => {
-                (lock, unchanged_since) = (row, Instant::now());
+                lock = row;
+                unchanged_since = Instant::now();
             }
             Ok(Some(_)) if unchanged_since.elapsed() < watch_duration(&lock) => {}
             Ok(Some(_)) => {

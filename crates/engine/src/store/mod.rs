@@ -1,4 +1,5 @@
-//! What is stored about runs, on disk and in the cluster: the journal, its copy, the lock and the published status.
+//! What is stored about runs, on disk and in the cluster: the journal, its copy, the lock and the published
+//! status.
 
 pub mod attach;
 pub mod change_status;

@@ -17,6 +17,7 @@ async fn fetch_nodes(backends: &Backends, nodes: &[NodeName]) -> Result<Vec<Node
         rows.retain(|row| wanted.contains(&row.name));
         return Ok(rows);
     }
+
     for name in nodes {
         match backends.cluster.fetch_node_object(name).await {
             Err(error) if error.kind == FailureKind::NotFound => {}
@@ -26,8 +27,8 @@ async fn fetch_nodes(backends: &Backends, nodes: &[NodeName]) -> Result<Vec<Node
     Ok(rows)
 }
 
-/// Fetches the current state of `nodes`, omitting any that do not exist. If `is_full` is set, also fetches the
-/// maintenance lock and the pod counts.
+/// Fetches the current state of `nodes`, omitting any that do not exist. If `is_full` is set, also fetches
+/// the maintenance lock and the pod counts.
 pub async fn capture_state(
     backends: &Backends,
     nodes: &[NodeName],
@@ -39,6 +40,7 @@ pub async fn capture_state(
         let lease = cluster.fetch_lease(&backends.settings.lease_namespace).await?;
         state.lock = Some(lease.map_or(LockSnapshot::Free, |row| LockSnapshot::Held(row.holder)));
     }
+
     for row in fetch_nodes(backends, nodes).await? {
         let pods = if is_full { cluster.list_pods_on_node(&row.name).await.ok() } else { None };
         let node = NodeSnapshot {

@@ -7,8 +7,8 @@ use pitstop_domain::run::guard::OUTAGE_IMPACT;
 use pitstop_domain::{Kind, NodeName, RunView, StepKind, StepState, StepView};
 use std::time::Duration;
 
-/// Describes the outage caused by rebooting a node that the control plane depends on, including how long the last one
-/// took.
+/// Describes the outage caused by rebooting a node that the control plane depends on, including how long the
+/// last one took.
 pub fn describe_outage(settings: &Settings, node: &NodeName) -> String {
     let history = journal::History::open(&settings.state_dir);
     let reboots = history.recent_in(&settings.context).filter(|entry| {

@@ -1,4 +1,5 @@
-//! Reads runs from other machines, using the journal copies stored in the cluster next to the maintenance lock.
+//! Reads runs from other machines, using the journal copies stored in the cluster next to the maintenance
+//! lock.
 
 use super::change_status::is_same_cluster;
 use super::copier::{decode_copies, decode_copy, entry_name};
@@ -27,7 +28,8 @@ struct Stored {
 
 impl Stored {
     async fn fetch(backends: &Backends) -> Result<Self, Error> {
-        let (cluster, namespace) = (&backends.cluster, &backends.settings.lease_namespace);
+        let cluster = &backends.cluster;
+        let namespace = &backends.settings.lease_namespace;
         let (copies, lock) = futures::join!(cluster.fetch_journal_copies(), cluster.fetch_lease(namespace));
         Ok(Self { lock: lock?, copies: copies? })
     }
@@ -40,11 +42,12 @@ impl Stored {
     }
 }
 
-/// Lists the runs that have a journal copy in the cluster, including this machine's. An unreadable copy yields an error
-/// entry.
+/// Lists the runs that have a journal copy in the cluster, including this machine's. An unreadable copy
+/// yields an error entry.
 pub async fn list_runs(backends: &Backends) -> Result<Vec<Result<Record, Failure>>, Error> {
     let stored = Stored::fetch(backends).await?;
-    let (mut records, mut unreadable) = (BTreeMap::new(), 0);
+    let mut records = BTreeMap::new();
+    let mut unreadable = 0;
     for (name, record) in decode_copies(stored.copies.entries.iter(), &backends.settings.context) {
         unreadable += usize::from(record.is_err());
         if record.is_ok() || unreadable <= MAX_UNREADABLE {
@@ -56,13 +59,16 @@ pub async fn list_runs(backends: &Backends) -> Result<Vec<Result<Record, Failure
     Ok(records.into_values().chain(rest).collect())
 }
 
-/// Watches the lock of a run that another machine holds, and marks the run as interrupted if the lock is not renewed. Returns at
-/// the first renewal. `notify` is called before waiting.
+/// Watches the lock of a run that another machine holds, and marks the run as interrupted if the lock is not
+/// renewed. Returns at the first renewal. `notify` is called before waiting.
 pub async fn watch_holder(backends: &Backends, record: &mut Record, notify: impl FnOnce(String)) {
     let Some(lock) = record.lock.as_deref().filter(|_| record.is_alive) else { return };
-    let (settings, duration) = (&backends.settings, format_duration(watch_duration(lock)));
+    let settings = &backends.settings;
+    let duration = format_duration(watch_duration(lock));
     notify(format!("checking whether {} is still renewing the lock (up to {duration})", lock.holder));
-    let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+
+    let namespace = &settings.lease_namespace;
+    let poll = settings.timing.poll;
     match watch_idle(&backends.cluster, lock, namespace, poll, &CancellationToken::new()).await {
         Ok(Some(_)) => (record.is_alive, record.is_lock_idle) = (false, true),
         Err(error) if error.kind != FailureKind::Denied => tracing::warn!("cannot watch the lock: {error}"),
@@ -93,13 +99,15 @@ pub fn merge_runs(
     local: Vec<Result<Record, Failure>>,
     remote: Vec<Result<Record, Failure>>,
 ) -> Vec<Result<Record, Failure>> {
-    let (mut remote_records, mut all) = (Vec::new(), Vec::new());
+    let mut remote_records = Vec::new();
+    let mut all = Vec::new();
     for record in remote {
         match record {
             Ok(record) => remote_records.push(record),
             Err(failure) => all.push(Err(failure)),
         }
     }
+
     for record in local {
         all.push(record.map(|local| {
             let index = remote_records.iter().position(|remote| remote.header.run == local.header.run);
@@ -108,6 +116,7 @@ pub fn merge_runs(
         }));
     }
     all.extend(remote_records.into_iter().map(Ok));
+
     let started_at =
         |record: &Result<Record, Failure>| record.as_ref().map_or(0, |record| record.header.at.0);
     all.sort_by_key(|record| std::cmp::Reverse(started_at(record)));
@@ -116,7 +125,8 @@ pub fn merge_runs(
 
 /// Finds the run in the cluster whose ID equals or starts with `id`. Fails if the prefix is ambiguous.
 pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failure> {
-    let (stored, context) = (Stored::fetch(backends).await?, &backends.settings.context);
+    let stored = Stored::fetch(backends).await?;
+    let context = &backends.settings.context;
     // Read alone, the copy does not share the memory limit with others.
     if let Some((name, bytes)) = stored.copies.entries.get_key_value(&entry_name(&RunId::from(id))) {
         let record = decode_copy(name, bytes, context)?;
@@ -124,6 +134,7 @@ pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failu
             return Ok(Some(stored.with_lock(record)));
         }
     }
+
     let mut unreadable = None;
     let mut found = Vec::new();
     for (name, record) in decode_copies(stored.copies.entries.iter(), context) {
@@ -134,6 +145,7 @@ pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failu
             Ok(_) | Err(_) => {}
         }
     }
+
     match (found.len(), unreadable) {
         (0, Some(failure)) => Err(failure),
         (0 | 1, _) => Ok(found.pop()),
@@ -146,8 +158,8 @@ pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Failu
 
 /// Returns the record from which a run can be resumed or aborted on this machine.
 ///
-/// A run that was active elsewhere is returned only after its lock was observed not to be renewed. `on_wait` receives a
-/// message before that wait.
+/// A run that was active elsewhere is returned only after its lock was observed not to be renewed. `on_wait`
+/// receives a message before that wait.
 pub async fn prepare_takeover(
     backends: &Backends,
     id: &str,
@@ -161,7 +173,8 @@ pub async fn prepare_takeover(
     Ok(record)
 }
 
-/// Repeats a read after a brief fault, which would otherwise end a takeover or hide that someone else has continued the run.
+/// Repeats a read after a brief fault, which would otherwise end a takeover or hide that someone else has
+/// continued the run.
 pub(super) async fn with_retry<T, F: Future<Output = Result<T, Failure>>>(
     read: impl Fn() -> F,
 ) -> Result<T, Failure> {
@@ -177,8 +190,8 @@ pub(super) async fn with_retry<T, F: Future<Output = Result<T, Failure>>>(
     read().await
 }
 
-/// Repeating a request that ran out of time would keep the user waiting during an outage. An etcd election has the same
-/// kind of failure, but the API server reports it sooner.
+/// Repeating a request that ran out of time would keep the user waiting during an outage. An etcd election
+/// has the same kind of failure, but the API server reports it sooner.
 fn is_brief(failure: &Failure, elapsed: Duration) -> bool {
     match failure.kind {
         FailureKind::Timeout => elapsed < Duration::from_secs(5),
@@ -195,6 +208,7 @@ async fn find_stopped(
     if local.as_ref().is_ok_and(|local| local.is_alive) {
         return local;
     }
+
     let remote = match with_retry(|| find(backends, id)).await {
         Ok(remote) => remote,
         // Fall back to the local record.
@@ -204,6 +218,7 @@ async fn find_stopped(
         }
         Err(failure) => return Err(failure),
     };
+
     let (local, missing) = match local {
         Ok(local) => (Some(local), None),
         Err(failure) if failure.kind == FailureKind::NotFound => (None, Some(failure)),
@@ -213,13 +228,15 @@ async fn find_stopped(
         (Some(local), Some(remote)) if has_outlived(backends, local, &remote).await => None,
         (_, remote) => remote,
     };
+
     let record = match (newest(local, remote), missing) {
         (Some(record), _) => record,
         (None, Some(failure)) => return Err(failure),
         (None, None) => return Err(Failure::new(FailureKind::NotFound, format!("run {id:?} not found"))),
     };
     if record.copy.is_none() {
-        let (run, context) = (&record.header.run, &record.header.context);
+        let run = &record.header.run;
+        let context = &record.header.context;
         if !record.header.cluster.is_empty() && !is_same_cluster(&backends.cluster, &record).await {
             let message =
                 format!("run {run} belongs to a different cluster whose context is also named {context}");
@@ -231,8 +248,8 @@ async fn find_stopped(
     wait_until_idle(backends, record, on_wait).await
 }
 
-/// Returns whether the lock shows that a process with the `local` journal took up the run after `remote` had ended. That happens
-/// if it could not read the copy, and only its journal can then undo what it did.
+/// Returns whether the lock shows that a process with the `local` journal took up the run after `remote` had
+/// ended. That happens if it could not read the copy, and only its journal can then undo what it did.
 async fn has_outlived(backends: &Backends, local: &Record, remote: &Record) -> bool {
     if !remote.is_ahead_of(local) || !matches!(remote.state(), RunState::Done | RunState::Aborted) {
         return false;
@@ -244,7 +261,8 @@ async fn has_outlived(backends: &Backends, local: &Record, remote: &Record) -> b
     })
 }
 
-/// Watches the lock of a run from the in-cluster copy, and fails if its holder renews it. Returns the latest copy.
+/// Watches the lock of a run from the in-cluster copy, and fails if its holder renews it. Returns the latest
+/// copy.
 async fn wait_until_idle(
     backends: &Backends,
     mut record: Record,
@@ -254,12 +272,14 @@ async fn wait_until_idle(
     let lock = with_retry(|| backends.cluster.fetch_lease(namespace).map_err(Failure::from)).await?;
     let lock = lock.filter(|lock| is_held(lock, &record));
     record.is_alive = false;
+
     let Some(lock) = lock else { return Ok(record) };
     let duration = format_duration(watch_duration(&lock));
     on_wait(format!(
         "{} holds this run; waiting {duration} to verify that its lock is not being renewed",
         lock.holder
     ));
+
     let poll = backends.settings.timing.poll;
     let watched = watch_idle(&backends.cluster, &lock, namespace, poll, &CancellationToken::new()).await;
     let watched = watched.map_err(|error| match error.kind {
@@ -270,6 +290,7 @@ async fn wait_until_idle(
         }
         _ => error.into(),
     })?;
+
     // Fetch the copy again to get the last thing that its process wrote.
     let mut last = with_retry(|| find(backends, record.header.run.as_str())).await?.unwrap_or(record);
     last.is_alive = false;

@@ -1,5 +1,5 @@
-//! Stores simulation results, so that a real run can be compared with the last simulation of the same operation on the
-//! same nodes.
+//! Stores simulation results, so that a real run can be compared with the last simulation of the same
+//! operation on the same nodes.
 
 use super::journal::{self, Record};
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
@@ -23,8 +23,8 @@ fn result_path(state_dir: &Path, context: &str, kind: &str, nodes: &[NodeName]) 
     state_dir.join("rehearsals").join(format!("{name}.json"))
 }
 
-/// Returns the key of the simulated operation. It distinguishes upgrades from reboots, whose durations differ, but
-/// ignores the version.
+/// Returns the key of the simulated operation. It distinguishes upgrades from reboots, whose durations
+/// differ, but ignores the version.
 fn operation_key(kind: Kind, action: &RollAction) -> String {
     match action {
         RollAction::Reboot => kind.to_string(),
@@ -71,8 +71,8 @@ pub fn sample_runs(state_dir: &Path, context: &str, kinds: &[Kind]) -> Vec<Recor
     entries.take(MAX_SAMPLES).filter_map(journal::Entry::skim).collect()
 }
 
-/// Returns the median time from going down to being Ready again over the recorded reboots in `context`, or `None` if
-/// there are none.
+/// Returns the median time from going down to being Ready again over the recorded reboots in `context`, or
+/// `None` if there are none.
 pub fn median_reboot_time(state_dir: &Path, context: &str) -> Option<Duration> {
     let views = sample_runs(state_dir, context, &[Kind::Reboot]).into_iter().filter_map(|record| record.view);
     let return_time = |step: &StepView| match step.state {

@@ -91,8 +91,8 @@ fn replaces(later: &Record, record: &Record) -> bool {
 impl UnfinishedRun {
     /// Compares `request` with what the user of this run has requested.
     ///
-    /// With `is_selection`, a selector or `--all` has chosen its nodes. Nodes that have joined or left since the
-    /// run started then make no difference.
+    /// With `is_selection`, a selector or `--all` has chosen its nodes. Nodes that have joined or left since
+    /// the run started then make no difference.
     pub async fn likeness(&self, backends: &Backends, request: &Request, is_selection: bool) -> Likeness {
         let record = &self.record;
         let Some(plan) = record.plan().filter(|_| self.can_resume(backends)) else {

@@ -1,8 +1,8 @@
 //! Parses JSON from the cluster, which anyone with access to its ConfigMap may have written.
 //!
-//! A limit on bytes does not bound memory, because `0,` or `{},` becomes a value many times its size. Each document is
-//! therefore [measured](Footprint::of) before anything is built from it. Its text is sanitized after it has been parsed,
-//! so that no spelling of the input can bypass that step.
+//! A limit on bytes does not bound memory, because `0,` or `{},` becomes a value many times its size. Each
+//! document is therefore [measured](Footprint::of) before anything is built from it. Its text is sanitized
+//! after it has been parsed, so that no spelling of the input can bypass that step.
 
 use pitstop_domain::base::text::{format_bytes, sanitize};
 use serde::Serialize;
@@ -76,10 +76,12 @@ impl Footprint {
         let mut total = Self { parsing: text, kept: text };
         // For each open container, how many copies of its content exist while it is parsed.
         let mut copies: Vec<usize> = Vec::new();
-        let (mut tokens, mut key) = (Tokens { json, position: 0 }, None::<&[u8]>);
+        let mut tokens = Tokens { json, position: 0 };
+        let mut key = None::<&[u8]>;
         while total.parsing <= limit {
             let Some((token, range)) = tokens.next() else { return Ok(total) };
-            let (current, literal) = (copies.last().copied().unwrap_or(1), &json[range]);
+            let current = copies.last().copied().unwrap_or(1);
+            let literal = &json[range];
             let (parsing, kept) = match token {
                 Token::Open if copies.len() == MAX_DEPTH => {
                     return Err(Rejection::Damaged("it is nested too deeply".to_owned()));
@@ -99,6 +101,7 @@ impl Footprint {
                 Token::Text if key.is_none() => (VARIANT_COST, VARIANT_COST),
                 Token::Scalar | Token::Text => (SCALAR_COST, SCALAR_COST),
             };
+
             total.parsing += parsing * current + literal.len() * (current - 1);
             total.kept += kept;
             key = (token == Token::Key).then_some(literal);
@@ -107,7 +110,8 @@ impl Footprint {
     }
 }
 
-/// Returns whether `key` may be the one under which an event holds another. serde buffers a copy of each nested event.
+/// Returns whether `key` may be the one under which an event holds another. serde buffers a copy of each
+/// nested event.
 fn may_nest_event(key: &[u8]) -> bool {
     key == br#""child""# || key.contains(&b'\\')
 }
@@ -121,7 +125,9 @@ pub(crate) fn parse<T: Serialize + DeserializeOwned>(json: &[u8], limit: usize) 
 /// Sanitizes all text in `value`, including the keys of maps, and bounds its durations.
 pub(crate) fn sanitize_value<T: Serialize + DeserializeOwned>(value: T) -> Result<T, Rejection> {
     let json = serde_json::to_vec(&value)?;
-    let (mut clean, mut copied, mut key) = (Vec::new(), 0, &b""[..]);
+    let mut clean = Vec::new();
+    let mut copied = 0;
+    let mut key = &b""[..];
     for (token, range) in (Tokens { json: &json, position: 0 }) {
         let literal = &json[range.clone()];
         let replacement = match token {
@@ -136,9 +142,11 @@ pub(crate) fn sanitize_value<T: Serialize + DeserializeOwned>(value: T) -> Resul
         }
         key = if token == Token::Key { literal } else { b"" };
     }
+
     if copied == 0 {
         return Ok(value);
     }
+
     drop(value);
     clean.extend_from_slice(&json[copied..]);
     Ok(serde_json::from_slice(&clean)?)
@@ -169,7 +177,8 @@ enum Token {
     Scalar,
 }
 
-/// Splits JSON into tokens without validating it. Up to the first syntax error, they are those that serde_json reads.
+/// Splits JSON into tokens without validating it. Up to the first syntax error, they are those that
+/// serde_json reads.
 struct Tokens<'a> {
     json: &'a [u8],
     position: usize,
@@ -203,6 +212,7 @@ impl Iterator for Tokens<'_> {
         let start = self.position;
         let first = *self.json.get(start)?;
         self.position += 1;
+
         let token = match first {
             b'{' | b'[' => Token::Open,
             b'}' | b']' => Token::Close,

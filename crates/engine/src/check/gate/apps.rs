@@ -8,7 +8,8 @@ use pitstop_domain::{Offender, PodRow, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A pod that has been unready for less than this is assumed to be starting, unless it reports a waiting reason.
+/// A pod that has been unready for less than this is assumed to be starting, unless it reports a waiting
+/// reason.
 pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(2);
 
 /// Checks that every application has its desired number of Ready pods. System pods have their own check.

@@ -4,8 +4,8 @@ use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::cluster::etcd::scheduled::{ScheduledBackup, newest};
 use pitstop_domain::{Offender, cmd};
 
-/// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum age, only
-/// reports what is known.
+/// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum
+/// age, only reports what is known.
 pub(super) fn check_backups(input: &GateInput) -> RuleResult {
     let max_age = input.settings.backup.max_age;
     let backups = match (&input.backups, max_age) {
@@ -17,6 +17,7 @@ pub(super) fn check_backups(input: &GateInput) -> RuleResult {
             return not_applicable(reason);
         }
     };
+
     let newest = newest(backups);
     let description = newest.map(|backup| backup.describe(input.clock));
     let Some(max_age) = max_age else {
@@ -28,6 +29,7 @@ pub(super) fn check_backups(input: &GateInput) -> RuleResult {
             .hint("max_age in [cluster.CONTEXT.etcd.backup] requires a scheduled backup");
         return pass_if_empty(vec![missing], String::new());
     };
+
     let is_fresh = newest.succeeded.is_some_and(|at| input.clock.since(at) <= max_age);
     let stale = Offender::new(newest.kind.as_str(), &newest.name, newest.status(input.clock));
     let stale = stale.in_namespace(&newest.namespace).hint(stale_backup_hint(newest));

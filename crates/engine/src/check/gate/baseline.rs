@@ -1,15 +1,15 @@
 //! Records the problems that exist before a run, so that later checks can ignore them.
 //!
-//! The baseline is as narrow as possible. A DaemonSet pod that failed on one node does not excuse one on another node,
-//! and each failing pod of a Deployment excuses only one pod.
+//! The baseline is as narrow as possible. A DaemonSet pod that failed on one node does not excuse one on
+//! another node, and each failing pod of a Deployment excuses only one pod.
 
 use super::GateInput;
 use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
 use pitstop_domain::{Baseline, PodRow, Pods};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often a node may become NotReady within the flap detection period and still count as stable. A reboot counts
-/// once.
+/// How often a node may become NotReady within the flap detection period and still count as stable. A reboot
+/// counts once.
 pub(super) const MAX_FLAPS: u32 = 1;
 
 fn group_key(pod: &PodRow) -> String {
@@ -34,6 +34,7 @@ pub fn build_baseline(input: &GateInput) -> Baseline {
             baseline.pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
         }
     }
+
     for row in input.cluster.nodes.values() {
         if !row.is_ready() && Some(&row.name) != replaced {
             baseline.nodes.insert(row.name.clone());
@@ -42,6 +43,7 @@ pub fn build_baseline(input: &GateInput) -> Baseline {
             baseline.cordoned.insert(row.name.clone());
         }
     }
+
     if let Some(Ok(flaps)) = &input.flaps {
         for (node, stops) in flaps {
             baseline.stops.insert(node.clone(), stops.total);
@@ -55,13 +57,14 @@ pub fn build_baseline(input: &GateInput) -> Baseline {
 
 /// Returns the pods in `failing` that the baseline does not excuse.
 ///
-/// A pod is excused if it was already failing, or if it replaces a failing pod of the same workload that is no longer
-/// in `all`. A pod that has recovered excuses no other.
+/// A pod is excused if it was already failing, or if it replaces a failing pod of the same workload that is
+/// no longer in `all`. A pod that has recovered excuses no other.
 pub(super) fn new_failures<'a>(baseline: &Baseline, failing: &[&'a PodRow], all: &Pods) -> Vec<&'a PodRow> {
     let mut groups: BTreeMap<String, Vec<&'a PodRow>> = BTreeMap::new();
     for pod in failing.iter().filter(|pod| !baseline.owners.contains(&workload_key(pod))) {
         groups.entry(group_key(pod)).or_default().push(pod);
     }
+
     let unexcused = groups.into_iter().flat_map(|(name, pods)| {
         let failed_before = baseline.pods.get(&name).cloned().unwrap_or_default();
         let still_present: BTreeSet<&str> = all

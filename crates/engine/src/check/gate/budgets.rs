@@ -11,10 +11,12 @@ use std::collections::BTreeSet;
 
 /// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
 ///
-/// A PDB that only temporarily allows no disruptions, as during an eviction or a rollout, passes because waiting helps.
-/// It fails if one of its pods is unschedulable. A PDB that an operator relaxes on its own during a drain also passes.
+/// A PDB that only temporarily allows no disruptions, as during an eviction or a rollout, passes because
+/// waiting helps. It fails if one of its pods is unschedulable. A PDB that an operator relaxes on its own
+/// during a drain also passes.
 pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
-    let (budgets, pods) = (input.cluster.require(TableKind::Budgets)?.budgets(), input.pods()?);
+    let budgets = input.cluster.require(TableKind::Budgets)?.budgets();
+    let pods = input.pods()?;
     let mut offenders: Vec<Offender> =
         budgets.values().filter_map(|budget| budget_offender(budget, &input.cluster)).collect();
     for overlap in find_overlaps(pods.all(), budgets.values()) {
@@ -42,6 +44,7 @@ fn pdb_offender<'a>(key: &BudgetKey, problem: String, pods: impl Iterator<Item =
 fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
     let covered: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
     covered.first()?;
+
     let covered = covered.iter().copied();
     let in_namespace = || cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod);
     let operator_of =
@@ -52,6 +55,7 @@ fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offende
                 && matches!(operator.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally)
         })
     };
+
     let stuck =
         covered.clone().filter_map(operator_of).find(|operator| operator.allows == AllowsEviction::Never);
     let problem = match budget.permanent_block_reason() {
@@ -77,8 +81,8 @@ fn unschedulable_pod<'a>(budget: &BudgetRow, mut pods: impl Iterator<Item = &'a 
         .map(|pod| pod.key.name.as_str())
 }
 
-/// Returns whether the PDB has fewer healthy pods than it requires, so that even unready pods cannot be evicted.
-/// `AlwaysAllow` lifts that restriction.
+/// Returns whether the PDB has fewer healthy pods than it requires, so that even unready pods cannot be
+/// evicted. `AlwaysAllow` lifts that restriction.
 fn is_violated(budget: &BudgetRow) -> bool {
     is_exhausted(budget)
         && budget.healthy < budget.desired

@@ -25,6 +25,7 @@ fn claim_offender(claim: &ClaimRow, pods: &Pods) -> Option<Offender> {
     if claim.deleting.is_none() && !claim.is_lost {
         return None;
     }
+
     let mut running = pods.in_namespace(namespace).filter(|pod| pod.is_active() && pod.node.is_some());
     let pod = &running.find(|pod| persistent_claims(pod).contains(&claim.key))?.key.name;
     let (problem, hint) = if claim.deleting.is_some() {

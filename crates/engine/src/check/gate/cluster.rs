@@ -10,9 +10,10 @@ use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, OffenderKind, cmd};
 
 /// Checks that every API server reports ready on its own endpoint.
 ///
-/// A server that is unreachable from here is listed, and passes only if its kubelet reports the pod Ready. The kubelet
-/// probes the same `/readyz` every second (kubeadm's readiness probe for the static pod). A managed control plane lists
-/// servers that only its provider can reach, so there the one responding address is sufficient.
+/// A server that is unreachable from here is listed, and passes only if its kubelet reports the pod Ready.
+/// The kubelet probes the same `/readyz` every second (kubeadm's readiness probe for the static pod). A
+/// managed control plane lists servers that only its provider can reach, so there the one responding address
+/// is sufficient.
 pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     let endpoints = input.endpoints.as_ref().map_err(Clone::clone)?;
     let listed = input.service_addresses.as_deref().unwrap_or_default();
@@ -94,6 +95,7 @@ impl ApiServers {
             if is_on_lost_node(input, address) {
                 continue;
             }
+
             match result {
                 Ok(latency) => servers.ready.push(format!("{address} in {}", format_duration(*latency))),
                 Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
@@ -105,6 +107,7 @@ impl ApiServers {
                 }
             }
         }
+
         for address in listed {
             let was_probed = probed.iter().any(|(other, _)| other == address);
             if !was_probed {
@@ -142,8 +145,8 @@ fn is_ready_per_kubelet(input: &GateInput, address: &str) -> bool {
         })
 }
 
-/// Checks that the `kubernetes` Service has exactly one address per control-plane node. A missing server receives no
-/// traffic, and a stale address drops it.
+/// Checks that the `kubernetes` Service has exactly one address per control-plane node. A missing server
+/// receives no traffic, and a stale address drops it.
 pub(super) fn check_endpoints(input: &GateInput) -> RuleResult {
     let Some(mut control_planes) = input.control_planes() else {
         return Err(unavailable("node list is unavailable"));
@@ -183,6 +186,7 @@ fn endpoint_mismatches(input: &GateInput, control_planes: &[&NodeRow], listed: &
             None => stale.push(address),
         }
     }
+
     let mut offenders = Vec::new();
     for row in control_planes {
         if !serving.contains(&&row.name) {
@@ -192,6 +196,7 @@ fn endpoint_mismatches(input: &GateInput, control_planes: &[&NodeRow], listed: &
             );
         }
     }
+
     for address in stale {
         let problem = "is an endpoint of the kubernetes Service but matches no node";
         let hint = "a removed API server may have left a stale endpoint lease in etcd";
@@ -202,17 +207,19 @@ fn endpoint_mismatches(input: &GateInput, control_planes: &[&NodeRow], listed: &
 
 /// Checks that the controller manager and the scheduler have leaders that renew their leases.
 ///
-/// A leader renews every 2s and gives up after 10s (`leader-elect-retry-period`, `leader-elect-renew-deadline`). A
-/// lease that is older than its own duration (15s) has no active holder.
+/// A leader renews every 2s and gives up after 10s (`leader-elect-retry-period`,
+/// `leader-elect-renew-deadline`). A lease that is older than its own duration (15s) has no active holder.
 pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
     let control_planes = input.control_planes().ok_or_else(|| unavailable("node list is unavailable"))?;
     if control_planes.is_empty() {
         return not_applicable("the control plane is externally managed");
     }
+
     let leaders = input.leaders.as_ref().map_err(Clone::clone)?;
     if leaders.is_empty() && control_planes.len() == 1 {
         return not_applicable("single control-plane node without leader election");
     }
+
     let has_no_lease = |name: &&str| !leaders.iter().any(|leader| leader.component == *name);
     let missing =
         join(["kube-controller-manager", "kube-scheduler"].into_iter().filter(has_no_lease), " or ");
@@ -220,7 +227,9 @@ pub(super) fn check_leaders(input: &GateInput) -> RuleResult {
     let describe = |leader: &Leader| format!("{} on {}", leader.component, holder_node(&leader.holder));
     let mut summaries: Vec<String> = leaders.iter().map(describe).collect();
     summaries.extend(excuse_own(input, &GateId::Leaders, &mut offenders));
-    // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at all.
+
+    // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at
+    // all.
     if !missing.is_empty() {
         summaries
             .push(format!("no lease for {missing} in any namespace; health is based on pod status only"));
@@ -246,6 +255,7 @@ fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> 
         }
         Some(_) => return None,
     };
+
     let hint = cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
     let offender = Offender::new(OffenderKind::Lease, &leader.component, problem)
         .in_namespace(&leader.namespace)
@@ -260,11 +270,13 @@ pub(super) fn check_permissions(input: &GateInput) -> RuleResult {
     if input.permissions.is_empty() {
         return Err(unavailable("not checked"));
     }
+
     let mut offenders = Vec::new();
     for PermissionCheck { permission, result } in &input.permissions {
         if let Some(reason) = result.clone()? {
             let hint = "bind the roles from the bundled rbac.yaml (pitstop-viewer and pitstop-oncall; pitstop-operator for replace)";
-            // The offender is named after the permission, so keep only the namespace and the authorizer's reason.
+            // The offender is named after the permission, so keep only the namespace and the authorizer's
+            // reason.
             let details = match reason.split_once(permission.as_str()) {
                 Some((_, rest)) => rest.trim_start_matches(|ch| ch != ' ' && ch != ':').to_owned(),
                 None => format!(": {reason}"),

@@ -1,7 +1,7 @@
 //! Adds the latest Event and the last log line to the offenders of a check.
 //!
-//! Details are fetched only for checks that did not pass and only for a few offenders, and they are cached briefly.
-//! Slow responses are skipped. Details never affect a verdict.
+//! Details are fetched only for checks that did not pass and only for a few offenders, and they are cached
+//! briefly. Slow responses are skipped. Details never affect a verdict.
 
 use futures::future::join_all;
 use pitstop_backend::Cluster;
@@ -45,6 +45,7 @@ impl DetailCache {
                 offenders.extend(&mut gate.offenders);
             }
         }
+
         let outdated = self.select_outdated(&offenders);
         let lookups = join_all(outdated.iter().map(|offender| fetch_evidence(cluster, offender)));
         // The evidence is optional, so a slow API server must not delay the result of the check.
@@ -53,6 +54,7 @@ impl DetailCache {
                 self.entries.insert(cache_key(offender), (Instant::now(), evidence));
             }
         }
+
         for offender in offenders {
             if let Some((_, evidence)) = self.entries.get(&cache_key(offender)) {
                 offender.event.clone_from(&evidence.event);

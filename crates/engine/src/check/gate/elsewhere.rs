@@ -1,7 +1,8 @@
 //! Tells the problems of other nodes apart from those of the node that has just returned.
 //!
-//! A problem elsewhere must stop the next node. It must not keep a healthy node out of service, least of all when the
-//! cluster has just lost capacity. The verification therefore leaves such problems to the final check.
+//! A problem elsewhere must stop the next node. It must not keep a healthy node out of service, least of all
+//! when the cluster has just lost capacity. The verification therefore leaves such problems to the final
+//! check.
 
 use super::GateInput;
 use pitstop_domain::{Gate, GateId, NodeName, Offender, OffenderKind, Verdict};
@@ -12,7 +13,8 @@ pub fn fails_elsewhere(gate: &Gate, input: &GateInput) -> bool {
     let is_elsewhere = |offender: &Offender| {
         let named = (offender.kind == OffenderKind::Node).then(|| NodeName::from(offender.name.as_str()));
         let Some(node) = named.or_else(|| offender.node.clone()) else { return false };
-        // The members of a control plane depend on each other, so the target may be the cause of their problems.
+        // The members of a control plane depend on each other, so the target may be the cause of their
+        // problems.
         let may_be_caused = input.is_control_plane && input.cluster.hosts_control_plane_or_etcd(&node);
         node != *target && !may_be_caused
     };
@@ -31,6 +33,7 @@ pub(super) fn leave_to_final_check(gates: &mut [Gate], input: &GateInput) {
             && gate.verdict == Verdict::Failed
             && gate.offenders.iter().all(|offender| offender.node.is_none())
     };
+
     for gate in gates {
         if fails_elsewhere(gate, input) || (has_failure_elsewhere || awaits_uncordon) && needs_this_node(gate)
         {

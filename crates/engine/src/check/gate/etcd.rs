@@ -1,5 +1,5 @@
-//! The etcd checks: quorum without the node, health across two samples, a quorum read, the member's return, and
-//! keyspace hashes.
+//! The etcd checks: quorum without the node, health across two samples, a quorum read, the member's return,
+//! and keyspace hashes.
 
 use super::etcd_access::require_observation;
 use super::etcd_samples::{highest_term, is_requested_transfer};
@@ -16,7 +16,8 @@ use pitstop_domain::{
 };
 use std::collections::BTreeSet;
 
-/// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.
+/// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known
+/// members.
 pub(super) fn latest_view(input: &GateInput) -> Result<&EtcdView, Failure> {
     let samples = input.etcd.as_ref().ok_or_else(|| unavailable("etcd is not configured"))?;
     let view = samples.second.as_ref().map_err(Clone::clone)?;
@@ -31,8 +32,8 @@ pub(super) fn latest_view(input: &GateInput) -> Result<&EtcdView, Failure> {
     Ok(view)
 }
 
-/// Returns why etcd is not checked: the cluster uses another datastore or, for a cluster-wide check, etcd is not
-/// configured and no node could host it (a managed control plane).
+/// Returns why etcd is not checked: the cluster uses another datastore or, for a cluster-wide check, etcd is
+/// not configured and no node could host it (a managed control plane).
 ///
 /// If there are control-plane nodes, an etcd that was not queried is unknown, never healthy.
 fn skip_reason(input: &GateInput) -> Option<&str> {
@@ -42,24 +43,24 @@ fn skip_reason(input: &GateInput) -> Option<&str> {
     if is_managed { Some("etcd is not configured") } else { input.other_store.as_deref() }
 }
 
-/// Returns whether the node hosts no etcd member, because each is on another node or at an endpoint named in the
-/// configuration.
+/// Returns whether the node hosts no etcd member, because each is on another node or at an endpoint named in
+/// the configuration.
 pub(super) fn hosts_no_member(input: &GateInput, view: &EtcdView) -> bool {
     let Some(node) = &input.node else { return false };
     let is_placed = |member: &MemberRow| member.node.is_some() && !is_unmapped(input, member);
     !view.has_member_on(node) && view.all_members().all(is_placed)
 }
 
-/// Returns whether a member is known only by an address that matches no node. It may still run on a node that does not
-/// report that address.
+/// Returns whether a member is known only by an address that matches no node. It may still run on a node that
+/// does not report that address.
 fn is_unmapped(input: &GateInput, member: &MemberRow) -> bool {
     // Node names cannot contain a colon, whereas an address with a port does.
     let is_node = |name| input.nodes().is_ok_and(|nodes| nodes.contains_key(name));
     member.node.as_ref().is_some_and(|name| name.as_str().contains(':') && !is_node(name))
 }
 
-/// Checks that any one member can be lost, since the node may host any unmapped member. Returns `None` if all members
-/// are mapped.
+/// Checks that any one member can be lost, since the node may host any unmapped member. Returns `None` if all
+/// members are mapped.
 fn quorum_with_unmapped_members(input: &GateInput, view: &EtcdView) -> Option<(Vec<Offender>, String)> {
     let unmapped: Vec<String> =
         view.members.iter().filter(|member| is_unmapped(input, member)).map(MemberRow::label).collect();
@@ -81,13 +82,17 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
     if let Some(reason) = skip_reason(input) {
         return not_applicable(reason);
     }
+
     let view = latest_view(input)?;
     let Some(node) = &input.node else { return check_fault_tolerance(input, view) };
     if hosts_no_member(input, view) {
         return not_applicable("the node hosts no etcd member");
     }
+
     let allows_outage = matches!(input.purpose, CheckPurpose::Before { outage: true, .. });
-    let (mut offenders, mut summaries, mut is_outage) = (Vec::new(), Vec::new(), false);
+    let mut offenders = Vec::new();
+    let mut summaries = Vec::new();
+    let mut is_outage = false;
     for cluster in view.clusters() {
         let (Some(member), Some(quorum)) = (cluster.member_on(node), cluster.quorum()) else {
             if cluster.members.iter().all(|member| member.node.is_some()) {
@@ -100,6 +105,7 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
             let reason = format!("cannot determine which {} member this node hosts", cluster.label());
             return Err(unavailable(&reason));
         };
+
         let remaining = quorum.healthy_without(member);
         let summary = format!(
             "{}{} of {} voters are healthy; {remaining} without {node}, quorum is {}",
@@ -108,6 +114,7 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
             quorum.voters,
             quorum.needed()
         );
+
         if !quorum.can_lose(member) {
             // All members are healthy, but there are too few to lose one.
             let is_accepted = allows_outage && is_outage_unavoidable(quorum);
@@ -116,14 +123,17 @@ pub(super) fn check_quorum(input: &GateInput) -> RuleResult {
         }
         summaries.push(summary);
     }
+
     if is_outage && offenders.is_empty() {
         return Ok(RuleOutcome::Accepted(format!("planned outage: {OUTAGE_IMPACT}"), summaries.join("; ")));
     }
+
     require_observation(input, view, &offenders)?;
     pass_if_empty(offenders, summaries.join("; "))
 }
 
-/// Checks that every etcd cluster can lose a member. A cluster that is too small for that already was before the run.
+/// Checks that every etcd cluster can lose a member. A cluster that is too small for that already was before
+/// the run.
 fn check_fault_tolerance(input: &GateInput, view: &EtcdView) -> RuleResult {
     let summary = view.describe_clusters().unwrap_or_default();
     let mut offenders = Vec::new();
@@ -131,6 +141,7 @@ fn check_fault_tolerance(input: &GateInput, view: &EtcdView) -> RuleResult {
         let Some(quorum) = cluster.quorum().filter(|_| !cluster.is_unreachable()) else {
             return Err(unavailable(&summary));
         };
+
         match quorum.margin() {
             Some(0) if quorum.voters == 1 => {}
             Some(0) if is_outage_unavoidable(quorum) => {
@@ -143,6 +154,7 @@ fn check_fault_tolerance(input: &GateInput, view: &EtcdView) -> RuleResult {
             Some(_) => {}
         }
     }
+
     require_observation(input, view, &offenders)?;
     pass_if_empty(offenders, summary)
 }
@@ -198,6 +210,7 @@ pub(super) fn check_health(input: &GateInput) -> RuleResult {
     if let Some(reason) = skip_reason(input) {
         return not_applicable(reason);
     }
+
     let view = match (latest_view(input), nospace::alarm(input)) {
         // The health ports report the alarm even if the member list cannot be read.
         (Err(_), Some(alarm)) => return pass_if_empty(vec![alarm], String::new()),
@@ -207,6 +220,7 @@ pub(super) fn check_health(input: &GateInput) -> RuleResult {
     if let Some(samples) = &input.etcd {
         offenders.extend(stability_offenders(input, samples)?);
     }
+
     let evidence = join(view.clusters().map(|cluster| health_summary(input, cluster)), "; ");
     let excused = super::repair::excuse_own(input, &GateId::EtcdHealthy, &mut offenders);
     require_observation(input, view, &offenders)?;
@@ -217,6 +231,7 @@ fn health_offenders(view: &EtcdView) -> Vec<Offender> {
     let mut offenders: Vec<Offender> =
         view.disagreement.iter().map(|problem| cluster_offender(view, problem.clone())).collect();
     offenders.extend(nospace::offender(view));
+
     for member in &view.members {
         let member = &nospace::without_alarm(member);
         let concerns = member.concerns();
@@ -224,6 +239,7 @@ fn health_offenders(view: &EtcdView) -> Vec<Offender> {
             offenders.push(sick_member(view, member, concerns.join("; ")));
         }
     }
+
     offenders.extend(orphaned_alarms(view));
     match view.leader() {
         Some(leader) => {
@@ -252,8 +268,8 @@ fn health_summary(input: &GateInput, view: &EtcdView) -> String {
     format!("{}leader {leader}{term} {since}, max lag {lag} {entries}", cluster_prefix(view))
 }
 
-/// Returns offenders for alarms of members that no longer exist. etcd keeps such alarms and rejects writes because of
-/// them.
+/// Returns offenders for alarms of members that no longer exist. etcd keeps such alarms and rejects writes
+/// because of them.
 fn orphaned_alarms(view: &EtcdView) -> Vec<Offender> {
     let is_listed = |alarm: &Alarm| view.members.iter().any(|row| alarm.applies_to(row.id));
     let problem = |alarm: Alarm| format!("has a {} alarm from an unlisted member", alarm.kind);
@@ -289,6 +305,7 @@ fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Ve
     {
         offenders.push(cluster_offender(second, format!("changed leader within {interval}")));
     }
+
     for member in &second.members {
         if let (Some(earlier_lag), Some(lag)) = (member_lag(first, member.id), member.lag)
             && lag >= LAG_LIMIT
@@ -301,12 +318,13 @@ fn compare_samples(input: &GateInput, first: &EtcdView, second: &EtcdView) -> Ve
     offenders
 }
 
-/// Checks that a quorum read succeeds, through a remaining member before the reboot and through the node's own member
-/// after it.
+/// Checks that a quorum read succeeds, through a remaining member before the reboot and through the node's
+/// own member after it.
 pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
     if let Some(reason) = &input.other_store {
         return not_applicable(reason);
     }
+
     let hosted_none = match &input.purpose {
         CheckPurpose::Return { checkpoint, .. } => checkpoint.member_before.is_none(),
         _ => false,
@@ -314,6 +332,7 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
     if hosted_none || latest_view(input).is_ok_and(|view| hosts_no_member(input, view)) {
         return not_applicable("the node hosts no etcd member");
     }
+
     match &input.quorum_read {
         Some(Ok(latency)) => pass_if_empty(Vec::new(), format!("responded in {}", format_duration(*latency))),
         Some(Err(failure)) => {
@@ -331,12 +350,15 @@ pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
     if let Some(reason) = &input.other_store {
         return not_applicable(reason);
     }
+
     let view = latest_view(input)?;
     let all: Vec<&MemberBefore> = checkpoint.member_before.iter().chain(&checkpoint.other_members).collect();
     if all.is_empty() {
         return not_applicable("the node did not host an etcd member");
     }
-    let (mut offenders, mut summaries) = (Vec::new(), Vec::new());
+
+    let mut offenders = Vec::new();
+    let mut summaries = Vec::new();
     for before in all {
         let Some(cluster) = view.clusters().find(|cluster| cluster.name == before.cluster) else {
             let reason = format!("etcd {} was present earlier but is no longer monitored", before.cluster);
@@ -358,7 +380,8 @@ fn evaluate_return(input: &GateInput, view: &EtcdView, before: &MemberBefore) ->
     let mut problems = data_loss_signs(view, row, before);
     problems.extend(row.concerns());
 
-    // The member must have every entry from before the reboot, and every entry that the others had in the first sample.
+    // The member must have every entry from before the reboot, and every entry that the others had in the
+    // first sample.
     let mut required = before.index;
     if let Some(first) = first_sample(input, &before.cluster) {
         if let Some(lag) = member_lag(first, row.id)
@@ -394,6 +417,7 @@ fn data_loss_signs(view: &EtcdView, row: &MemberRow, before: &MemberBefore) -> V
     if view.cluster_id.is_some() && before.cluster_id.is_some() && view.cluster_id != before.cluster_id {
         signs.push("now belongs to a different etcd cluster; do not continue".to_owned());
     }
+
     // The member has applied every entry, yet its revision is lower than before.
     let status = row.status.as_ref().filter(|status| row.is_responsive() && status.applied >= before.index);
     if let Some(revision) = status.map(|status| status.revision).filter(|now| *now < before.revision) {
@@ -408,7 +432,8 @@ fn data_loss_signs(view: &EtcdView, row: &MemberRow, before: &MemberBefore) -> V
 /// Describes the evidence that the node's member came back without its data, if there is any.
 pub fn detect_data_loss(input: &GateInput) -> Option<String> {
     let CheckPurpose::Return { checkpoint, .. } = &input.purpose else { return None };
-    let (view, node) = (latest_view(input).ok()?, input.node.as_ref()?);
+    let view = latest_view(input).ok()?;
+    let node = input.node.as_ref()?;
     checkpoint.member_before.iter().chain(&checkpoint.other_members).find_map(|before| {
         let cluster = view.clusters().find(|cluster| cluster.name == before.cluster)?;
         let row = cluster.member_on(node)?;
@@ -434,6 +459,7 @@ pub(super) fn check_hashes(input: &GateInput) -> RuleResult {
     if latest_view(input).is_ok_and(|view| view.clusters().all(|cluster| cluster.members.len() == 1)) {
         return not_applicable("only one member");
     }
+
     match &input.hash {
         Some(Ok(all)) => compare_hashes(all),
         Some(Err(failure)) => Err(failure.clone()),
@@ -446,7 +472,8 @@ pub(super) fn check_hashes(input: &GateInput) -> RuleResult {
 
 /// Compares hashes within each cluster, skipping clusters that have a single member.
 fn compare_hashes(all: &[KeyspaceHash]) -> RuleResult {
-    let (mut offenders, mut summaries) = (Vec::new(), Vec::new());
+    let mut offenders = Vec::new();
+    let mut summaries = Vec::new();
     for hash in all.iter().filter(|hash| all.len() == 1 || hash.readings.len() > 1) {
         let KeyspaceHash { readings, revision, .. } = hash;
         match hash.is_consistent() {

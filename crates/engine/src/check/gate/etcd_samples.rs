@@ -1,8 +1,8 @@
 //! Provides the two etcd samples that the checks compare.
 //!
-//! The later sample is always taken now. The earlier one comes from the client's history if possible, so a reading waits only
-//! if etcd has not been observed under its current leader for long enough. Raft terms only increase, so two samples with
-//! the same term rule out an election between them.
+//! The later sample is always taken now. The earlier one comes from the client's history if possible, so a
+//! reading waits only if etcd has not been observed under its current leader for long enough. Raft terms only
+//! increase, so two samples with the same term rule out an election between them.
 
 use super::input::Samples;
 use crate::setup::settings::{Backends, Timing};
@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep_until};
 /// The shortest period of continuous sampling, whatever the configured interval.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
 
-/// Returns two samples at least `etcd_sample_interval` apart, or none if the control plane is managed and has no reachable etcd.
+/// Returns two samples at least `etcd_sample_interval` apart, or none if the control plane is managed and has
+/// no reachable etcd.
 ///
 /// For a `worker`, one sample only confirms that it hosts no member, because no etcd check applies to it.
 pub(super) async fn sample_etcd(
@@ -27,13 +28,15 @@ pub(super) async fn sample_etcd(
 ) -> Option<Samples> {
     let etcd = backends.etcd.as_ref().filter(|etcd| has_control_plane || !etcd.is_absent())?;
     let timing = &backends.settings.timing;
-    let (history, requested) = (etcd.recent_samples(), Instant::now());
+    let history = etcd.recent_samples();
+    let requested = Instant::now();
     let hosts_none = |view: &EtcdView| worker.is_some_and(|row| !view.has_member_on(&row.name));
     let current = match etcd.fetch_status().await.map_err(Failure::from) {
         Ok(view) if view.unseen.is_none() && !hosts_none(&view) => view,
         // If etcd is not visible now, a second sample would not help.
         result => return Some(Samples { first: result.clone(), second: result }),
     };
+
     let first = earlier_sample(history, &current, requested, &etcd.transferred_terms(), timing)
         .unwrap_or_else(|| Sample { taken: Instant::now(), view: Arc::new(current.clone()) });
     let due = first.taken + timing.etcd_sample_interval;
@@ -46,8 +49,8 @@ pub(super) async fn sample_etcd(
     Some(Samples { first: Ok(Arc::unwrap_or_clone(first.view)), second })
 }
 
-/// Returns the newest sample that was a full interval old at `requested`, or else the oldest one. Considers only samples
-/// that are not stale and were taken since the last election.
+/// Returns the newest sample that was a full interval old at `requested`, or else the oldest one. Considers
+/// only samples that are not stale and were taken since the last election.
 fn earlier_sample(
     history: Vec<Sample>,
     current: &EtcdView,
@@ -68,6 +71,7 @@ fn earlier_sample(
         let age = current.at.since(sample.view.at).max(sample.taken.elapsed());
         age <= timing.stale_after && current.clusters().all(agrees)
     };
+
     let mut earlier = None;
     for sample in history.into_iter().take_while(is_usable) {
         if sample.taken + timing.etcd_sample_interval <= requested {
@@ -86,7 +90,8 @@ fn leadership(view: &EtcdView) -> (Option<u64>, Option<u64>) {
     (highest_term(view), view.leader().map(|leader| leader.id))
 }
 
-/// Returns whether the only election between two samples of a cluster was a leader transfer that this process requested.
+/// Returns whether the only election between two samples of a cluster was a leader transfer that this process
+/// requested.
 pub(super) fn is_requested_transfer(
     first: &EtcdView,
     second: &EtcdView,
@@ -99,7 +104,8 @@ pub(super) fn is_requested_transfer(
     })
 }
 
-/// Samples etcd twice per `interval` until the future is dropped, so that the next reading of the checks does not wait.
+/// Samples etcd twice per `interval` until the future is dropped, so that the next reading of the checks does
+/// not wait.
 pub(crate) async fn keep_sampling(etcd: &Etcd, interval: Duration) -> Infallible {
     let period = (interval / 2).max(MIN_PERIOD);
     let mut last = etcd.recent_samples().first().map_or_else(Instant::now, |sample| sample.taken);

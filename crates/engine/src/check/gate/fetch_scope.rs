@@ -22,7 +22,8 @@ pub(super) struct FetchScope {
     pub needs_all_pods: bool,
     /// Whether the cluster has control-plane nodes. Assumed true if the nodes could not be listed.
     pub has_control_plane: bool,
-    /// Whether the plan, the checkpoint or the etcd client places a member on the target, whatever its labels.
+    /// Whether the plan, the checkpoint or the etcd client places a member on the target, whatever its
+    /// labels.
     pub is_known_etcd_host: bool,
 }
 
@@ -34,11 +35,13 @@ impl FetchScope {
             CheckPurpose::Return { .. } | CheckPurpose::Settle { .. } => Stage::Serviced,
             CheckPurpose::Check | CheckPurpose::Between { .. } => Stage::Unspecified,
         };
+
         let had_member = input.checkpoint().is_some_and(|checkpoint| checkpoint.member_before.is_some());
         let may_have_member = match (&backends.etcd, &input.node) {
             (Some(etcd), Some(node)) => etcd.may_host(node),
             _ => false,
         };
+
         let cluster = &input.cluster;
         Self {
             target: input.target().cloned(),

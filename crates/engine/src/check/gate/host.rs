@@ -1,4 +1,5 @@
-//! Checks the host behind a node: that it is the right machine, that it can be rebooted, and that it did reboot.
+//! Checks the host behind a node: that it is the right machine, that it can be rebooted, and that it did
+//! reboot.
 
 use super::input::unavailable;
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
@@ -27,12 +28,14 @@ fn is_via_pod(input: &GateInput) -> bool {
 }
 
 fn boot_mismatch(host_boot_id: &str, row: &NodeRow) -> String {
-    let (host, node) = (short_boot_id(host_boot_id), short_boot_id(&row.boot_id));
+    let host = short_boot_id(host_boot_id);
+    let node = short_boot_id(&row.boot_id);
     format!("the host reports boot ID {host}, but the node reports {node}")
 }
 
 impl GateInput {
-    /// Returns the host's boot ID if it is the target's machine, and has booted since its kubelet last reported.
+    /// Returns the host's boot ID if it is the target's machine, and has booted since its kubelet last
+    /// reported.
     pub(crate) fn unreported_boot(&self) -> Option<&str> {
         let row = self.target()?;
         let facts = self.host.as_ref()?.as_ref().ok()?;
@@ -87,9 +90,11 @@ pub(super) fn check_can_reboot(input: &GateInput) -> RuleResult {
             String::new(),
         );
     }
+
     let readiness =
         input.readiness.clone().transpose().map_err(|failure| with_alternative(input, failure))?;
     let Some(readiness) = readiness else { return without_ssh(input) };
+
     let offenders: Vec<String> = readiness.blocking().map(|finding| finding.text.clone()).collect();
     let mut evidence = match &readiness.privilege {
         Privilege::Root if is_via_pod(input) => "the host pod runs as root".to_owned(),
@@ -103,6 +108,7 @@ pub(super) fn check_can_reboot(input: &GateInput) -> RuleResult {
         }
         Privilege::Doubtful(_) => String::new(),
     };
+
     for finding in readiness.findings.iter().filter(|finding| !finding.blocks) {
         evidence.push_str(&format!("; {}", finding.text));
     }
@@ -119,12 +125,15 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
     if checkpoint.lost.is_some() {
         return not_applicable("a new machine has no previous boot ID");
     }
+
     let (before, row) = checkpoint.boot_before.as_ref().zip(input.target()).ok_or_else(unknown)?;
-    let (old, new) = (short_boot_id(before), short_boot_id(&row.boot_id));
+    let old = short_boot_id(before);
+    let new = short_boot_id(&row.boot_id);
     let mut offenders = Vec::new();
     if row.boot_id == *before {
         offenders.push(format!("the node still reports boot ID {old}"));
     }
+
     match &input.host {
         Some(Ok(facts)) if facts.boot_id != row.boot_id => offenders.push(boot_mismatch(&facts.boot_id, row)),
         Some(Err(failure)) => return Err(failure.clone()),
@@ -137,8 +146,8 @@ pub(super) fn check_rebooted(input: &GateInput) -> RuleResult {
     host_result(input, offenders, format!("boot ID changed from {old} to {new}"))
 }
 
-/// Returns the result of a host check when SSH is not configured. The check does not apply if the node is rebooted by
-/// other means.
+/// Returns the result of a host check when SSH is not configured. The check does not apply if the node is
+/// rebooted by other means.
 fn without_ssh(input: &GateInput) -> RuleResult {
     if let Some(platform) = input.target().and_then(NodeRow::platform) {
         return not_applicable(platform.limit());

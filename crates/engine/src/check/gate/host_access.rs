@@ -19,7 +19,8 @@ const CONCURRENCY: usize = 8;
 /// Host findings that usually clear by themselves.
 const TRANSIENT: [&str; 3] = ["package-manager", "kubeadm", "inhibitor"];
 
-/// Drops the findings that must not refuse a whole roll. Each node's own preflight enforces them, and postpones that node.
+/// Drops the findings that must not refuse a whole roll. Each node's own preflight enforces them, and
+/// postpones that node.
 pub(crate) fn ignore_transient(readiness: &mut HostReadiness) {
     readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
 }
@@ -42,7 +43,8 @@ impl From<Gate> for HostChecks {
 /// Checks SSH access, identity, sudo and reboot blockers on the hosts of `nodes`. Read-only.
 ///
 /// `patch` is the patch command that sudo must allow, or empty if there is none.
-/// No new connection is opened after `budget` has elapsed; the evidence counts the hosts that were not checked.
+/// No new connection is opened after `budget` has elapsed; the evidence counts the hosts that were not
+/// checked.
 pub async fn host_access(
     backends: &Backends,
     cluster: &GateInput,
@@ -69,8 +71,8 @@ fn platform_offender(backends: &Backends, row: &NodeRow) -> Option<Offender> {
     Some(Offender { hint, ..offender.on_node(Some(&row.name)) })
 }
 
-/// Like [`host_access`], but a `run` briefly holds a host pod on each node if it needs one. Without a run, host pods are
-/// only checked with a dry run.
+/// Like [`host_access`], but a `run` briefly holds a host pod on each node if it needs one. Without a run,
+/// host pods are only checked with a dry run.
 pub(crate) async fn check_hosts(
     backends: &Backends,
     cluster: &GateInput,
@@ -89,6 +91,7 @@ pub(crate) async fn check_hosts(
     if backends.host_pods().is_some() && run.is_none() {
         return preview::check_host_access(backends, &nodes).await.into();
     }
+
     let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
     let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
     let Some(hosts) = &backends.hosts else {
@@ -101,6 +104,7 @@ pub(crate) async fn check_hosts(
     let total = nodes.len();
     let results = probe_all(hosts, nodes, patch, budget, run).await;
     let checked = results.len();
+
     let mut offenders = Vec::new();
     let mut warning = None;
     let mut next_boots = NextBoots::default();
@@ -113,12 +117,14 @@ pub(crate) async fn check_hosts(
         {
             warning = patch_access::warning(readiness);
         }
+
         // The rules for a single node are applied to each host in turn.
         input.node = Some(row.name.clone());
         input.host = Some(facts);
         input.readiness = readiness;
         offenders.extend(problems(&input, &row));
     }
+
     if !offenders.is_empty() {
         offenders.sort_by(|a, b| a.name.cmp(&b.name));
         return HostChecks { access: GateId::HostAccess.failed(offenders, now()), next_boots };

@@ -1,5 +1,5 @@
-//! Gathers the snapshot that checks are evaluated against. Each source is queried once, concurrently, and failures are
-//! kept as values.
+//! Gathers the snapshot that checks are evaluated against. Each source is queried once, concurrently, and
+//! failures are kept as values.
 
 use super::control_plane::Flaps;
 use super::etcd_samples::sample_etcd;
@@ -79,8 +79,8 @@ pub struct Samples {
 }
 
 impl StabilitySnapshot {
-    /// Records the restart counts of static and critical pods and of the target's DaemonSet pods, and each node's Ready
-    /// transition time.
+    /// Records the restart counts of static and critical pods and of the target's DaemonSet pods, and each
+    /// node's Ready transition time.
     pub fn capture(input: &GateInput) -> Self {
         let is_watched = |pod: &&PodRow| {
             pod.mirror || super::pods::is_critical(pod) || pod.is_daemon() && pod.node == input.node
@@ -130,8 +130,8 @@ pub struct GateInput {
     pub settings: Settings,
     /// Nodes, heartbeats, the lock and at least the system pods.
     ///
-    /// Includes all pods for a cluster check and before a node is removed, and PDBs whenever the whole cluster is
-    /// checked.
+    /// Includes all pods for a cluster check and before a node is removed, and PDBs whenever the whole
+    /// cluster is checked.
     pub cluster: ClusterState,
     pub endpoints: Result<Vec<Endpoint>, Failure>,
     /// The kubeconfig's server and its error, if it does not respond although an API server does.
@@ -154,13 +154,14 @@ pub struct GateInput {
     pub backups: Result<Vec<ScheduledBackup>, Failure>,
     /// The etcd samples, or `None` if etcd is not configured or the node is a worker that has been serviced.
     pub etcd: Option<Samples>,
-    /// The etcd clusters whose leadership this process transferred, each with the term that the transfer ended.
+    /// The etcd clusters whose leadership this process transferred, each with the term that the transfer
+    /// ended.
     pub transferred_terms: Vec<(String, u64)>,
     pub etcdctl: Option<String>,
     /// Set if the cluster uses a datastore other than etcd, with an explanation.
     pub other_store: Option<String>,
-    /// The latency of a quorum read, or `None` if none was attempted. It goes through another member before the reboot,
-    /// and through the node's own afterwards.
+    /// The latency of a quorum read, or `None` if none was attempted. It goes through another member before
+    /// the reboot, and through the node's own afterwards.
     pub quorum_read: Option<Result<Duration, Failure>>,
     /// The members' keyspace hashes, or `None` if not fetched.
     pub hash: Option<Result<Vec<KeyspaceHash>, Failure>>,
@@ -307,7 +308,8 @@ impl GateInput {
 
     /// Fetches the input for a step whose plan knows the node's role.
     ///
-    /// If `was_control_plane` is set, the node is treated as hosting etcd even if that cannot be observed now.
+    /// If `was_control_plane` is set, the node is treated as hosting etcd even if that cannot be observed
+    /// now.
     pub async fn fetch_with_role(
         backends: &Backends,
         node: Option<&NodeName>,
@@ -317,7 +319,8 @@ impl GateInput {
         Self::gather(backends, node, was_control_plane, purpose, None).boxed().await
     }
 
-    /// Fetches the input for the cluster-wide checks. The pods and PDBs of a `watched` state are not listed again.
+    /// Fetches the input for the cluster-wide checks. The pods and PDBs of a `watched` state are not listed
+    /// again.
     pub async fn fetch_for_check(backends: &Backends, watched: Option<ClusterState>) -> Self {
         Self::gather(backends, None, false, CheckPurpose::Check, watched).boxed().await
     }
@@ -346,6 +349,7 @@ impl GateInput {
             }
             Some(fetch_pods(backends, scope.needs_all_pods).await)
         };
+
         let returns = async {
             if scope.is_known_etcd_host
                 && matches!(purpose, CheckPurpose::Before { .. } | CheckPurpose::Loss { .. })
@@ -353,6 +357,7 @@ impl GateInput {
                 backends.read_etcd_returns().await;
             }
         };
+
         let ((), pods, servers, lease, (), etcd, host, readiness, permissions, loss) = futures::join!(
             returns.boxed(),
             pods.boxed(),
@@ -365,12 +370,14 @@ impl GateInput {
             review_permissions(backends, &purpose).boxed(),
             LossEvidence::gather(backends, scope.node_to_remove()).boxed(),
         );
+
         input.etcd = etcd;
         input.host = host;
         input.readiness = readiness;
         input.permissions = permissions;
         input.loss = loss;
         input.store_api_servers(backends, servers).boxed().await;
+
         if let Some(pods) = pods {
             input.cluster.store_result(TableKind::Pods, pods, ClusterState::set_pods);
         }
@@ -408,7 +415,8 @@ impl GateInput {
         }
     }
 
-    /// Adds the facts about etcd that depend on the pods and on the samples, which match members to their nodes.
+    /// Adds the facts about etcd that depend on the pods and on the samples, which match members to their
+    /// nodes.
     async fn complete_etcd(&mut self, backends: &Backends, scope: &FetchScope) {
         // The pods can show that a node without a role label is not a worker.
         if scope.skips_etcd() && self.target_hosts_control_plane() {
@@ -423,6 +431,7 @@ impl GateInput {
             crate::setup::node_cache::store_etcd_id(backends);
         }
         self.transferred_terms = etcd.transferred_terms();
+
         // The records of the members' returns may have arrived after the samples.
         if let Some(Samples { second: Ok(view), .. }) = &mut self.etcd {
             view.recoveries = etcd.recoveries();
@@ -433,6 +442,7 @@ impl GateInput {
         {
             self.quorum_read = Some(etcd.linearizable_read(node, via).boxed().await.map_err(Failure::from));
         }
+
         if let Some(location) = etcd.location()
             && let Some(command) = etcd_client_command(&location, &self.cluster.nodes, |_| true)
         {
@@ -492,7 +502,8 @@ async fn fetch_host_readiness(
     backends: &Backends,
     target: Option<&NodeRow>,
 ) -> Option<Result<HostReadiness, Failure>> {
-    let (hosts, row) = (backends.hosts_of(target?)?, target?);
+    let hosts = backends.hosts_of(target?)?;
+    let row = target?;
     let mut readiness = match hosts.check_readiness(row).boxed().await {
         Ok(readiness) => readiness,
         Err(error) => return Some(Err(error.into())),

@@ -1,5 +1,5 @@
-//! Detects other maintenance in the cluster from the maintenance lock, other tools' node markers and objects, and
-//! cordons.
+//! Detects other maintenance in the cluster from the maintenance lock, other tools' node markers and objects,
+//! and cordons.
 
 use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::abbreviate;
@@ -19,11 +19,11 @@ pub(super) struct OwnLock<'a> {
     pub choice: LockChoice,
 }
 
-/// Checks that no other maintenance is in progress, using the maintenance lock, other tools' objects and their markers
-/// on relevant nodes.
+/// Checks that no other maintenance is in progress, using the maintenance lock, other tools' objects and
+/// their markers on relevant nodes.
 ///
-/// The check fails only if another tool is actively working on a node. Planned work and stale markers are reported
-/// along with the command that clears them.
+/// The check fails only if another tool is actively working on a node. Planned work and stale markers are
+/// reported along with the command that clears them.
 pub(super) fn check_locks(input: &GateInput) -> RuleResult {
     let own = match &input.purpose {
         CheckPurpose::Before { run, is_locked, lock, .. } | CheckPurpose::Loss { run, is_locked, lock } => {
@@ -31,16 +31,19 @@ pub(super) fn check_locks(input: &GateInput) -> RuleResult {
         }
         _ => OwnLock::default(),
     };
+
     // If the user chose to run without the lock, being unable to read it is not a failure.
     if own.choice != LockChoice::Without
         && let Some(failure) = input.cluster.failure(TableKind::Lock)
     {
         return Err(failure.clone());
     }
+
     let lease = input.cluster.lock.as_ref();
     let others = OtherTools::find(input)?;
     let mut offenders = Vec::from_iter(lease_offender(input, lease, own));
     offenders.extend(others.active);
+
     // A conflict that was found is more useful than the failure to search for more.
     if offenders.is_empty()
         && let Some(failure) = others.read_failure
@@ -82,6 +85,7 @@ impl OtherTools {
                 found.add_marks(row);
             }
         }
+
         for result in &input.actors {
             match result {
                 Ok(actors) => found.add_actors(actors, nodes),
@@ -143,6 +147,7 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
     if own.run.is_some() && row.run.as_ref() == own.run {
         return None;
     }
+
     let description = row.describe(input.at);
     let problem = if own.is_locked {
         format!("(the maintenance lock) was lost to {description}")
@@ -152,6 +157,7 @@ fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>)
         row.conflict(&input.settings.holder, choice, input.at)?;
         format!("(the maintenance lock) is held by {description}")
     };
+
     let offender = offender_for(problem).with_owner(row.holder.clone()).since(row.since);
     let is_abandoned = row.failure_note.is_some() || row.is_stale(input.at);
     let unlock = cmd!("pitstop runs unlock");
@@ -174,7 +180,8 @@ fn actor_offender(actor: &Actor) -> Offender {
     }
 }
 
-/// Checks that no node is cordoned, other than those in the baseline. A forgotten cordon keeps a node unschedulable.
+/// Checks that no node is cordoned, other than those in the baseline. A forgotten cordon keeps a node
+/// unschedulable.
 pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
     let in_baseline =
@@ -199,6 +206,7 @@ fn cordon_offender(row: &NodeRow) -> Offender {
         )
         .hint(hint);
     };
+
     let reason = note.reason.as_ref().map_or_else(String::new, |reason| format!(", reason: {reason}"));
     let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));
     let hint = match &note.run {

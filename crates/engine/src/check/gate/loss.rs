@@ -1,8 +1,9 @@
-//! Checks that a node is really lost, using its kubelet, host and power state, and that etcd and the provisioner can do
-//! without it.
+//! Checks that a node is really lost, using its kubelet, host and power state, and that etcd and the
+//! provisioner can do without it.
 //!
-//! A machine that is still running keeps its identity, so removing its member and creating another alongside it would
-//! lose data. Any sign of life therefore fails the check, and so does any source that cannot be read.
+//! A machine that is still running keeps its identity, so removing its member and creating another alongside
+//! it would lose data. Any sign of life therefore fails the check, and so does any source that cannot be
+//! read.
 
 use super::cluster::is_on_lost_node;
 use super::etcd::{cluster_prefix, hosts_no_member, latest_view, member_offender, quorum_offenders};
@@ -66,8 +67,8 @@ impl LossEvidence {
         signs
     }
 
-    /// Returns the failure that makes the evidence inconclusive, if any. A powered-off machine is sufficient proof even
-    /// if its host cannot be probed.
+    /// Returns the failure that makes the evidence inconclusive, if any. A powered-off machine is sufficient
+    /// proof even if its host cannot be probed.
     fn inconclusive_reason(&self) -> Option<Failure> {
         match (&self.power, &self.host) {
             (Some(Err(failure)), _) | (None, Some(HostPresence::Unknown(failure))) => Some(failure.clone()),
@@ -80,7 +81,8 @@ impl LossEvidence {
     }
 }
 
-/// Probes the host and its power state again, and fails if the node shows signs of life or the result is inconclusive.
+/// Probes the host and its power state again, and fails if the node shows signs of life or the result is
+/// inconclusive.
 pub async fn verify_still_lost(backends: &Backends, row: &NodeRow) -> Result<(), Failure> {
     let (host, power) = futures::join!(probe_host(backends, row), fetch_power_state(backends, row));
     let evidence = LossEvidence { host, power, check: None };
@@ -109,6 +111,7 @@ async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> 
         }
         Err(error) => error,
     };
+
     let failure = error.to_failure();
     Some(match error.kind {
         // An unreachable jump host implies nothing about the node behind it.
@@ -129,8 +132,8 @@ async fn probe_host(backends: &Backends, row: &NodeRow) -> Option<HostPresence> 
     })
 }
 
-/// Returns whether SSH reaches any of a few other nodes, preferring Ready ones. If none responds, the network may be at
-/// fault rather than the node.
+/// Returns whether SSH reaches any of a few other nodes, preferring Ready ones. If none responds, the network
+/// may be at fault rather than the node.
 async fn can_reach_other_node(backends: &Backends, hosts: &Hosts, row: &NodeRow) -> bool {
     let Ok(mut others) = backends.cluster.list_node_objects().await else { return false };
     others.retain(|other| other.name != row.name);
@@ -162,6 +165,7 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
     let (Some(row), Some(evidence)) = (input.target(), &input.loss) else {
         return Err(unavailable("node not found"));
     };
+
     let mut problems = Vec::new();
     let mut observations = Vec::new();
     match kubelet_down_evidence(input, row) {
@@ -174,6 +178,7 @@ pub(super) fn check_node_lost(input: &GateInput) -> RuleResult {
     if evidence.power == Some(Ok(PowerState::Off)) {
         observations.push("it is powered off".to_owned());
     }
+
     problems.extend(evidence.signs_of_life(&row.name));
     if let Some(address) = responding_api_server(input) {
         problems.push(format!("its API server responds at {address}"));
@@ -232,7 +237,9 @@ pub(super) fn check_quorum_after_removal(input: &GateInput) -> RuleResult {
     if hosts_no_member(input, view) {
         return not_applicable("the node hosts no etcd member");
     }
-    let (mut offenders, mut summaries) = (Vec::new(), Vec::new());
+
+    let mut offenders = Vec::new();
+    let mut summaries = Vec::new();
     for cluster in view.clusters() {
         let Some(quorum) = cluster.quorum() else { continue };
         let Some(member) = cluster.member_on(node) else {
@@ -242,6 +249,7 @@ pub(super) fn check_quorum_after_removal(input: &GateInput) -> RuleResult {
             let reason = format!("cannot determine which {} member this node hosts", cluster.label());
             return Err(unavailable(&reason));
         };
+
         let summary = format!("{}{}", cluster_prefix(cluster), quorum.describe_removal(member));
         if member.is_responsive() {
             offenders.push(member_offender(member, "is responding, so it is not lost".to_owned()));

@@ -1,7 +1,7 @@
 //! Safety checks that must pass before an irreversible step, evaluated against one snapshot of the cluster.
 //!
-//! The `input` module gathers the snapshot. The rules in the other modules are pure functions of it, so each can be
-//! unit tested. If a source is unavailable, the check's verdict is `Unknown`, which does not pass.
+//! The `input` module gathers the snapshot. The rules in the other modules are pure functions of it, so each
+//! can be unit tested. If a source is unavailable, the check's verdict is `Unknown`, which does not pass.
 
 mod apps;
 mod backups;

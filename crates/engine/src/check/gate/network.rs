@@ -55,12 +55,14 @@ pub(super) fn check_network(input: &GateInput) -> RuleResult {
     if networks.is_empty() {
         return not_applicable("no known CNI DaemonSet found; the CNI is built in or unrecognized");
     }
+
     let mut offenders = Vec::new();
     for row in nodes.values().filter(|row| must_have_network(input, row)) {
         for daemon in &networks {
             offenders.extend(cni_offender(daemon, row, pods));
         }
     }
+
     let names: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
     pass_if_empty(offenders, names.join(", "))
 }
@@ -90,12 +92,14 @@ fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods) -> Option<Offend
     (!pod.ready).then(|| pods::unhealthy_pod_offender(pod))
 }
 
-/// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is Ready.
+/// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is
+/// Ready.
 pub(super) fn check_dns(input: &GateInput) -> RuleResult {
     let endpoints = input.dns.as_ref().map_err(Clone::clone)?;
     let Some((ready, total)) = endpoints else {
         return not_applicable("no Service is labeled as cluster DNS");
     };
+
     let mut offenders = Vec::new();
     if *ready == 0 {
         let problem = format!("(cluster DNS) has 0 of {total} endpoints ready");
@@ -110,6 +114,7 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
         };
         offenders.push(Offender::new("Service", "kube-dns", problem).hint(hint));
     }
+
     if let Some(node) = &input.node {
         let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
         for pod in input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready) {

@@ -8,7 +8,8 @@ use pitstop_domain::cluster::node::condition::NodeCondition;
 use pitstop_domain::{Failure, NodeName, NodeRow, Offender, OffenderKind, PodRow, cmd};
 use std::collections::BTreeMap;
 
-/// Checks that the target node has the resources, conditions, taints and DaemonSet pods that it had before the run.
+/// Checks that the target node has the resources, conditions, taints and DaemonSet pods that it had before
+/// the run.
 pub(super) fn check_restored(input: &GateInput) -> RuleResult {
     let recorded = input.node.as_ref().zip(input.checkpoint());
     let Some((node, before)) = recorded.and_then(|(node, saved)| Some((node, saved.nodes_before.get(node)?)))
@@ -44,6 +45,7 @@ pub fn node_regressions(
             offenders.extend(daemon_pod_offender(input, pod));
             continue;
         }
+
         // No pod is expected if the DaemonSet was deleted or no longer selects the node.
         let daemon = daemons.iter().find(|daemon| daemon.namespace == *namespace && daemon.name == *name);
         if let Some(daemon) = daemon
@@ -74,6 +76,7 @@ fn daemon_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
 /// Checks that no Ready node reports a problem in a condition, such as those of a node problem detector.
 pub(super) fn check_conditions(input: &GateInput) -> RuleResult {
     let ready: Vec<&NodeRow> = input.nodes()?.values().filter(|row| row.is_ready()).collect();
+
     // The console evaluates this every second, and thousands of nodes share a few types.
     let mut verdicts = BTreeMap::new();
     let mut offenders = Vec::new();

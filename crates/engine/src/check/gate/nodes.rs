@@ -14,8 +14,8 @@ use std::time::Duration;
 
 /// A node counts as stable again once it has been Ready for this long.
 ///
-/// Each etcd version change on a control-plane node makes its API server unavailable for up to a minute. The kubelets
-/// connected to it then report late, once per such node run.
+/// Each etcd version change on a control-plane node makes its API server unavailable for up to a minute. The
+/// kubelets connected to it then report late, once per such node run.
 const STABLE_AFTER: Duration = Duration::from_mins(2);
 
 /// Returns the node's problem, or `None` if it is Ready, has a network and has a recent heartbeat.
@@ -33,9 +33,9 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
 
 /// Returns what is wrong with the heartbeat of a Ready node.
 ///
-/// Ages are measured against the API server's clock, which also dates the heartbeats that it recorded. Clock skew on
-/// this machine or on one node therefore cannot make other nodes appear stale. A heartbeat from the future proves
-/// nothing.
+/// Ages are measured against the API server's clock, which also dates the heartbeats that it recorded. Clock
+/// skew on this machine or on one node therefore cannot make other nodes appear stale. A heartbeat from the
+/// future proves nothing.
 fn heartbeat_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     // Not every virtual kubelet renews a lease. The node controller still marks a silent one as Unknown.
     if input.heartbeat_failure().is_some() || !row.has_machine() {
@@ -44,6 +44,7 @@ fn heartbeat_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let Some(heartbeat) = row.heartbeat else {
         return Some(unhealthy_node(row, input, "never sent a heartbeat"));
     };
+
     let max_age = input.settings.timing.stale_after;
     let ahead = heartbeat.since(input.clock);
     if ahead > max_age {
@@ -55,10 +56,12 @@ fn heartbeat_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
             Offender::new(OffenderKind::Node, row.name.as_str(), problem).hint("synchronize its clock (NTP)"),
         );
     }
+
     let age = input.clock.since(heartbeat);
     if age <= max_age {
         return None;
     }
+
     let age = format_duration(age);
     // The kubelet cannot renew its lease while etcd rejects writes, so restarting it would not help.
     if let Some(alarm) = nospace::alarm(input) {
@@ -93,6 +96,7 @@ fn recovery_hint(row: &NodeRow, input: &GateInput) -> String {
     let is_member_down = member.is_some_and(|member| {
         member.sighting(&input.cluster).presence == pitstop_domain::cluster::sighting::Presence::Down
     });
+
     match row.readiness {
         // Its kubelet usually reports through the local API server, which needs the local member.
         Readiness::Unknown | Readiness::Ready if is_member_down && has_responded => {
@@ -118,7 +122,8 @@ fn is_unreachable_target(node: &NodeName, input: &GateInput) -> bool {
         && failure.no_login != Some(pitstop_domain::LoginFailure::Refused)
 }
 
-/// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders anyway.
+/// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders
+/// anyway.
 fn require_heartbeats(input: &GateInput, offenders: Vec<Offender>, evidence: String) -> RuleResult {
     match input.heartbeat_failure() {
         Some(failure) if offenders.is_empty() => {
@@ -135,6 +140,7 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
     let mut offenders: Vec<Offender> =
         nospace::alarm(input).into_iter().chain(health_offender(row, input)).collect();
     offenders.extend(flap_offender(row, input));
+
     if let super::CheckPurpose::Settle { checkpoint, .. } = &input.purpose
         && offenders.is_empty()
         && checkpoint.returned.is_some()
@@ -143,6 +149,7 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
         let problem = "became NotReady after it came back";
         offenders.push(Offender::new(OffenderKind::Node, row.name.as_str(), problem).since(row.ready_since));
     }
+
     let state = if row.cordoned { "Ready, cordoned" } else { "Ready" };
     require_heartbeats(
         input,
@@ -157,8 +164,8 @@ fn flap_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     Some(Offender::new(OffenderKind::Node, row.name.as_str(), problem).since(row.ready_since))
 }
 
-/// Returns the problem of a node other than the target. Ignores nodes that the roll is working on and workers that were
-/// already unhealthy.
+/// Returns the problem of a node other than the target. Ignores nodes that the roll is working on and workers
+/// that were already unhealthy.
 fn other_node_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     let was_unhealthy =
         |baseline: &Baseline| baseline.nodes.contains(&row.name) || baseline.unsteady.contains(&row.name);
@@ -169,8 +176,8 @@ fn other_node_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
     health_offender(row, input).or_else(|| flap_offender(row, input))
 }
 
-/// Before the target is changed, reports control-plane and etcd nodes that another run of the same roll is working on.
-/// They may still be Ready but reboot a moment later.
+/// Before the target is changed, reports control-plane and etcd nodes that another run of the same roll is
+/// working on. They may still be Ready but reboot a moment later.
 fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender> {
     let is_before = matches!(input.purpose, super::CheckPurpose::Before { .. });
     let is_control_plane = |node: &&NodeName| input.cluster.hosts_control_plane_or_etcd(node);
@@ -180,8 +187,8 @@ fn concurrent_run_offenders(input: &GateInput) -> impl Iterator<Item = Offender>
     })
 }
 
-/// Before a node is disrupted, reports the other control-plane and etcd nodes whose requested reboot has not happened yet.
-/// One that is already down is reported by its health.
+/// Before a node is disrupted, reports the other control-plane and etcd nodes whose requested reboot has not
+/// happened yet. One that is already down is reported by its health.
 fn pending_reboot_offenders<'a>(
     input: &'a GateInput,
     rows: impl Iterator<Item = &'a NodeRow>,
@@ -204,7 +211,8 @@ fn pending_reboot_offender(row: &NodeRow) -> Offender {
         .hint(format!("wait until {} is back; if it will not reboot, run {clear}", row.name))
 }
 
-/// Checks that all other control-plane nodes are healthy, not about to reboot, and not under maintenance by the same roll.
+/// Checks that all other control-plane nodes are healthy, not about to reboot, and not under maintenance by
+/// the same roll.
 pub(super) fn check_control_planes(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
     let is_other = |row: &&NodeRow| row.is_control_plane() && input.node.as_ref() != Some(&row.name);
@@ -214,6 +222,7 @@ pub(super) fn check_control_planes(input: &GateInput) -> RuleResult {
     if others.is_empty() && concurrent.is_empty() {
         return not_applicable("no other control-plane nodes");
     }
+
     let offenders: Vec<Offender> =
         others.iter().filter_map(|row| other_node_offender(row, input)).chain(concurrent).collect();
     let mut evidence = format!("{} Ready", pluralize(others.len(), "node"));
@@ -231,12 +240,14 @@ pub(super) fn check_workers(input: &GateInput) -> RuleResult {
     if workers.is_empty() {
         return not_applicable("no other workers");
     }
+
     let mut offenders: Vec<Offender> =
         workers.iter().filter_map(|row| other_node_offender(row, input)).collect();
     if matches!(input.purpose, super::CheckPurpose::Check) {
         let pending = workers.iter().filter(|row| row.is_reboot_pending && row.is_ready());
         offenders.extend(pending.map(|row| pending_reboot_offender(row)));
     }
+
     let ready = workers.iter().filter(|row| row.is_ready()).count();
     require_heartbeats(input, offenders, format!("{ready}/{} Ready", pluralize(workers.len(), "worker")))
 }
@@ -247,12 +258,14 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
     let flaps = input.flaps.as_ref().ok_or_else(|| unavailable("events were not fetched"))?;
     let flaps = flaps.as_ref().map_err(Clone::clone)?;
     let period = format_duration(super::control_plane::FLAP_PERIOD);
+
     let mut offenders = Vec::new();
     let is_other = |row: &&NodeRow| !input.is_concurrent(&row.name) && input.node.as_ref() != Some(&row.name);
     for row in nodes.values().filter(is_other) {
         offenders.extend(flaps.get(&row.name).and_then(|count| unstable_node_offender(input, row, count)));
         for kind in row.pressure.iter().filter(|kind| *kind != "Network") {
-            let (name, top) = (&row.name, cmd!("kubectl top pods -A --sort-by=memory"));
+            let name = &row.name;
+            let top = cmd!("kubectl top pods -A --sort-by=memory");
             let hint = match kind.as_str() {
                 "Disk" => format!("on {name}, remove unused images with sudo crictl rmi --prune"),
                 "Memory" => format!("run {top} and move the largest pods off {name}"),
@@ -266,12 +279,14 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
             offenders.push(Offender::new(OffenderKind::Node, name.as_str(), problem).hint(hint));
         }
     }
+
     let evidence =
         format!("{} stable for {period}", pluralize(nodes.values().filter(is_other).count(), "node"));
     pass_if_empty(offenders, evidence)
 }
 
-/// Detects a flapping node by its recent NotReady transitions, or by those since the baseline if there is one.
+/// Detects a flapping node by its recent NotReady transitions, or by those since the baseline if there is
+/// one.
 fn unstable_node_offender(input: &GateInput, row: &NodeRow, transitions: &NotReadyCount) -> Option<Offender> {
     let period = format_duration(super::control_plane::FLAP_PERIOD);
     let problem = match input.baseline() {
@@ -287,6 +302,7 @@ fn unstable_node_offender(input: &GateInput, row: &NodeRow, transitions: &NotRea
         }
         _ => return None,
     };
+
     let hint = format!("on {}, check the kubelet logs: sudo journalctl -u kubelet --since -1h", row.name);
     Some(
         Offender::new(OffenderKind::Node, row.name.as_str(), problem)

@@ -8,7 +8,8 @@ pub(super) fn alarm(input: &GateInput) -> Option<Offender> {
     input.etcd_view()?.nospace_offender(OffenderKind::EtcdAlarm)
 }
 
-/// Returns the NOSPACE alarm of `cluster`. A full secondary cluster, such as one for events, explains no stale leases.
+/// Returns the NOSPACE alarm of `cluster`. A full secondary cluster, such as one for events, explains no
+/// stale leases.
 pub(super) fn offender(cluster: &EtcdView) -> Option<Offender> {
     let is_main = matches!(cluster.name.as_str(), "" | "main");
     cluster.nospace_offender(if is_main { OffenderKind::EtcdAlarm } else { OffenderKind::EtcdCluster })

@@ -7,12 +7,14 @@ use pitstop_domain::{HostFinding, NodeRow};
 
 const CHECK: &str = "patch-sudo";
 
-/// Adds a finding to `readiness` if `patch` starts with `sudo` and the host denies it or gives no clear answer.
+/// Adds a finding to `readiness` if `patch` starts with `sudo` and the host denies it or gives no clear
+/// answer.
 pub(crate) async fn check(hosts: &Hosts, row: &NodeRow, patch: &[String], readiness: &mut HostReadiness) {
     let Some((program, args)) = patch.split_first() else { return };
     if program.rsplit('/').next() != Some("sudo") || readiness.privilege.can_read_as_root() {
         return;
     }
+
     let (blocks, text) = match hosts.check_sudo(row, args).await {
         SudoVerdict::Allowed => return,
         SudoVerdict::Denied => {

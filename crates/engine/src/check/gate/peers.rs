@@ -1,4 +1,5 @@
-//! The part of the checks that is quick enough to repeat right before a request: the other control-plane nodes and etcd.
+//! The part of the checks that is quick enough to repeat right before a request: the other control-plane
+//! nodes and etcd.
 
 use super::input::{CheckPurpose, GateInput, Samples, fetch_nodes};
 use crate::setup::settings::Backends;
@@ -26,9 +27,11 @@ impl GateInput {
         }
     }
 
-    /// Returns a control-plane node that shows no sign of life from now on, among those for which etcd cannot vouch.
+    /// Returns a control-plane node that shows no sign of life from now on, among those for which etcd cannot
+    /// vouch.
     ///
-    /// A response of its API server is such a sign. If that cannot be reached from here, this waits for its next heartbeat.
+    /// A response of its API server is such a sign. If that cannot be reached from here, this waits for its
+    /// next heartbeat.
     pub(crate) async fn find_silent_peer(&self, backends: &Backends) -> Option<NodeName> {
         let has_member = |node| self.other_store.is_none() && self.cluster.hosts_etcd(node);
         let mut peers: Vec<&NodeRow> = self.cluster.control_planes().collect();
@@ -36,12 +39,14 @@ impl GateInput {
         if peers.is_empty() {
             return None;
         }
+
         let (_, servers) = backends.cluster.probe_api_servers().boxed().await;
         for (address, result) in servers.unwrap_or_default() {
             if let (Some(host), Ok(_)) = (super::cluster::node_by_address(self, &address), result) {
                 peers.retain(|row| row.name != host.name);
             }
         }
+
         let timing = &backends.settings.timing;
         let deadline = Instant::now() + timing.stale_after / 2;
         for peer in peers {

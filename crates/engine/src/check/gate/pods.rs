@@ -13,7 +13,8 @@ pub fn manifest_hashes(pods: &Pods) -> BTreeMap<String, String> {
     hashes.filter_map(|pod| Some((pod.key.to_string(), pod.manifest.clone()?))).collect()
 }
 
-/// Returns whether the pod has a reserved priority class (`system-cluster-critical` or `system-node-critical`).
+/// Returns whether the pod has a reserved priority class (`system-cluster-critical` or
+/// `system-node-critical`).
 pub(super) fn is_critical(pod: &PodRow) -> bool {
     pod.priority_class.starts_with("system-")
 }
@@ -43,8 +44,8 @@ pub(super) fn workload_label(pod: &PodRow) -> String {
     Application::from_pod(pod).map_or_else(|| pod.key.to_string(), |app| app.to_string())
 }
 
-/// Returns a suffix with the pod's waiting reason and restart count, such as `(CrashLoopBackOff, 7 restarts)`. Empty if
-/// it has neither.
+/// Returns a suffix with the pod's waiting reason and restart count, such as
+/// `(CrashLoopBackOff, 7 restarts)`. Empty if it has neither.
 pub(super) fn status_suffix(pod: &PodRow) -> String {
     let waiting = pod.waiting.clone().into_iter();
     let restarts = (pod.restarts > 0).then(|| pluralize(pod.restarts as usize, "restart"));
@@ -66,7 +67,8 @@ fn pod_offender(pod: &PodRow, problem: String) -> Offender {
 }
 
 fn pod_hint(pod: &PodRow) -> String {
-    let (namespace, name) = (&pod.key.namespace, &pod.key.name);
+    let namespace = &pod.key.namespace;
+    let name = &pod.key.name;
     let logs_command = cmd!("kubectl -n {} logs {} --previous", namespace, name);
     if pod.mirror || pod.owner.is_none() {
         return logs_command;
@@ -83,8 +85,8 @@ fn component_name<'a>(pod: &'a PodRow, row: &NodeRow) -> &'a str {
 
 const REQUIRED_COMPONENTS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
-/// Checks that every static pod of every control-plane node exists, is Ready, runs the same manifest as before, and has
-/// not restarted between two readings.
+/// Checks that every static pod of every control-plane node exists, is Ready, runs the same manifest as
+/// before, and has not restarted between two readings.
 pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
     let pods = input.pods()?;
     let control_planes: Vec<&NodeRow> =
@@ -130,8 +132,8 @@ fn components<'a>(pods: &'a Pods, row: &NodeRow) -> BTreeSet<&'a str> {
     static_pods(pods, row).into_iter().map(|pod| component_name(pod, row)).collect()
 }
 
-/// Returns what every control-plane node should run: a required component that any of them runs, and any other
-/// component that most of them run.
+/// Returns what every control-plane node should run: a required component that any of them runs, and any
+/// other component that most of them run.
 fn expected_components<'a>(pods: &'a Pods, control_planes: &[&NodeRow]) -> BTreeSet<&'a str> {
     let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
     for row in control_planes {
@@ -169,7 +171,8 @@ fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
 
 /// Reports a pod whose Ready status dates from before the reboot of its node.
 pub(super) fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
-    let (before, node) = (input.checkpoint()?.containers_before.as_ref()?, input.target()?);
+    let before = input.checkpoint()?.containers_before.as_ref()?;
+    let node = input.target()?;
     let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
     is_stale.then(|| {
         pod_offender(pod, "has not been reported as started since the reboot".to_owned())
@@ -186,8 +189,8 @@ fn changed_hash<'a>(input: &'a GateInput, pod: &'a PodRow) -> Option<(&'a str, &
 
 /// Returns whether a changed hash implies a changed manifest.
 ///
-/// Each kubelet minor version computes different hashes and publishes them up to 90s after it starts, so hashes on
-/// other nodes can change at any time. A replacement machine has its own manifests.
+/// Each kubelet minor version computes different hashes and publishes them up to 90s after it starts, so
+/// hashes on other nodes can change at any time. A replacement machine has its own manifests.
 fn is_hash_comparable(input: &GateInput, pod: &PodRow) -> bool {
     let target = input.target().filter(|row| pod.node.as_ref() == Some(&row.name));
     target.zip(input.checkpoint()).is_some_and(|(row, checkpoint)| {
@@ -196,11 +199,11 @@ fn is_hash_comparable(input: &GateInput, pod: &PodRow) -> bool {
     })
 }
 
-/// Checks that every system-critical pod is Ready and has not restarted between two readings, ignoring pre-existing
-/// failures.
+/// Checks that every system-critical pod is Ready and has not restarted between two readings, ignoring
+/// pre-existing failures.
 ///
-/// As in kops, pods are selected by priority class rather than by namespace. Unscheduled pods count unless a node is
-/// deliberately being kept unschedulable.
+/// As in kops, pods are selected by priority class rather than by namespace. Unscheduled pods count unless a
+/// node is deliberately being kept unschedulable.
 pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
     // A node that has just returned may not be schedulable yet.
     let include_unscheduled = !matches!(input.purpose, CheckPurpose::Return { .. });
@@ -223,11 +226,13 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
             restarted.extend(restart_offender(input, pod));
         }
     }
+
     let mut offenders = Vec::new();
     for pod in super::baseline::new_failures(baseline, &failing, pods) {
         offenders.push(unhealthy_pod_offender(pod));
     }
     offenders.extend(restarted);
+
     if let Some(node) = &input.node {
         for pod in pods.on_node(node) {
             if !pod.mirror && !pod.is_pitstop() {

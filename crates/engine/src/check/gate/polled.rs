@@ -1,4 +1,5 @@
-//! The checks whose sources the console does not watch. It polls them, and applies the rules of `pitstop check`.
+//! The checks whose sources the console does not watch. It polls them, and applies the rules of
+//! `pitstop check`.
 
 use super::control_plane::FLAP_PERIOD;
 use super::input::{CheckPurpose, GateInput};
@@ -40,7 +41,8 @@ impl PolledChecks {
                 .any(|gate| !gate.offenders.is_empty())
     }
 
-    /// Reads the sources, and evaluates their checks. `watched` supplies the nodes and pods once that is done.
+    /// Reads the sources, and evaluates their checks. `watched` supplies the nodes and pods once that is
+    /// done.
     pub async fn refresh(
         &mut self,
         backends: &Backends,

@@ -42,7 +42,8 @@ impl GatePhase {
     }
 }
 
-/// A gate: its ID, a description that replaces the standard one in these phases, when it is read, and the rule.
+/// A gate: its ID, a description that replaces the standard one in these phases, when it is read, and the
+/// rule.
 type GateRow = (GateId, Option<&'static str>, &'static [GatePhase], fn(&GateInput) -> RuleResult);
 
 macro_rules! gates {
@@ -122,8 +123,8 @@ pub(super) fn evaluate_named(input: &GateInput, names: &[GateId]) -> Vec<Gate> {
     rows.map(|row| evaluate_gate(row, input)).collect()
 }
 
-/// Evaluates the checks of other nodes and system pods before anything is changed, reporting problems as `pitstop
-/// check` does.
+/// Evaluates the checks of other nodes and system pods before anything is changed, reporting problems as
+/// `pitstop check` does.
 pub fn preexisting_problems(input: &GateInput) -> Vec<Gate> {
     let names = [GateId::Workers, GateId::Steady, GateId::NodeConditions, GateId::CriticalPods];
     let mut gates = evaluate_named(input, &names);
@@ -136,7 +137,8 @@ pub fn preexisting_problems(input: &GateInput) -> Vec<Gate> {
     gates
 }
 
-/// Returns whether `gate` is unknown because of missing credentials, permissions or configuration, which a retry cannot fix.
+/// Returns whether `gate` is unknown because of missing credentials, permissions or configuration, which a
+/// retry cannot fix.
 pub fn is_misconfigured(gate: &Gate, input: &GateInput) -> bool {
     use FailureKind::{Denied, Forbidden, Identity, Unauthorized};
     let row = rows_for_phase(GatePhase::from_purpose(&input.purpose), input.is_control_plane)

@@ -19,8 +19,8 @@ fn replace_ssh(line: &str, prefix: impl Fn(&str) -> String) -> String {
 }
 
 impl HostAccess {
-    /// Returns `line` for the user to run. If hosts are reached through pods, `ssh NODE` becomes `kubectl debug`,
-    /// because the run's own pod no longer exists by then.
+    /// Returns `line` for the user to run. If hosts are reached through pods, `ssh NODE` becomes
+    /// `kubectl debug`, because the run's own pod no longer exists by then.
     pub(crate) fn adapt_hint(&self, line: &str) -> String {
         if self.via != Via::Pod {
             return line.to_owned();
@@ -48,10 +48,12 @@ pub(crate) fn adapt_commands(plan: &mut Plan, input: &PlanInput) {
                 &cmd!("kubectl get node {} -o jsonpath='{.status.nodeInfo.bootID}'", name),
             );
         }
+
         // Only SSH can show that a lost node is down.
         if service.hosts.via != Via::Pod || plan.kind == Kind::Replace && step.kind == StepKind::Preflight {
             continue;
         }
+
         step.command = match &service.patch {
             Some(patch) if step.kind == StepKind::Patch => {
                 format!("{exec} {}", redact(&shell::join(&patch.argv)))

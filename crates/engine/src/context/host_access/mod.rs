@@ -1,7 +1,9 @@
-//! Gives a run access to hosts. SSH needs no preparation; otherwise the run holds a host pod on each node that it needs.
+//! Gives a run access to hosts. SSH needs no preparation; otherwise the run holds a host pod on each node
+//! that it needs.
 //!
-//! A host pod is a temporary change: it is journaled before it is created, and the run deletes its pods however it ends.
-//! A resumed run replaces the pods that it needs. To query a host outside the steps that service it, use [`with_host`].
+//! A host pod is a temporary change: it is journaled before it is created, and the run deletes its pods
+//! however it ends. A resumed run replaces the pods that it needs. To query a host outside the steps that
+//! service it, use [`with_host`].
 
 mod commands;
 mod pods;

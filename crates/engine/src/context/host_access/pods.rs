@@ -13,7 +13,8 @@ use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long a pod may take to start, including the image pull. The step's timeout is extended by the time spent.
+/// How long a pod may take to start, including the image pull. The step's timeout is extended by the time
+/// spent.
 const START_TIMEOUT: Duration = Duration::from_mins(3);
 /// A pod whose image is on the node starts within this time, during which it is read more often.
 const USUAL_START: Duration = Duration::from_secs(3);
@@ -45,15 +46,16 @@ fn pod_change(ctx: &StepContext, node: &NodeName) -> TemporaryChange {
 
 /// Awaits `work` while the host of `row` is reachable through the run's [`Hosts`](pitstop_backend::Hosts).
 ///
-/// Over SSH, this only awaits `work`. Otherwise it starts a host pod first and deletes it afterward, unless the run
-/// already holds one on that node. Calls for different nodes may run concurrently.
+/// Over SSH, this only awaits `work`. Otherwise it starts a host pod first and deletes it afterward, unless
+/// the run already holds one on that node. Calls for different nodes may run concurrently.
 ///
 /// ```text
 /// let need = with_host(ctx, &row, hosts.check_reboot_required(&row)).await??;
 /// ```
 ///
 /// # Errors
-/// Fails without awaiting `work` if the platform has no shell, or if a pod is needed and the node is not Ready or the pod does not start.
+/// Fails without awaiting `work` if the platform has no shell, or if a pod is needed and the node is not
+/// Ready or the pod does not start.
 pub async fn with_host<T>(
     ctx: &StepContext,
     row: &NodeRow,
@@ -62,10 +64,12 @@ pub async fn with_host<T>(
     if let Some(platform) = row.platform() {
         bail!(Denied, "cannot run a command on {}: {}", row.name, platform.limit());
     }
+
     let Some(pods) = ctx.backends().host_pods() else { return Ok(work.await) };
     if !row.is_ready() {
         bail!(Unreachable, "cannot start a host pod on {} because it is not Ready", row.name);
     }
+
     let was_held = pods.find(&pod_name(&ctx.shared.run, &row.name)).is_some();
     hold(ctx, &row.name).await?;
     let result = work.await;
@@ -75,7 +79,8 @@ pub async fn with_host<T>(
     Ok(result)
 }
 
-/// Makes sure that the run has a working pod on `node`, which stays until it is released. Does nothing over SSH.
+/// Makes sure that the run has a working pod on `node`, which stays until it is released. Does nothing over
+/// SSH.
 pub(crate) fn hold<'a>(ctx: &'a StepContext, node: &'a NodeName) -> BoxFuture<'a, Result<(), Failure>> {
     async move {
         let Some(pods) = ctx.backends().host_pods() else { return Ok(()) };
@@ -86,6 +91,7 @@ pub(crate) fn hold<'a>(ctx: &'a StepContext, node: &'a NodeName) -> BoxFuture<'a
         if ctx.cluster().is_read_only() {
             return Err(super::read_only_failure(node));
         }
+
         pods.detach(&name);
         let started = start(ctx, pods, node, &name).await;
         if started.is_err() {
@@ -116,6 +122,7 @@ async fn start(ctx: &StepContext, pods: &HostPods, node: &NodeName, name: &str) 
         let identity = HostPodIdentity { node, name, run: ctx.shared.run.as_str(), owner: &owner };
         ctx.cluster().create_host_pod(&service.hosts.pod, identity, lifetime, ctx.permit()).await
     };
+
     let created = ctx.retry("creating the host pod", || ctx.apply_change(&change, create())).await?;
     let key = created.key.clone();
     wait_until_running(ctx, node, created).await?;
@@ -129,7 +136,8 @@ async fn wait_until_running(
     node: &NodeName,
     mut status: HostPodStatus,
 ) -> Result<(), Failure> {
-    let (key, started) = (status.key.clone(), Instant::now());
+    let key = status.key.clone();
+    let started = Instant::now();
     while !status.is_running {
         let detail = &status.detail;
         let failure =
@@ -139,27 +147,32 @@ async fn wait_until_running(
             return Err(failure(FailureKind::Refused)
                 .with_hint(format!("check that the node can pull it; {IMAGE_HINT}")));
         }
+
         // With a critical priority class, the kubelet would make room by killing a pod regardless of its PDB.
         if status.is_node_full {
             let drain = cmd!("pitstop drain {}", node);
             let hint = format!("{node} is at its pod limit; move a pod off it, or run {drain} first");
             return Err(failure(FailureKind::Refused).with_hint(hint));
         }
+
         if status.has_ended {
             return Err(
                 failure(FailureKind::Refused).with_hint(format!("its kubelet rejected it; {}", describe()))
             );
         }
+
         if started.elapsed() >= START_TIMEOUT {
             let waited = format!("timed out after {}", format_duration(START_TIMEOUT));
             let hint = format!("a host pod needs a working kubelet and container runtime; {}", describe());
             return Err(failure(FailureKind::Timeout).with_cause(waited).with_hint(hint));
         }
+
         ctx.set_status(format!("starting the host pod on {node}: {detail}"));
         let poll = ctx.settings().timing.poll;
         let delay = if started.elapsed() < USUAL_START { poll / EARLY_POLL_FACTOR } else { poll };
         ctx.extend(delay);
         tokio::time::sleep(delay).await;
+
         let fetch = || ctx.cluster().fetch_host_pod(&key.namespace, &key.name);
         let current = ctx.retry("reading the host pod", fetch).await?.filter(|current| current.key == key);
         status = current.ok_or_else(|| {
@@ -188,7 +201,8 @@ async fn release_briefly(ctx: &StepContext, node: &NodeName) {
     let _ = timeout(RELEASE_TIMEOUT, release(ctx, &pod_change(ctx, node)).boxed()).await;
 }
 
-/// Deletes every host pod in the run's journal. Any that cannot be deleted within `limit` remain as leftovers.
+/// Deletes every host pod in the run's journal. Any that cannot be deleted within `limit` remain as
+/// leftovers.
 pub(crate) async fn release_all(ctx: &StepContext, limit: Duration) {
     let pending = ctx.checkpoint().pending_reverts;
     let releases =
@@ -213,13 +227,15 @@ pub(crate) async fn list_all(shared: &RunContext) -> Result<Vec<TemporaryChange>
     Ok(found)
 }
 
-/// Deletes the host pods of the run whose lock this run took over, which is no longer expected to do so itself.
+/// Deletes the host pods of the run whose lock this run took over, which is no longer expected to do so
+/// itself.
 pub(crate) async fn release_inherited(ctx: &StepContext, limit: Duration) {
     let Some(previous) = ctx.checkpoint().took_over else { return };
     let namespace = &ctx.settings().service.hosts.pod.namespace;
     let pods = ctx.cluster().list_pods_in_namespace(namespace).await.unwrap_or_default();
     let names: Vec<&str> =
         pods.iter().filter(|pod| pod.is_host_pod()).map(|pod| pod.key.name.as_str()).collect();
+
     for node in &ctx.shared.plan.nodes {
         let name = pod_name(&previous, node);
         if names.contains(&name.as_str()) {

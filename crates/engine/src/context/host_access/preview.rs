@@ -40,6 +40,7 @@ pub(crate) async fn admit(
     if !needs_pods(backends, plan, cluster) {
         return Ok(None);
     }
+
     let node = match plan
         .nodes
         .iter()
@@ -59,10 +60,12 @@ pub(crate) async fn admit(
     };
     let Some(node) = node else { return Ok(None) };
     dry_run(backends, &node).await?;
+
     // The policy already denies the other kinds of runs.
     if backends.cluster.is_read_only() && !plan.kind.rules().changes_cluster {
         return Err(super::read_only_failure(&node));
     }
+
     let pod = &backends.settings.service.hosts.pod;
     Ok(Some(format!(
         "creates temporary privileged pods in namespace {} ({}); they cannot inspect a node whose kubelet is down, or \
@@ -79,7 +82,8 @@ pub async fn check_host_access(backends: &Backends, rows: &[NodeRow]) -> Gate {
         Ok(()) => gate(Verdict::NotApplicable, &format!("host pods are allowed; the hosts are {DEFERRED}")),
         Err(failure) if failure.kind.is_transient() => gate(Verdict::Unknown, &failure.to_line()),
         Err(mut failure) => {
-            let (hint, namespace) = (failure.hint.take(), &backends.settings.service.hosts.pod.namespace);
+            let hint = failure.hint.take();
+            let namespace = &backends.settings.service.hosts.pod.namespace;
             let what = format!("does not allow host pods ({})", failure.causes.join("; "));
             GateId::HostAccess
                 .failed(vec![Offender { hint, ..Offender::new("Namespace", namespace, what) }], now())
@@ -87,24 +91,28 @@ pub async fn check_host_access(backends: &Backends, rows: &[NodeRow]) -> Gate {
     }
 }
 
-/// Marks the checks that lack only a host pod as left to the run, and returns their names. Never use this in a run.
+/// Marks the checks that lack only a host pod as left to the run, and returns their names. Never use this in
+/// a run.
 ///
-/// `etcd` is the view from the members' health ports, if they could be read. A member that reports a problem there
-/// still fails the check.
+/// `etcd` is the view from the members' health ports, if they could be read. A member that reports a problem
+/// there still fails the check.
 pub async fn defer_checks(backends: &Backends, etcd: Option<&EtcdView>, gates: &mut [Gate]) -> Vec<GateId> {
     if backends.host_pods().is_none() {
         return Vec::new();
     }
+
     let lacks_etcd = match &backends.etcd {
         Some(client) => client.lacks_credentials().await,
         None => false,
     };
+
     let is_unhealthy = |member: &&MemberRow| member.is_responsive() && !member.health.is_healthy();
     let offender = |member: &MemberRow| {
         Offender::new(OffenderKind::EtcdMember, member.label(), "reports that it is unhealthy")
     };
     let unhealthy: Vec<Offender> =
         etcd.into_iter().flat_map(EtcdView::all_members).filter(is_unhealthy).map(offender).collect();
+
     let mut deferred = Vec::new();
     for gate in gates.iter_mut().filter(|gate| !gate.verdict.allows_progress()) {
         let is_unknown = gate.verdict == Verdict::Unknown;
@@ -120,11 +128,13 @@ pub async fn defer_checks(backends: &Backends, etcd: Option<&EtcdView>, gates: &
             GateId::EtcdQuorum | GateId::EtcdRead | GateId::EtcdUpgrade => lacks_etcd,
             _ => false,
         };
+
         if needs_pod {
             *gate = gate.name.gate(Verdict::NotApplicable, DEFERRED, gate.at);
             deferred.push(gate.name.clone());
         }
     }
+
     if deferred.contains(&GateId::HostReady) {
         deferred.push(GateId::NextBoot);
     }

@@ -18,6 +18,7 @@ pub(crate) async fn prepare_step(ctx: &StepContext) -> Result<(), Failure> {
     if ctx.backends().host_pods().is_none() {
         return Ok(());
     }
+
     let plan = &ctx.shared.plan;
     match ctx.step.kind {
         StepKind::Patch | StepKind::Kubeadm | StepKind::Kubelet => hold(ctx, ctx.node()?).await?,
@@ -44,6 +45,7 @@ pub(crate) async fn prepare_step(ctx: &StepContext) -> Result<(), Failure> {
         }
         _ => {}
     }
+
     let needs_etcd = matches!(
         ctx.step.kind,
         StepKind::Backup
@@ -65,7 +67,8 @@ fn can_hold(row: &NodeRow) -> bool {
     row.is_ready() && row.platform().is_none()
 }
 
-/// Holds a pod on `node` if it is Ready and has a shell. If it is not, or cannot be read, the checks that follow report that.
+/// Holds a pod on `node` if it is Ready and has a shell. If it is not, or cannot be read, the checks that
+/// follow report that.
 pub(crate) async fn hold_if_ready(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
     if ctx.backends().host_pods().is_some()
         && ctx.cluster().fetch_node_object(node).await.is_ok_and(|row| can_hold(&row))
@@ -75,8 +78,8 @@ pub(crate) async fn hold_if_ready(ctx: &StepContext, node: &NodeName) -> Result<
     Ok(())
 }
 
-/// Holds a pod on each Ready node. A pod that does not start is only a warning, because the step decides whether it can
-/// do without that host.
+/// Holds a pod on each Ready node. A pod that does not start is only a warning, because the step decides
+/// whether it can do without that host.
 async fn hold_each(ctx: &StepContext, rows: Vec<NodeRow>) -> Result<(), Failure> {
     let starts: Vec<_> = rows.iter().filter(|row| can_hold(row)).map(|row| hold(ctx, &row.name)).collect();
     let mut starts = futures::stream::iter(starts).buffer_unordered(CONCURRENCY).boxed();
@@ -95,7 +98,8 @@ async fn hold_each(ctx: &StepContext, rows: Vec<NodeRow>) -> Result<(), Failure>
 
 /// Makes etcd reachable if the run uses it and its certificates are only on the hosts.
 ///
-/// They are read once per process, from any Ready member's host, so they do not depend on the node under maintenance.
+/// They are read once per process, from any Ready member's host, so they do not depend on the node under
+/// maintenance.
 pub(crate) async fn reach_etcd(ctx: &StepContext) -> Result<(), Failure> {
     let backends = ctx.backends();
     let is_needed = backends.host_pods().is_some() && uses_etcd(&ctx.shared.plan);
@@ -105,24 +109,30 @@ pub(crate) async fn reach_etcd(ctx: &StepContext) -> Result<(), Failure> {
     if !etcd.lacks_credentials().await && etcd.nodes_without_etcd_pod().is_empty() {
         return Ok(());
     }
+
     // Without the API server there are no pods. The step then reports that etcd cannot be read.
     let Ok(rows) = ctx.cluster().list_node_objects().await else { return Ok(()) };
     locate_etcd(backends, &rows).boxed().await;
+
     let current = |members: Vec<NodeRow>| -> Vec<NodeRow> {
         let is_member = |row: &&NodeRow| members.iter().any(|member| member.name == row.name);
         rows.iter().filter(is_member).filter(|row| can_hold(row)).cloned().collect()
     };
+
     if !etcd.uses_host_credentials() {
         return Ok(());
     }
+
     hold_each(ctx, current(etcd.nodes_without_etcd_pod())).await?;
     if !etcd.lacks_credentials().await {
         return Ok(());
     }
+
     // Prefer a host that already has a pod, then one that this run does not take down.
     let mut members = current(etcd.member_nodes());
     let has_pod = |row: &NodeRow| backends.host_pods().is_some_and(|pods| pods.has_pod_on(&row.name));
     members.sort_by_key(|row| (!has_pod(row), ctx.shared.plan.nodes.contains(&row.name)));
+
     let mut first_failure = None;
     for row in &members {
         match with_host(ctx, row, etcd.load_credentials().boxed()).await {

@@ -6,14 +6,16 @@ use pitstop_domain::{LockChoice, NodeName, Request, Step};
 
 /// Builds the steps of a drain.
 ///
-/// All nodes are forecast first, so that any finding can stop the run before a change. All are then cordoned, as
-/// kubectl does, so that no pod moves to a node that is drained next.
+/// All nodes are forecast first, so that any finding can stop the run before a change. All are then cordoned,
+/// as kubectl does, so that no pod moves to a node that is drained next.
 pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
-    let (nodes, drain) = (&request.nodes, &request.drain);
+    let nodes = &request.nodes;
+    let drain = &request.drain;
     let mut steps: Vec<Step> = nodes.iter().map(|node| step::predict::plan(node, drain)).collect();
     steps.extend(nodes.iter().map(step::cordon::plan));
-    // Never drain two control-plane nodes at once: workloads that run only there (metrics, webhooks) would all go down
-    // together.
+
+    // Never drain two control-plane nodes at once: workloads that run only there (metrics, webhooks) would
+    // all go down together.
     let (control_planes, workers): (Vec<NodeName>, Vec<NodeName>) =
         nodes.iter().cloned().partition(|node| input.cluster.hosts_control_plane_or_etcd(node));
     let is_parallel = drain.parallel > 1 && workers.len() > 1;
@@ -22,6 +24,7 @@ pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         steps.push(step::drain::plan(node, drain));
         steps.push(step::workload_recovery::plan(node));
     }
+
     if is_parallel {
         steps.extend(step::pod_wait::plan(&workers, drain));
         steps.extend([
@@ -29,10 +32,13 @@ pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
             step::workload_recovery::plan_for_nodes(&workers),
         ]);
     }
+
     if nodes.len() == 1 && !drain.wait_for_replacements {
-        // As with kubectl, a single drain ends once the node is empty and only reports what became of its pods.
+        // As with kubectl, a single drain ends once the node is empty and only reports what became of its
+        // pods.
         steps.pop();
     }
+
     // Workers need no lock, but two control-plane nodes must not be drained at the same time.
     let control_plane = nodes.iter().find(|node| input.cluster.hosts_control_plane_or_etcd(node));
     if let Some(node) =

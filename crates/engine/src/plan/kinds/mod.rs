@@ -32,10 +32,12 @@ pub fn plan(request: &Request, input: &PlanInput) -> Plan {
             StepKind::Defragment | StepKind::MoveLeader => step.node.as_ref() == Some(host),
             _ => true,
         };
+
         let location = input.etcd_location.as_ref();
         let etcdctl = location.and_then(|at| etcd_client_command(at, &input.cluster.nodes, is_wanted));
         step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
     }
+
     let mut plan = crate::step::health::insert_steps(plan, input);
     crate::context::host_access::adapt_commands(&mut plan, input);
     if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
@@ -61,6 +63,7 @@ fn base_plan(request: &Request, input: &PlanInput) -> Plan {
         Kind::Query => vec![crate::step::needed::plan_query(&request.nodes)],
         Kind::Roll => return roll::plan(request, input),
     };
+
     Plan {
         resolve: request.resolve.clone(),
         next_boot: request.next_boot,

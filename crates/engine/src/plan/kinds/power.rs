@@ -6,8 +6,8 @@ use pitstop_domain::{LockChoice, NodeName, NodeRow, Request, Step};
 
 /// Builds the steps that cut a node's power.
 ///
-/// A control-plane node requires the lock, as for a reboot. The lock step can be skipped, because the API server may be
-/// down along with the node.
+/// A control-plane node requires the lock, as for a reboot. The lock step can be skipped, because the API
+/// server may be down along with the node.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
     let is_locked = input.cluster.hosts_control_plane_or_etcd(node) && request.lock != LockChoice::Without;
     let mut power_step = step::power::plan(node, request.kind, request.next_boot, is_locked);

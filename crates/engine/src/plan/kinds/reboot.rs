@@ -15,6 +15,7 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
         let reason = drain.skip.then(|| "pods remain on the node and stop with it (--no-drain)".to_owned());
         Step { not_applicable: reason, ..step }
     };
+
     let mut steps = vec![
         step::preflight::plan(node, is_control_plane, timing),
         if_locked(step::lock::plan(node, &input.settings)),
@@ -25,14 +26,17 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
         if_draining(step::drain::plan(node, drain)),
         if_draining(step::residual::plan(node)),
     ];
+
     let cordon = steps.iter().position(|step| step.kind == StepKind::Cordon);
     if let Some((cordon, wait)) = cordon.zip(step::pod_wait::plan(std::slice::from_ref(node), drain)) {
         steps.insert(cordon + 1, wait);
     }
+
     let group = input.cluster.nodes.get(node).and_then(NodeRow::managed_group);
     steps[0].unchecked.extend(
         group.map(|group| format!("whether the provider replaces {node} (in {group}) during the reboot")),
     );
+
     steps.extend(step::patch::plan(node, &input.settings));
     steps.extend([
         step::recheck::plan(node, is_control_plane, timing),

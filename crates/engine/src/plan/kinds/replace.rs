@@ -6,7 +6,8 @@ use pitstop_domain::{NodeName, Request, Step};
 
 /// Builds the steps that check and back up the cluster, remove the lost node, and wait for its replacement.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
-    let (is_control_plane, settings) = (input.cluster.hosts_control_plane_or_etcd(node), &input.settings);
+    let is_control_plane = input.cluster.hosts_control_plane_or_etcd(node);
+    let settings = &input.settings;
     let timing = &settings.timing;
     let if_control_plane = |step| control_plane_only(node, is_control_plane, step);
     let is_member = input.cluster.etcd.as_ref().is_none_or(|etcd| etcd.has_member_on(node));

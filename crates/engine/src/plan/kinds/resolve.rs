@@ -5,12 +5,14 @@ use pitstop_domain::{DrainOptions, Remedy, Resolution, Step, StepKind, cmd};
 use std::time::Duration;
 
 const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
-/// Timeout for one round of a remedy. The remedy gives up after 13 minutes, leaving the rest for reverting its changes.
+/// Timeout for one round of a remedy. The remedy gives up after 13 minutes, leaving the rest for reverting
+/// its changes.
 const REMEDY_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Builds the steps that diagnose the PDB and apply the chosen remedy.
 pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step> {
-    let (budget, remedy) = (&resolution.budget, resolution.remedy);
+    let budget = &resolution.budget;
+    let remedy = resolution.remedy;
     let node = resolution.targets.first().map(|target| &target.node);
     let name = node.map_or("NODE", |node| node.as_str());
     let step = |kind, what: String, command: String, timeout| Step {
@@ -18,6 +20,7 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
         timeout,
         ..Step::new(kind, what, command)
     };
+
     let what = format!("diagnose PDB {budget} and check that {remedy} is possible");
     let diagnose = step(StepKind::Diagnose, what, cmd!("pitstop plan resolve {}", budget), SHORT_TIMEOUT);
     let apply = match remedy {
@@ -46,9 +49,11 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
             Step { undo, ..step(StepKind::Remedy, format!("{title} ({budget})"), command, timeout) }
         }
     };
+
     if matches!(remedy, Remedy::SkipNode | Remedy::Wait | Remedy::SkipPod) {
         return vec![diagnose, apply];
     }
+
     let what = format!("wait for the pods of {budget} to become Ready");
     let command = cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name);
     vec![

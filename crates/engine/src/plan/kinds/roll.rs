@@ -42,6 +42,7 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
         steps.push(needed::plan_select());
         return steps;
     }
+
     let Some(first) = nodes.first() else { return Vec::new() };
     let preflight =
         step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
@@ -49,21 +50,25 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
     if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && input.has_ssh {
         preflight.gates.push(GateId::HostAccess);
     }
+
     let mut steps = vec![with_guard(preflight, &roll.options.action, input)];
     let skipped = up_to_date(&roll.options.action, nodes, &input.cluster);
     let pending: Vec<NodeName> = nodes.iter().filter(|node| !skipped.contains(*node)).cloned().collect();
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
         steps.push(step::upgrade::plan_versions(&pending, upgrade.to));
     }
+
     let mut backup = step::backup::plan_for_roll(input);
     if !roll.nodes.iter().any(|roll_node| roll_node.group == RollGroup::ControlPlane) {
         backup.not_applicable = Some("no control-plane or etcd nodes are selected".to_owned());
     }
+
     steps.extend([
         lock_step(step::lock::plan(first, settings)),
         backup,
         step::predict::plan_for_roll(&pending, roll, &request.drain),
     ]);
+
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
         steps.push(step::upgrade::plan_fetch(&pending, upgrade.to));
     }
@@ -83,7 +88,8 @@ pub(crate) fn roll_in_order(request: &Request, input: &PlanInput, roll: &Roll) -
 }
 
 fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> Step {
-    let (roll_node, options) = (&roll.nodes[index], &roll.options);
+    let roll_node = &roll.nodes[index];
+    let options = &roll.options;
     let node = &roll_node.node;
     let scheduling = match roll_node.group {
         RollGroup::ControlPlane if options.approve_control_plane => {
@@ -95,6 +101,7 @@ fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> 
             format!("(worker, up to {} at a time)", options.max_unavailable)
         }
     };
+
     let (description, command, undo) = match &options.action {
         RollAction::Reboot => (
             format!("reboot {node} {scheduling}"),
@@ -122,6 +129,7 @@ fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> 
             "the node is uncordoned but not downgraded",
         ),
     };
+
     let interval = options.interval(roll_node.group.role());
     let pause = match roll_node.group {
         RollGroup::Canary => {
@@ -129,6 +137,7 @@ fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> 
         }
         RollGroup::ControlPlane | RollGroup::Workers => format_duration(interval),
     };
+
     let what = format!("{description}; {} of {total}, then wait {pause}", index + 1);
     let step = Step::new(StepKind::NodeRun, what, command);
     Step { node: Some(node.clone()), may_skip: true, undo: Some(undo.to_owned()), ..step }
@@ -146,6 +155,7 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
         accept: parent.accept.clone(),
         ..Request::new(kind, vec![node.clone()])
     };
+
     let mut plan = super::plan(&request, input);
     let position = parent.roll.as_ref().and_then(|roll| roll.position_of(node));
     match &options.action {
@@ -180,11 +190,13 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
         }
         RollAction::Upgrade(upgrade) => plan.steps = with_upgrade(plan.steps, node, *upgrade, input),
     }
+
     let settle = plan.steps.iter().position(|step| step.kind == StepKind::Settle);
     if let Some(settle) = settle.filter(|_| options.if_needed) {
         plan.steps.insert(settle, needed::plan_query_after(node));
     }
     inherit_results(parent, node, &mut plan);
+
     Plan {
         parent: Some(roll.clone()),
         stale_marks: Vec::new(),
@@ -210,7 +222,8 @@ fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, input: &Pla
     result
 }
 
-/// Adds the command's guard program, if it has one, to the preflight step and extends the step's timeout for it.
+/// Adds the command's guard program, if it has one, to the preflight step and extends the step's timeout for
+/// it.
 fn with_guard(step: Step, action: &RollAction, input: &PlanInput) -> Step {
     let RollAction::Command(name) = action else { return step };
     let service = &input.settings.service;

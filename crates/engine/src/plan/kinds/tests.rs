@@ -139,6 +139,7 @@ fn parallel_drains_share_one_step() {
 fn never_drains_control_planes_in_parallel() {
     let mut req = request(Kind::Drain, &["cp-1", "worker-1", "cp-2", "worker-2"]);
     req.drain.parallel = 4;
+
     let steps = plan(&req, &plan_input()).steps;
     let drains: Vec<Option<&str>> = steps
         .iter()
@@ -146,6 +147,7 @@ fn never_drains_control_planes_in_parallel() {
         .map(|step| step.node.as_ref().map(NodeName::as_str))
         .collect();
     assert_eq!(drains, [Some("cp-1"), Some("cp-2"), None]);
+
     req.nodes.truncate(1);
     assert!(
         plan(&req, &plan_input())
@@ -211,7 +213,9 @@ fn hooks_run_inside_lock_and_not_in_node_runs() {
     let command = |program: &str| {
         Some(CommandSpec { argv: vec![program.to_owned(), "{node}".to_owned()], timeout: Duration::ZERO })
     };
-    (input.settings.service.before, input.settings.service.after) = (command("silence"), command("ring"));
+    input.settings.service.before = command("silence");
+    input.settings.service.after = command("ring");
+
     let kinds = |lock| {
         let req = Request { lock, ..request(Kind::Reboot, &["cp-1"]) };
         plan(&req, &input).steps.into_iter().map(|step| step.kind).collect::<Vec<_>>()
@@ -221,6 +225,7 @@ fn hooks_run_inside_lock_and_not_in_node_runs() {
     assert_eq!(position(StepKind::Before), position(StepKind::Lock) + 1);
     assert_eq!(position(StepKind::After) + 1, position(StepKind::Unlock));
     assert!(!kinds(LockChoice::Parent).contains(&StepKind::Before));
+
     let roll = plan(&request(Kind::Roll, &["worker-1", "worker-2"]), &input);
     let hook_command =
         roll.steps.iter().find(|step| step.kind == StepKind::Before).map(|step| step.command.as_str());

@@ -1,4 +1,5 @@
-//! Checks that must pass before a run is created: windows, permissions, the lock, the policy and the local setup.
+//! Checks that must pass before a run is created: windows, permissions, the lock, the policy and the local
+//! setup.
 
 use super::{Caller, Prepared};
 use crate::setup::plan_input::PlanInput;
@@ -26,13 +27,15 @@ pub(super) async fn admit(
     caller: &Caller,
 ) -> Prepared {
     let is_detached = matches!(caller, Caller::Detached);
-    let (mut permitted, mut lock) = (Ok(None), None);
+    let mut permitted = Ok(None);
+    let mut lock = None;
     if request.kind.rules().needs_api {
         permitted = check_permissions(backends, &mut request, caller).await;
         let own = if let Caller::Confirmed { runs, .. } = caller { &runs[..] } else { &[] };
         lock = lock_holder(backends, &request, own).await;
     }
     limit_wait_for_stranded_pods(&mut request, &facts);
+
     let mut prepared = Prepared {
         plan: crate::plan::kinds::plan(&request, &facts),
         confirmation: None,
@@ -56,6 +59,7 @@ pub(super) async fn admit(
     };
     let service = &backends.settings.service;
     prepared.warnings.extend(service.warnings.iter().cloned());
+
     let mut clocks = vec![now()];
     // A broken configuration must not keep anyone from uncordoning a node or taking a snapshot.
     if prepared.request.kind.rules().respects_windows {
@@ -65,23 +69,28 @@ pub(super) async fn admit(
             clocks.push(cluster_time);
         }
     }
+
     if !caller.has_operator()
         && let Err(failure) =
             clocks.iter().try_for_each(|at| check_window(backends, prepared.request.kind, is_detached, *at))
     {
         prepared.refuse_caller(failure);
     }
+
     match permitted {
         Ok(warning) => prepared.warnings.extend(warning),
         Err(failure) => prepared.refuse_caller(failure),
     }
+
     let is_safe = apply_policy(&mut prepared, policy);
     let Prepared { request, plan, facts, refusals, warnings, .. } = &mut prepared;
     refusals.extend(request.to.as_deref().and_then(|to| check_destination(backends, to).err()));
+
     // The policy already denies a node that has no machine. A Job has its own reboot method.
     if is_safe && !is_detached {
         refusals.extend(platform::ensure_supported(plan, &facts.cluster, service).err());
     }
+
     if request.kind.rules().lifts_any_cordon {
         let rows = request.nodes.iter().filter_map(|node| facts.cluster.nodes.get(node));
         for row in rows.filter(|row| row.is_reboot_pending) {
@@ -91,6 +100,7 @@ pub(super) async fn admit(
             ));
         }
     }
+
     warnings.extend(Box::pin(unknown_endpoint_warning(backends, request, facts)).await);
     warnings.extend(platform::warnings(plan, &facts.cluster, &backends.settings));
     match Box::pin(crate::plan::brakes::admit(backends, plan, facts, caller)).await {
@@ -100,6 +110,7 @@ pub(super) async fn admit(
     if !is_detached {
         check_this_machine(backends, &mut prepared);
     }
+
     match Box::pin(crate::context::host_access::preview::admit(
         backends,
         &prepared.plan,
@@ -113,7 +124,8 @@ pub(super) async fn admit(
     prepared
 }
 
-/// Only a kubelet can remove an evicted pod, so the drain before the reboot that revives it must not wait for that.
+/// Only a kubelet can remove an evicted pod, so the drain before the reboot that revives it must not wait for
+/// that.
 fn limit_wait_for_stranded_pods(request: &mut Request, facts: &PlanInput) {
     let node = request.nodes.first().and_then(|node| facts.cluster.nodes.get(node));
     let is_silent = node.is_some_and(|row| row.readiness == Readiness::Unknown);
@@ -122,7 +134,8 @@ fn limit_wait_for_stranded_pods(request: &mut Request, facts: &PlanInput) {
     }
 }
 
-/// Sets the confirmation, or records why the policy denies the run. Returns whether it would allow a caller who may write.
+/// Sets the confirmation, or records why the policy denies the run. Returns whether it would allow a caller
+/// who may write.
 fn apply_policy(prepared: &mut Prepared, policy: &Policy) -> bool {
     let own = required_level(policy, &prepared.request, prepared.guard_input());
     // Being read-only is denied first, and would hide that the run is unsafe.
@@ -182,7 +195,8 @@ fn check_destination(backends: &Backends, to: &str) -> Result<(), Failure> {
     Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
 }
 
-/// Returns the API server's time if this machine's differs, and the configuration has something that depends on it.
+/// Returns the API server's time if this machine's differs, and the configuration has something that depends
+/// on it.
 async fn differing_cluster_time(backends: &Backends) -> Option<Stamp> {
     const TOLERANCE: Duration = Duration::from_mins(1);
     let settings = &backends.settings;
@@ -220,7 +234,8 @@ fn check_window(backends: &Backends, kind: Kind, is_detached: bool, at: Stamp) -
 
 /// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
 ///
-/// If only the lock is forbidden and an operator is present, switches the request to run unlocked and returns a warning.
+/// If only the lock is forbidden and an operator is present, switches the request to run unlocked and returns
+/// a warning.
 async fn check_permissions(
     backends: &Backends,
     request: &mut Request,
@@ -230,17 +245,20 @@ async fn check_permissions(
     if matches!(caller, Caller::Detached) {
         return Ok(None);
     }
+
     let mut needed = access::required(request.kind, request.lock);
     if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
         // the drain exercises these before its first change, so a review would only add requests
         needed.retain(|permission| !permission.is_used_before_changes());
     }
+
     let Ok(answers) = backends.cluster.review_permissions(needed).await else { return Ok(None) };
     if let Some(failure) = access::denial_failure(&answers, request.kind) {
         // The lock's permissions come last, so the first denial is the one in the message.
         let others = answers.into_iter().filter_map(|(_, denial)| denial).skip(1);
         return Err(failure.with_causes(others));
     }
+
     let Some(why) = access::lock_denial_reason(&answers).filter(|_| request.kind.rules().confirms_each_step)
     else {
         return Ok(None);
@@ -250,19 +268,22 @@ async fn check_permissions(
         return Err(failure
             .with_hint("bind the Role pitstop-oncall (rbac.yaml), or run without the lock (--unlocked)"));
     }
+
     request.lock = LockChoice::Without;
     Ok(Some(format!(
         "cannot use the maintenance lock: {why}; another console could start maintenance concurrently"
     )))
 }
 
-/// Describes the holder of the maintenance lock if it blocks `request`, ignoring a lock held by one of the runs in `own`.
+/// Describes the holder of the maintenance lock if it blocks `request`, ignoring a lock held by one of the
+/// runs in `own`.
 ///
 /// Returns `None` if the Lease cannot be read; the run's `locks` check reports that.
 pub async fn lock_holder(backends: &Backends, request: &Request, own: &[RunId]) -> Option<String> {
     let settings = &backends.settings;
     let row = backends.cluster.fetch_lease(&settings.lease_namespace).await.ok()??;
     let is_own = row.run.as_ref().is_some_and(|run| own.contains(run));
+
     // a power cycle recovers the node for which our own run is waiting
     let is_recovery =
         request.kind.rules().cuts_power && row.is_held_for(&settings.holder, request.nodes.first());
@@ -281,6 +302,7 @@ fn check_host_access(backends: &Backends, plan: &Plan, step: &Step) -> Result<()
     if backends.hosts.is_some() {
         return Ok(());
     }
+
     match (step.kind, plan.roll_action()) {
         (StepKind::Backup, _)
             if plan.kind == Kind::Snapshot
@@ -323,6 +345,7 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         (StepKind::ByHand, ..) => (service.move_check.as_ref(), "move"),
         _ => return Ok(()),
     };
+
     let has_placeholder = |argv: &[String]| argv.first().is_some_and(|name| name.contains('{'));
     let program = program.filter(|program| !has_placeholder(&program.argv));
     let Some(why) = program.and_then(|program| missing_program_error(&program.argv)) else { return Ok(()) };

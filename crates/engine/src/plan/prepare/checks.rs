@@ -23,7 +23,8 @@ use pitstop_domain::{
 };
 use std::collections::BTreeSet;
 
-/// Evaluates the plan's read-only steps and its drain forecast concurrently, and records the results in `prepared`.
+/// Evaluates the plan's read-only steps and its drain forecast concurrently, and records the results in
+/// `prepared`.
 pub(super) async fn evaluate(
     backends: &Backends,
     prepared: &mut Prepared,
@@ -33,6 +34,7 @@ pub(super) async fn evaluate(
     let accepted = Overrides::from_reasons(&plan.accept);
     let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
     let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
+
     let nodes = prepared.facts.cluster.nodes.clone();
     let nodes: Vec<_> = nodes.values().collect();
     let checked = match caller {
@@ -43,6 +45,7 @@ pub(super) async fn evaluate(
         futures::join!(checked, predicted.boxed(), load_balancer::preview(backends, &plan, &nodes).boxed());
     prepared.load_balancers = load_balancers;
     prepared.warnings.extend(warnings);
+
     if is_live && plan.kind.rules().drains && !plan.drain.skip {
         // The console does not watch VolumeAttachments.
         let attachments = backends.cluster.list_attachments(&plan.nodes).await;
@@ -51,12 +54,14 @@ pub(super) async fn evaluate(
     if let Ok((Some(forecast), _)) = &predicted {
         record_findings(prepared, forecast, &accepted);
     }
+
     let checked = match checked {
         Ok(()) if is_live && is_drained(&plan) => {
             inspect_watched(backends, prepared, &accepted).boxed().await
         }
         checked => checked,
     };
+
     match checked.and(predicted) {
         Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
         // a missing permission also breaks these reads, and is the more useful message
@@ -96,9 +101,11 @@ async fn run_checks(
                 unreached = Unreached::find(backends, prepared, Some(&input)).await;
                 record_checks(prepared, gates, unreached);
                 prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
+
                 let (later, warnings) = checks.later_hosts(&input, None).await?;
                 record_checks(prepared, later, unreached);
                 prepared.warnings.extend(warnings);
+
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {
                     Ok(output) => prepared.guard_output = output,
@@ -123,6 +130,7 @@ async fn run_checks(
             _ => {}
         }
     }
+
     if !deferred.is_empty() {
         let names = join(deferred, ", ");
         prepared.warnings.push(format!(
@@ -141,8 +149,10 @@ pub(super) fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>, unreached
     if let Some(failure) = checks_failure(&others) {
         refuse(prepared, failure);
     }
+
     let names = limited.iter().map(|gate| gate.name.clone());
     prepared.unchecked.extend(names.filter(|name| *name != GateId::Permissions));
+
     // An earlier refusal may already list the missing permissions.
     if prepared.refusals.iter().any(|refusal| refusal.kind == FailureKind::Forbidden) {
         limited.retain(|gate| gate.name != GateId::Permissions);
@@ -168,7 +178,8 @@ async fn inspect_watched(
     prepared: &mut Prepared,
     accepted: &Overrides,
 ) -> Result<(), Failure> {
-    let (plan, pods) = (&prepared.plan, prepared.facts.cluster.pods());
+    let plan = &prepared.plan;
+    let pods = prepared.facts.cluster.pods();
     let inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
@@ -178,6 +189,7 @@ async fn inspect_watched(
             Hazard::Inconclusive(why) => prepared.warnings.push(format!("{pod} may not start again: {why}")),
         }
     }
+
     if !unstartable.is_empty() {
         prepared.request.blocked = true;
         record_stop(prepared, &GateId::CannotStart, describe_unstartable(&unstartable), accepted);
@@ -193,6 +205,7 @@ async fn predict(
     if !is_drained(plan) {
         return Ok((None, None));
     }
+
     let (mut forecast, estimate) = match forecast_roll(backends, plan).await? {
         Some(roll) => (roll.forecast, Some(roll.estimate)),
         None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None),
@@ -205,7 +218,8 @@ async fn predict(
     Ok((Some(forecast), estimate))
 }
 
-/// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings stop `--yes`.
+/// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings
+/// stop `--yes`.
 fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Overrides) {
     prepared.request.blocked = forecast.has_findings();
     if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {

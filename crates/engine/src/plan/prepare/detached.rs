@@ -67,6 +67,7 @@ pub(super) async fn run_checks(
             _ => {}
         }
     }
+
     prepared.left_to_job = left.0;
     Ok(())
 }
@@ -106,7 +107,8 @@ impl Prepared {
 ///
 /// This includes health checks that do not pass, for which the run would wait before it takes the lock.
 pub async fn find_later_obstacles(backends: &Backends, prepared: &Prepared) -> Vec<Failure> {
-    let (plan, service) = (prepared.full_plan(), &backends.settings.service);
+    let plan = prepared.full_plan();
+    let service = &backends.settings.service;
     let mut obstacles = Vec::new();
     if let Some(RollAction::Command(name)) = plan.roll_action() {
         let missing = service.checks.get(name).and_then(|argv| missing_program_error(argv));
@@ -117,12 +119,14 @@ pub async fn find_later_obstacles(backends: &Backends, prepared: &Prepared) -> V
         let (_, stops) = Box::pin(health::preview(backends, &plan, &prepared.facts.cluster, &accepted)).await;
         obstacles.extend(stops);
     }
+
     if plan.drain.disable_eviction
         && let Ok(Some(denial)) = backends.cluster.review_access("delete", "", "pods", "", "").await
     {
         let failure = failure!(Forbidden, "--disable-eviction cannot be used: {denial}");
         obstacles.push(failure.with_hint("add the rule to the chart's rbac.extraRules"));
     }
+
     for probe in backends.probes.specs() {
         let pitstop_domain::ProbeTarget::Service { namespace, .. } = &probe.target else { continue };
         if let Ok(Some(denial)) =

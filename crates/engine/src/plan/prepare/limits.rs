@@ -1,7 +1,8 @@
 //! Tells the caller's own limits apart from obstacles in the cluster.
 //!
-//! Both refuse a run. A preview reports both, but its result can be limited to the obstacles, so that a viewer or a
-//! read-only pipeline learns whether an operator could start the run. A refusal is an obstacle unless it is recorded here.
+//! Both refuse a run. A preview reports both, but its result can be limited to the obstacles, so that a
+//! viewer or a read-only pipeline learns whether an operator could start the run. A refusal is an obstacle
+//! unless it is recorded here.
 
 use super::Prepared;
 use crate::check::gate::GateInput;
@@ -30,13 +31,15 @@ impl Prepared {
         self.refusals.iter().any(|refusal| !self.limits.contains(refusal))
     }
 
-    /// Removes the caller's limits from the refusals. Use the result only for a preview, never to start a run.
+    /// Removes the caller's limits from the refusals. Use the result only for a preview, never to start a
+    /// run.
     pub fn set_limits_aside(&mut self) {
         self.refusals.retain(|refusal| !self.limits.contains(refusal));
         self.pod_refusal = None;
     }
 
-    /// Returns whether the caller may only look at the cluster. Such a caller is not expected to reach hosts or etcd.
+    /// Returns whether the caller may only look at the cluster. Such a caller is not expected to reach hosts
+    /// or etcd.
     fn is_spectator(&self, backends: &Backends) -> bool {
         backends.cluster.is_read_only()
             || self.limits.iter().any(|limit| limit.kind == FailureKind::Forbidden)
@@ -73,6 +76,7 @@ impl Unreached {
             || pod_denial.is_some_and(|failure| failure.kind == FailureKind::Forbidden)
             || host_failure.is_some_and(|failure| prepared.is_locked_out(backends, failure));
         let Some(client) = &backends.etcd else { return Self { hosts, etcd: true } };
+
         let etcd = match input.and_then(|input| input.etcd.as_ref()).map(|samples| &samples.second) {
             // The health ports need no credentials, and may show a member that is down.
             Some(Ok(view)) if shows_failure(view) => false,

@@ -1,10 +1,13 @@
 //! Decides whether a run can start, without changing anything.
 //!
-//! [`prepare`] serves `plan`, `--dry-run`, the console's confirmation dialog and the start of a run. It has two stages:
+//! [`prepare`] serves `plan`, `--dry-run`, the console's confirmation dialog and the start of a run. It has
+//! two stages:
 //!
-//! 1. [`admission`]: maintenance windows, RBAC permissions, the lock, the confirmation policy and the local setup.
-//! 2. [`checks`]: the read-only steps at the start of the plan, and the drain forecast. A run executes the same functions as its
-//!    first steps, where their results are journaled and transient failures are retried.
+//! 1. [`admission`]: maintenance windows, RBAC permissions, the lock, the confirmation policy and the local
+//!    setup.
+//! 2. [`checks`]: the read-only steps at the start of the plan, and the drain forecast. A run executes the
+//!    same functions as its first steps, where their results are journaled and transient failures are
+//!    retried.
 
 mod admission;
 pub(crate) mod checks;
@@ -31,21 +34,25 @@ use pitstop_domain::{
 };
 use serde::Serialize;
 
-/// Who is preparing the run. This decides how much is evaluated, and whether an operator can decide on warnings.
+/// Who is preparing the run. This decides how much is evaluated, and whether an operator can decide on
+/// warnings.
 #[derive(Debug, Clone)]
 pub enum Caller {
     /// `plan` or `--dry-run`: evaluates everything as if the run were started with `--yes`.
     Plan,
-    /// A run that will not prompt: evaluates admission only, because the run's first steps follow immediately.
+    /// A run that will not prompt: evaluates admission only, because the run's first steps follow
+    /// immediately.
     Unattended,
     /// A run that is about to prompt on a terminal.
     Prompt,
-    /// A run that a Job will execute: evaluates what the API server shows, but nothing that depends on this machine's
-    /// permissions, programs or access to hosts.
+    /// A run that a Job will execute: evaluates what the API server shows, but nothing that depends on this
+    /// machine's permissions, programs or access to hosts.
     Detached,
-    /// The console's dialog, with the watched cluster state. The dialog keeps its own live forecast, except for a roll.
+    /// The console's dialog, with the watched cluster state. The dialog keeps its own live forecast, except
+    /// for a roll.
     Console(Box<ClusterState>),
-    /// A run that the console's user has confirmed: evaluates admission only. It shares the lock of that console's `runs`.
+    /// A run that the console's user has confirmed: evaluates admission only. It shares the lock of that
+    /// console's `runs`.
     Confirmed { cluster: Box<ClusterState>, runs: Vec<RunId> },
 }
 
@@ -83,7 +90,8 @@ pub struct Prepared {
     pub confirmation: Option<ConfirmLevel>,
     /// Why the run would be refused, in the order in which it would find out.
     pub refusals: Vec<Failure>,
-    /// The refusals that are due to the caller's permissions, access to hosts or choice of time, and not to the cluster.
+    /// The refusals that are due to the caller's permissions, access to hosts or choice of time, and not to
+    /// the cluster.
     pub limits: Vec<Failure>,
     /// The checks that could not be evaluated because of `limits`.
     pub unchecked: Vec<GateId>,
@@ -129,7 +137,8 @@ impl Prepared {
 
 /// Builds the plan for `request` and evaluates everything that can be known without a change.
 ///
-/// Reasons against the run are part of the result. An error means that a node does not exist or that the cluster could not be read.
+/// Reasons against the run are part of the result. An error means that a node does not exist or that the
+/// cluster could not be read.
 pub async fn prepare(
     backends: &Backends,
     policy: &Policy,
@@ -148,20 +157,24 @@ pub async fn prepare(
         Caller::Detached => PlanInput { has_ssh: true, has_etcd: true, ..PlanInput::fetch(backends).await? },
         _ => PlanInput::fetch(backends).await?,
     };
+
     let unknown = request.nodes.iter().find(|node| !facts.cluster.nodes.contains_key(*node));
     let is_plan = matches!(caller, Caller::Plan) && rules.needs_api;
     if let Some(node) = unknown.filter(|_| rules.nodes != NodeScope::None || is_plan) {
         return Err(unknown_node(node, &facts.cluster.nodes));
     }
+
     let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
     if matches!(caller, Caller::Confirmed { .. }) {
         // The dialog has shown the rest.
         return Ok(prepared);
     }
+
     let is_query = prepared.plan.is_query();
     prepared
         .selection
         .extend(prepared.plan.awaits_selection().then(|| crate::step::needed::UNDETERMINED.to_owned()));
+
     if !matches!(caller, Caller::Unattended) && !is_query {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
     }
@@ -171,6 +184,7 @@ pub async fn prepare(
         let warning = health::unverified_replication(backends, cluster, &request.nodes).boxed().await;
         prepared.warnings.extend(warning);
     }
+
     if prepared.confirmation.is_some() {
         // a blocked drain needs a stronger confirmation
         prepared.confirmation = required_level(policy, &prepared.request, prepared.guard_input()).ok();

@@ -1,4 +1,5 @@
-//! Runs one attempt at a step, enforcing its timeout, handling commands that arrive meanwhile and catching panics.
+//! Runs one attempt at a step, enforcing its timeout, handling commands that arrive meanwhile and catching
+//! panics.
 
 use super::{Driver, handover, probes};
 use crate::check::gate::describe_gates;
@@ -34,20 +35,24 @@ impl Driver {
             return Attempt::Ended(Outcome::Failed(failure!(Unexpected, "step not found")));
         };
         self.set_state(RunState::Running).await;
+
         let attempt = self.shared.events.with_step(index, |step| step.attempts) + 1;
         self.shared.events.emit(RunChange::StepStarted { step: index, attempt }).await;
         if let Some(renewer) = self.shared.renewer() {
             renewer.set_step(ctx.step.kind.label());
         }
+
         let started = Instant::now();
         self.status.step_started(&ctx);
         let span = tracing::info_span!("step", name = ctx.step.kind.label(), attempt);
         let (outcome, stop) = self.supervise(&ctx).instrument(span).await;
         self.status.step_ended(&ctx, &outcome);
+
         let took_ms = millis(started.elapsed());
         if matches!(outcome, Outcome::Failed(_)) {
             self.end_silences().await;
         }
+
         let caveat = ctx.caveat.lock().take();
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms, caveat };
         self.shared.events.emit(change).await;
@@ -55,10 +60,13 @@ impl Driver {
         stop.unwrap_or(Attempt::Ended(outcome))
     }
 
-    /// Updates the in-cluster copy after a step. A success that a resume can read from the cluster need not be stored at once.
+    /// Updates the in-cluster copy after a step. A success that a resume can read from the cluster need not
+    /// be stored at once.
     async fn copy_outcome(&self, ctx: &StepContext, outcome: &Outcome) {
         use StepKind as S;
-        let (kind, index) = (ctx.step.kind, ctx.index);
+
+        let kind = ctx.step.kind;
+        let index = ctx.index;
         let roll_copier = self.shared.started_copier().filter(|_| self.shared.plan.parent.is_some());
         let is_done = matches!(outcome, Outcome::Done(_));
         if is_done && !kind.is_mutating() && kind != S::Verify {
@@ -68,6 +76,7 @@ impl Driver {
             }
             return;
         }
+
         // The copy has the intents of these steps, and the cluster shows their effects.
         let is_observable = matches!(kind, S::Cordon | S::Drain | S::Reboot | S::Verify | S::Uncordon);
         if !(is_done && is_observable && roll_copier.is_some_and(|copier| copier.is_huge())) {
@@ -88,8 +97,10 @@ impl Driver {
         let mut work =
             AssertUnwindSafe(super::suspension::excluding_suspensions(ctx, step).boxed()).catch_unwind();
         let started = Instant::now();
+
         let mut timeout = ctx.step.timeout;
-        let (mut is_channel_open, mut is_handing_over) = (true, false);
+        let mut is_channel_open = true;
+        let mut is_handing_over = false;
         loop {
             tokio::select! {
                 biased;
@@ -164,6 +175,7 @@ impl Driver {
         if is_gate {
             failure.hint = self.shared.events.with_step(ctx.index, |step| acceptance_hint(&step.gates));
         }
+
         if let Some(last) = self.shared.events.last_progress(ctx.index) {
             let items = if last.items.is_empty() { self.failed_gates(ctx.index) } else { last.items };
             let more = items.len().saturating_sub(MAX_LISTED_ITEMS);

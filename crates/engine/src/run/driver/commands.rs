@@ -1,4 +1,5 @@
-//! Handles user commands: confirmation before a step, the decision after a failure, and commands at any other time.
+//! Handles user commands: confirmation before a step, the decision after a failure, and commands at any other
+//! time.
 
 use super::Driver;
 use pitstop_backend::clock::now;
@@ -29,6 +30,7 @@ impl Driver {
                 Err(_) => self.wait_for_latency_recovery(index).await,
             };
             let Some(command) = command else { break };
+
             match command {
                 RunCommand::Abort => {
                     return self.record_decision(index, RunCommand::Abort, Decision::Abort).await;
@@ -39,6 +41,7 @@ impl Driver {
                 other => self.handle_side_command(index, other).await,
             }
         }
+
         let is_held = self.hold_outside_window(index).await || self.hold_for_probes(index).await;
         let needs_confirmation = |view: &RunView| {
             let step = view.steps.get(index)?;
@@ -46,18 +49,21 @@ impl Driver {
         };
         // A step that cannot be found never starts automatically.
         let waits = is_held || self.shared.events.with_view(needs_confirmation).flatten().unwrap_or(true);
+
         if self.cancel.is_cancelled() || self.shared.hand_over.is_cancelled() {
             return Decision::Interrupt;
         }
         if !waits {
             return Decision::Proceed;
         }
+
         self.set_state(if self.control.is_paused() { RunState::Paused } else { RunState::Waiting }).await;
         loop {
             let command = match self.next_valid_command(index).await {
                 Err(decision) => return decision,
                 Ok(command) => command,
             };
+
             match command {
                 RunCommand::Confirm(step) | RunCommand::Named { step, .. } if step == index => {
                     self.control.apply(Trigger::Confirmed);
@@ -99,6 +105,7 @@ impl Driver {
         if self.shared.plan.is_query() && self.shared.attendance.is_unattended() {
             return Decision::Abandoned;
         }
+
         self.control.apply(Trigger::Stopped);
         self.set_state(RunState::Failed).await;
         loop {
@@ -107,6 +114,7 @@ impl Driver {
                 Err(decision) => return decision,
                 Ok(command) => command,
             };
+
             match command {
                 RunCommand::Retry => {
                     self.control.apply(Trigger::Decided);
@@ -172,6 +180,7 @@ impl Driver {
                 crate::cmd!("pitstop runs resume {}", id)
             ));
         }
+
         let name = step.typed?;
         let is_named = matches!(command, RunCommand::Named { name: typed, .. } if *typed == name);
         (!is_named).then(|| {
@@ -207,6 +216,7 @@ impl Driver {
         if reason.trim().is_empty() {
             return self.reject(index, format!("a reason is required to override check {gate}")).await;
         }
+
         match self.shared.accepted.add(&gate, view.steps[step].step.kind, &reason) {
             Ok(()) => self.record_decision(index, RunCommand::Accept { step, gate, reason }, ()).await,
             Err(error) => {

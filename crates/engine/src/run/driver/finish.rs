@@ -39,28 +39,33 @@ impl Driver {
 
     /// Runs the undo steps in order. They wait for confirmation only if every step does.
     ///
-    /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does not
-    /// consider the node reverted and can retry the undo.
+    /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does
+    /// not consider the node reverted and can retry the undo.
     pub(super) async fn run_undo(&mut self) -> RunState {
         if self.shared.find_new_owner().await.is_some() {
             return RunState::Interrupted;
         }
+
         let leftovers = Leftovers { shared: &self.shared, is_resumed: self.is_resumed() };
         if !leftovers.await_unanswered().boxed().await {
             return RunState::Interrupted;
         }
+
         leftovers.adopt_unrecorded_taints().boxed().await;
         if !leftovers.adopt_unrecorded_reboot().boxed().await {
             return RunState::Failed;
         }
         let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         self.control.begin_undo();
+
         // Commands queued for the plan's steps do not apply to the undo steps.
         while self.commands.try_recv().is_ok() {}
+
         let mut plan = plan_undo(&view);
         for step in &mut plan.steps {
             step.command = self.shared.backends.settings.service.hosts.adapt_hint(&step.command);
         }
+
         let first = view.steps.len();
         let count = plan.steps.len();
         let current_step = view.current().unwrap_or(0);
@@ -68,11 +73,13 @@ impl Driver {
             self.shared.events.warn(current_step, text).await;
         }
         self.shared.events.emit(RunChange::Undoing { steps: plan.steps }).await;
+
         let mut has_failed = false;
         for index in first..first + count {
             if self.shared.hand_over.is_cancelled() {
                 return RunState::Interrupted;
             }
+
             match self.await_confirmation(index).await {
                 Decision::Proceed | Decision::Recheck | Decision::Abort => {}
                 Decision::Skip => {
@@ -81,6 +88,7 @@ impl Driver {
                 }
                 Decision::Abandoned | Decision::Interrupt => return RunState::Interrupted,
             }
+
             match self.attempt(index).await {
                 Attempt::Interrupted => return RunState::Interrupted,
                 Attempt::Ended(Outcome::Failed(_)) => has_failed = true,
@@ -117,15 +125,18 @@ impl Driver {
             let end = RunChange::Finished { state: RunState::Interrupted, left, open: vec![None] };
             return shared.events.emit(end).await;
         }
+
         self.end_silences().await;
         if is_handed_over(shared, end) {
             self.acknowledge_handover(step).await;
             complete_handover(shared, step).await;
         }
+
         let audit = Leftovers { shared, is_resumed: self.is_resumed() };
         // Read first, so that the reads below find a request that takes effect meanwhile.
         let pending = audit.find_unanswered(end).boxed().await;
         audit.untaint_if_parked(end).boxed().await;
+
         let Some(mut run) = audit.ending_run(end) else { return };
         run.has_released_lock = audit.settle_lock(&run).boxed().await;
         let uncleared = self.status.finish(shared, end).await;
@@ -135,6 +146,7 @@ impl Driver {
         self.finish_probes().await;
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
+
         // Read last, so that the result is as recent as possible.
         let observed = audit.observe(&run).boxed().await;
         let unanswered = Unanswered {
@@ -145,6 +157,7 @@ impl Driver {
         let leftovers = remaining::leftovers(&run, &observed, &unanswered);
         record_final_states(shared, &observed.nodes);
         self.impact.finish(shared).await;
+
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         shared.events.emit(RunChange::Finished { state: end, left, open }).await;
@@ -185,21 +198,25 @@ pub(super) async fn capture_initial_state(shared: &RunContext) {
 async fn read_state(
     shared: &RunContext,
 ) -> Result<Result<StateSnapshot, Error>, tokio::time::error::Elapsed> {
-    let (backends, plan) = (&shared.backends, &shared.plan);
+    let backends = &shared.backends;
+    let plan = &shared.plan;
     tokio::time::timeout(READ_TIMEOUT, capture_state(backends, &plan.nodes, plan.kind == Kind::Reboot)).await
 }
 
 /// If the run did not succeed, logs where its backups are and how to restore them.
 async fn log_backup_locations(shared: &RunContext, end: RunState) {
-    let (plan, checkpoint) = (&shared.plan, shared.checkpoint());
+    let plan = &shared.plan;
+    let checkpoint = shared.checkpoint();
     let Some(step) = plan.steps.iter().position(|step| step.kind == StepKind::Backup) else { return };
     if end == RunState::Done {
         return;
     }
+
     let snapshots = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values()).map(|path| {
         let restore = cmd!("pitstop plan restore --from {}", path.display());
         format!("etcd snapshot saved to {}; if etcd loses quorum, run {restore}", path.display())
     });
+
     // Restoring old manifests would break a control plane that kubeadm has upgraded.
     let is_upgrade = matches!(plan.roll_action(), Some(RollAction::Upgrade(_)));
     let files = control_plane_paths(shared.backends.etcd.as_ref().and_then(Etcd::distribution));
@@ -211,14 +228,15 @@ async fn log_backup_locations(shared: &RunContext, end: RunState) {
         let path = cmd!("{}", path.display());
         format!("to restore the original files of {node}, run {read_command} {path} | {extract}")
     });
+
     let remote = checkpoint.remote_backup.as_ref().map(crate::store::checkpoint::RemoteBackup::describe);
     for text in snapshots.chain(archive).chain(remote) {
         shared.events.note(step, text).await;
     }
 }
 
-/// Reads the cluster again and reports how it differs from the initial state. Does nothing for a run that stopped
-/// midway.
+/// Reads the cluster again and reports how it differs from the initial state. Does nothing for a run that
+/// stopped midway.
 async fn compare_with_initial_state(shared: &RunContext, end: RunState) {
     let plan = &shared.plan;
     let temporary_changes = shared.checkpoint().all_temporary_changes();
@@ -230,6 +248,7 @@ async fn compare_with_initial_state(shared: &RunContext, end: RunState) {
     if !should_compare || plan.is_query() {
         return;
     }
+
     let final_state = read_state(shared).await.ok().and_then(Result::ok);
     let initial_state = shared.checkpoint().found;
     // An aborted run made none or only some of its intended changes.

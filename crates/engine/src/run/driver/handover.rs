@@ -1,4 +1,5 @@
-//! Stops a run for a handover: acknowledges the request, ends a step that only waits, and reports how to resume.
+//! Stops a run for a handover: acknowledges the request, ends a step that only waits, and reports how to
+//! resume.
 
 use super::Driver;
 use crate::context::{RunContext, StepContext};
@@ -8,7 +9,8 @@ use pitstop_domain::run::plan::StepKind;
 use pitstop_domain::run::progress::{Hold, RunChange, RunCommand, RunState, RunView};
 
 impl Driver {
-    /// Records that a handover was requested, unless that is already recorded. A roll does so for its node runs.
+    /// Records that a handover was requested, unless that is already recorded. A roll does so for its node
+    /// runs.
     pub(crate) async fn acknowledge_handover(&self, step: usize) {
         let is_recorded = self.shared.events.with_view(RunView::is_handing_over).unwrap_or(true);
         if is_recorded || self.shared.plan.parent.is_some() {
@@ -30,10 +32,12 @@ pub(super) fn is_handed_over(shared: &RunContext, end: RunState) -> bool {
         && !shared.stop.is_cancelled()
 }
 
-/// Copies the journal to the cluster, and reports the resume command or why no other machine can resume the run.
+/// Copies the journal to the cluster, and reports the resume command or why no other machine can resume the
+/// run.
 pub(super) async fn complete_handover(shared: &RunContext, step: usize) {
     // A run without the lock has not copied its journal so far.
     shared.copier();
+
     // The run's own copier reports only its first failure.
     let copier = Copier::new(&shared.backends, &shared.run, &shared.permit);
     let resume = crate::cmd!("pitstop runs resume {}", shared.run);

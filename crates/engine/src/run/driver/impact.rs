@@ -40,12 +40,14 @@ impl ImpactWatch {
             let tracker = shared
                 .with_impact(|impact| RunImpactTracker::new(shared.plan.nodes.clone(), is_remedy, impact));
             *self.tracker.lock() = tracker;
+
             let listed = CancellationToken::new();
             self.task = Some(AbortOnDropHandle::new(tokio::spawn(follow(
                 shared.clone(),
                 self.tracker.clone(),
                 listed.clone(),
             ))));
+
             let is_late = has_begun == Some(true)
                 || tokio::time::timeout(START_TIMEOUT, listed.cancelled()).await.is_err();
             shared.with_impact(|impact| impact.has_gap |= is_late);
@@ -93,6 +95,7 @@ async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_b
     if cluster.last_pod_count().is_some_and(|count| count <= MAX_WATCHED_PODS) {
         return Ok([None].into());
     }
+
     let mut namespaces: BTreeSet<Option<Text>> = shared.with_impact(|impact| {
         impact
             .apps
@@ -101,6 +104,7 @@ async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_b
             .map(|outage| Some(outage.app.namespace.clone()))
             .collect()
     });
+
     for node in &shared.plan.nodes {
         let pods = cluster.list_pods_on_node(node).await?;
         namespaces
@@ -124,6 +128,7 @@ async fn follow(shared: Arc<RunContext>, tracker: Arc<Mutex<RunImpactTracker>>, 
     let mut readings = futures::stream::FuturesUnordered::new();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     let mut journaled = Vec::new();
     loop {
         tokio::select! {

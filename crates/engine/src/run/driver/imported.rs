@@ -1,4 +1,5 @@
-//! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy cannot be trusted with.
+//! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy
+//! cannot be trusted with.
 
 use crate::context::RunContext;
 use crate::plan::restore::{self, RestoredSettings};
@@ -13,8 +14,8 @@ use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{Failure, Kind, Plan, RunView, StepKind};
 use std::collections::BTreeSet;
 
-/// Opens the journal of a top-level run and applies its specification to `backends`. Also returns the digests of the trusted
-/// values. An in-cluster copy is installed only after it is verified and approved.
+/// Opens the journal of a top-level run and applies its specification to `backends`. Also returns the digests
+/// of the trusted values. An in-cluster copy is installed only after it is verified and approved.
 pub(super) fn open_with_settings(
     backends: &mut Backends,
     reviewed: &Record,
@@ -40,6 +41,7 @@ pub(super) fn open_verified(
     reviewed: &Record,
 ) -> Result<(Journal, Record, BTreeSet<String>), Failure> {
     history::verify(reviewed, backends)?;
+
     // Reverting any other change would write values from the journal to the cluster.
     let children = journal::read_node_runs(reviewed);
     let mut changes =
@@ -52,6 +54,7 @@ pub(super) fn open_verified(
             change.describe()
         );
     }
+
     let (journal, record) = open(backends, reviewed)?;
     Ok((journal, record, BTreeSet::new()))
 }
@@ -73,7 +76,8 @@ fn deny_unapproved(record: &Record, restored: &RestoredSettings) -> Result<(), F
         .with_hint("resume or abort it again to review them"))
 }
 
-/// Returns the plan and view of `record`, with rebuilt steps if it is imported. Returns `None` if it has no plan.
+/// Returns the plan and view of `record`, with rebuilt steps if it is imported. Returns `None` if it has no
+/// plan.
 pub fn verified_plan(backends: &Backends, record: &Record) -> Result<Option<(Plan, RunView)>, Failure> {
     let (Some(mut plan), Some(mut view)) = (record.plan().cloned(), record.view.clone()) else {
         return Ok(None);
@@ -90,7 +94,8 @@ pub fn verified_plan(backends: &Backends, record: &Record) -> Result<Option<(Pla
     Ok(Some((plan, view)))
 }
 
-/// Schedules the checks that an imported journal could otherwise skip, and drops the local paths that it names.
+/// Schedules the checks that an imported journal could otherwise skip, and drops the local paths that it
+/// names.
 pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Checkpoint) {
     let will_run = |kind: StepKind| {
         let mut steps = plan.steps.iter().zip(course.iter());
@@ -98,13 +103,17 @@ pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Ch
             step.kind == kind && step.not_applicable.is_none() && *action != OnResume::Keep
         })
     };
-    let (will_back_up, will_reboot) = (will_run(StepKind::Backup), will_run(StepKind::Reboot));
+
+    let will_back_up = will_run(StepKind::Backup);
+    let will_reboot = will_run(StepKind::Reboot);
     checkpoint.rechecked = None;
     if will_back_up {
         // The backup step would encrypt, upload and delete these files.
-        (checkpoint.snapshot, checkpoint.archive) = (None, None);
+        checkpoint.snapshot = None;
+        checkpoint.archive = None;
         checkpoint.other_snapshots.clear();
     }
+
     for (step, action) in plan.steps.iter().zip(course) {
         let is_repeated = match step.kind {
             StepKind::Residual => will_reboot,
@@ -125,11 +134,13 @@ pub(super) async fn check_imported(shared: &RunContext, record: &Record) -> Resu
     if record.header.parent.is_none() {
         history::check_against_cluster(record, backends, &facts.cluster)?;
     }
+
     shared.save(|checkpoint| {
         if let Some(saved) = &mut checkpoint.node
             && let Some(live) = facts.cluster.nodes.get(&saved.name)
         {
-            (saved.address, saved.addresses) = (live.address.clone(), live.addresses.clone());
+            saved.address = live.address.clone();
+            saved.addresses = live.addresses.clone();
         }
     })
 }

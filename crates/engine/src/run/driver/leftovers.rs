@@ -42,8 +42,8 @@ impl Leftovers<'_> {
         let _ = tokio::time::timeout(ctx.step.timeout, crate::run::dispatch::execute(&ctx)).await;
     }
 
-    /// Returns whether `leftovers` are a reason to keep the lock. A parked roll keeps it only while an object is still changed,
-    /// so that it does not lock people out until the next Job.
+    /// Returns whether `leftovers` are a reason to keep the lock. A parked roll keeps it only while an object
+    /// is still changed, so that it does not lock people out until the next Job.
     fn must_keep_lock(&self, leftovers: &[Leftover]) -> bool {
         if self.is_parked() && self.shared.plan.kind == Kind::Roll {
             return leftovers.iter().any(|leftover| leftover.change.is_some());
@@ -63,19 +63,21 @@ impl Leftovers<'_> {
         })
     }
 
-    /// Releases the lock of a failed or interrupted run that leaves nothing else, and returns whether it has. Otherwise it leaves
-    /// a note on the lock, so that the next user sees who did what and when.
+    /// Releases the lock of a failed or interrupted run that leaves nothing else, and returns whether it has.
+    /// Otherwise it leaves a note on the lock, so that the next user sees who did what and when.
     pub(super) async fn settle_lock(&self, run: &EndingRun) -> bool {
         // The lock of a node run belongs to its roll.
         let keeps_lock =
             self.shared.plan.parent.is_some() || matches!(run.end, RunState::Done | RunState::Aborted);
         let Some(renewer) = self.shared.replace_renewer(None).filter(|_| !keeps_lock) else { return false };
+
         let mut recorded = run.recorded(&Reading::Unknown);
         if recorded.iter().any(
             |it| matches!(&it.change, Some(Change::Cordon(node)) if is_cordon_unconfirmed(&run.view, node)),
         ) {
             recorded = run.recorded(&self.read_nodes(run).await);
         }
+
         let step = run.view.current().and_then(|index| run.view.steps.get(index));
         let step = step.map_or("the end", |view| view.step.kind.label());
         let ending = match run.end {
@@ -99,7 +101,8 @@ impl Leftovers<'_> {
         self.is_resumed || self.shared.attendance.is_job() || follows_query
     }
 
-    /// Reads the nodes, the lock and the host pods, once each. Marks that have outlived their cordon are removed if possible.
+    /// Reads the nodes, the lock and the host pods, once each. Marks that have outlived their cordon are
+    /// removed if possible.
     pub(super) async fn observe(&self, run: &EndingRun) -> Observed {
         let has_tried = run.view.steps.iter().any(|step| step.step.kind.is_mutating() && step.attempts > 0);
         if !has_tried && !self.is_shared() && self.shared.doubts.unanswered_pods().is_empty() {
@@ -122,6 +125,7 @@ impl Leftovers<'_> {
         {
             return Reading::Unaffected;
         }
+
         read(|| async {
             let [node] = &nodes[..] else {
                 return Ok(cluster
@@ -171,6 +175,7 @@ impl Leftovers<'_> {
         if !run.has_begun() || !run.view.kind.rules().drains {
             return;
         }
+
         let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
         for row in rows.iter_mut().filter(|row| has_stale_marks(row)) {
             if recorded.iter().any(|it| it.change == Some(Change::Cordon(row.name.clone()))) {

@@ -1,7 +1,9 @@
-//! Executes a plan: waits for confirmation if a step needs one, runs the step, and waits for a decision if it fails.
+//! Executes a plan: waits for confirmation if a step needs one, runs the step, and waits for a decision if it
+//! fails.
 //!
-//! The driver is independent of what the steps do. It owns their order and timeouts, and the undo after an abort. Whether a
-//! step waits is decided by [`Control`], to which the driver reports every event that matters.
+//! The driver is independent of what the steps do. It owns their order and timeouts, and the undo after an
+//! abort. Whether a step waits is decided by [`Control`], to which the driver reports every event that
+//! matters.
 //!
 //! | `RunState` | Event | Next state |
 //! | --- | --- | --- |
@@ -68,7 +70,8 @@ use tracing::Instrument as _;
 #[derive(Debug)]
 pub struct Run {
     pub id: RunId,
-    /// Sends commands to the run. If this is dropped, the run ends as it is once a step is waiting or has failed.
+    /// Sends commands to the run. If this is dropped, the run ends as it is once a step is waiting or has
+    /// failed.
     pub commands: mpsc::Sender<RunCommand>,
     /// The run's events, ending with `Finished`.
     pub events: mpsc::Receiver<RunEvent>,
@@ -92,7 +95,8 @@ impl Run {
     }
 }
 
-/// Spawns a new run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
+/// Spawns a new run. It continues even if its events are not received, until it finishes, is aborted or is
+/// cancelled.
 pub(crate) fn start_run(
     backends: Backends,
     mut plan: Plan,
@@ -187,6 +191,7 @@ impl RunStart {
         if self.plan.parent.is_none() {
             header.spec = Some(Box::new(RunSpec::capture(&self.plan, &self.backends)));
         }
+
         let (journal, journal_failure) = match journal::Journal::create(&settings.state_dir, header) {
             Ok(journal) => (Some(journal), None),
             Err(failure) => (None, Some(failure)),
@@ -196,11 +201,13 @@ impl RunStart {
         let shared = RunContext::new(self.backends, self.permit, self.id, self.plan, events, cancel);
         let shared = Arc::new(shared.with_roll(self.roll));
         shared.events.emit(RunChange::Planned { plan }).await;
+
         let mut driver = Driver::new(shared, channels, mode);
         if let Some(failure) = journal_failure {
             let end = driver.fail_at_start(failure).await;
             return driver.finish(end).boxed().await;
         }
+
         finish::capture_initial_state(&driver.shared).await;
         driver.start_probes(&Baselines::new()).await;
         let end = driver.run_steps().boxed().await;
@@ -221,12 +228,14 @@ pub(crate) struct Driver {
     window: Option<WindowState>,
     /// The run's probes, if any are configured.
     pub(crate) probes: Option<RunProbes>,
-    /// Why the error budget was exhausted during a step. The next step reports this as its reason for waiting.
+    /// Why the error budget was exhausted during a step. The next step reports this as its reason for
+    /// waiting.
     alarm: Option<String>,
     status: status::StatusPublisher,
     impact: impact::ImpactWatch,
     pub(crate) cancel: CancellationToken,
-    /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be published in any case.
+    /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be
+    /// published in any case.
     pub(crate) state: Option<(RunState, bool)>,
 }
 
@@ -273,6 +282,7 @@ impl Driver {
         self.list_safeguards().await;
         self.restore_stop_reason().await;
         self.check_initial_window().await;
+
         let mut index = 0;
         // Whether the step at `index` starts without a new decision, as a retry does.
         let mut is_decided = false;
@@ -283,6 +293,7 @@ impl Driver {
                 index += 1;
                 continue;
             }
+
             if step.kind == StepKind::NodeRun {
                 end = match self.run_nodes().await {
                     RollEnding::Completed => RunState::Done,
@@ -294,6 +305,7 @@ impl Driver {
                 index = roll::step_after_node_runs(&self.shared.plan, index);
                 continue;
             }
+
             match self.resume_actions.get(index) {
                 Some(OnResume::Keep) => {
                     index += 1;
@@ -303,6 +315,7 @@ impl Driver {
                 Some(OnResume::Recheck) => is_decided = true,
                 Some(OnResume::Run) | None => {}
             }
+
             match self.decide(index, std::mem::take(&mut is_decided)).await {
                 Decision::Proceed => {}
                 Decision::Recheck => {
@@ -318,10 +331,12 @@ impl Driver {
                 Decision::Abandoned | Decision::Interrupt => return RunState::Interrupted,
             }
             self.impact.before_step(&self.shared, index).boxed().await;
+
             let attempt = self.attempt(index).boxed().await;
             if matches!(step.kind, StepKind::Drain | StepKind::Remedy) {
                 self.impact.save(&self.shared);
             }
+
             match attempt {
                 Attempt::Interrupted => return RunState::Interrupted,
                 Attempt::Aborted | Attempt::Ended(Outcome::Aborted) => return self.abort().boxed().await,
@@ -373,7 +388,8 @@ impl Driver {
         }
     }
 
-    /// Decides what to do now that no decision will come. `has_failed` is whether the current step has failed.
+    /// Decides what to do now that no decision will come. `has_failed` is whether the current step has
+    /// failed.
     fn decide_alone(&mut self, has_failed: bool) -> Decision {
         match self.shared.events.with_view(|view| self.control.when_abandoned(view, has_failed)) {
             Some(Abandoned::Undo) => Decision::Abort,
@@ -412,7 +428,8 @@ impl Driver {
 
     /// Ends a step with `outcome` without running it.
     pub(crate) async fn skip_step(&mut self, step: usize, outcome: Outcome) {
-        // Force a state event, so that listeners see the next step waiting even though the state is unchanged.
+        // Force a state event, so that listeners see the next step waiting even though the state is
+        // unchanged.
         self.state = None;
         self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms: 0, caveat: None }).await;
     }

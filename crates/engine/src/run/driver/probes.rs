@@ -1,5 +1,5 @@
-//! Takes the probes' baseline before a run changes anything, and turns off automatic mode when their error budget is
-//! exhausted.
+//! Takes the probes' baseline before a run changes anything, and turns off automatic mode when their error
+//! budget is exhausted.
 
 use super::Driver;
 use super::run_probes::RunProbes;
@@ -18,19 +18,22 @@ pub(crate) async fn wait_for_alarm(run_probes: &mut Option<RunProbes>) -> String
 }
 
 impl Driver {
-    /// Starts the probes and measures any baseline that is not yet known. A probe that is already failing turns off
-    /// automatic mode from the start.
+    /// Starts the probes and measures any baseline that is not yet known. A probe that is already failing
+    /// turns off automatic mode from the start.
     pub(super) async fn start_probes(&mut self, baselines: &Baselines) {
         if self.shared.plan.kind == Kind::Unlock || self.shared.plan.is_query() {
             return;
         }
+
         self.warn_about_missing_probes(baselines).await;
         self.probes = RunProbes::start(&self.shared, baselines);
+
         let Some(run_probes) = &self.probes else { return };
         let probes = run_probes.probes().clone();
         if unless_cancelled(&self.cancel, probes.wait_for_baselines()).await.is_none() {
             return;
         }
+
         let step =
             self.shared.events.with_view(RunView::current).flatten().filter(|_| !self.control.is_undoing());
         if let Some(step) = step
@@ -38,6 +41,7 @@ impl Driver {
         {
             self.shared.events.warn(step, failure.to_line()).await;
         }
+
         self.record_readings(ReportTrigger::Baseline).await;
         if let Some(reason) = probes.baseline_failures() {
             self.alarm = Some(format!("{reason}; no baseline is available"));
@@ -79,6 +83,7 @@ impl Driver {
         if let Some(advice) = self.settle_advice(index) {
             self.shared.events.warn(index, advice).await;
         }
+
         if self.advances_unprompted() {
             self.control.apply(Trigger::Stopped);
             self.shared.events.emit(Hold::Probes(reason.clone()).at(index)).await;
@@ -112,7 +117,8 @@ impl Driver {
         self.shared.plan.steps.get(index).is_some_and(|step| self.control.obeys_probes(step.kind))
     }
 
-    /// Returns why a step that would start automatically must wait for a slow application. Automatic mode stays on.
+    /// Returns why a step that would start automatically must wait for a slow application. Automatic mode
+    /// stays on.
     pub(crate) fn slowdown_reason(&self, index: usize) -> Option<String> {
         let applies =
             self.is_guarded_by_probes(index) && !self.control.is_paused() && self.advances_unprompted();
@@ -126,6 +132,7 @@ impl Driver {
         let step = self.shared.plan.steps.get(index).map_or("the next step", |step| step.kind.label());
         let text = format!("{reason}; delaying {step} until latency recovers");
         self.shared.events.warn(index, text).await;
+
         let command = tokio::select! {
             biased;
             () = self.cancel.cancelled() => return None,
@@ -133,6 +140,7 @@ impl Driver {
             Some(command) = self.commands.recv() => Some(command),
             _ = slow.wait_for(Option::is_none) => None,
         };
+
         if command.is_none() {
             self.record_readings(ReportTrigger::Recovered).await;
         }

@@ -1,7 +1,8 @@
-//! Lists what a run leaves changed, from its record and one reading of the cluster. Nothing here performs I/O.
+//! Lists what a run leaves changed, from its record and one reading of the cluster. Nothing here performs
+//! I/O.
 //!
-//! A journal can be outdated, a request can take effect late, and another process can drive the same run. Therefore the
-//! cluster decides, and what cannot be read is never reported as unchanged.
+//! A journal can be outdated, a request can take effect late, and another process can drive the same run.
+//! Therefore the cluster decides, and what cannot be read is never reported as unchanged.
 
 use crate::store::change_status::cordon_state;
 use pitstop_domain::cluster::host::HOST_POD_LABEL;
@@ -68,12 +69,14 @@ pub(super) fn leftovers(run: &EndingRun, observed: &Observed, unanswered: &Unans
     if run.view.parent.is_some() {
         return found;
     }
+
     match &observed.nodes {
         _ if !run.view.kind.rules().drains => {}
         Reading::Known(rows) => run.add_node_marks(rows, &mut found),
         Reading::Unknown => run.add_possible_marks(&unanswered.uncleared, &mut found),
         Reading::Unaffected => {}
     }
+
     if run.is_resumed && run.end != RunState::Done {
         let node_runs = run
             .view
@@ -84,6 +87,7 @@ pub(super) fn leftovers(run: &EndingRun, observed: &Observed, unanswered: &Unans
         found.extend(node_runs.chain([&*run.view]).flat_map(hooks_in_doubt));
     }
     add_host_pods(&observed.host_pods, unanswered, &mut found);
+
     let show = cmd!("pitstop runs show {}", run.view.id);
     if matches!(&observed.lock, Reading::Known(Some(holder)) if *holder == run.view.id) {
         add(
@@ -92,7 +96,9 @@ pub(super) fn leftovers(run: &EndingRun, observed: &Observed, unanswered: &Unans
             format!("another process of this run holds the maintenance lock; run {show}"),
         );
     }
-    // A stopped run with leftovers needs an abort anyway, which waits for these requests and reads the cluster again.
+
+    // A stopped run with leftovers needs an abort anyway, which waits for these requests and reads the
+    // cluster again.
     if found.is_empty() || run.end == RunState::Aborted {
         run.add_pending(&unanswered.pending, &mut found);
     }
@@ -131,6 +137,7 @@ fn add_host_pods(listed: &Reading<Vec<TemporaryChange>>, unanswered: &Unanswered
             add(found, Change::Borrow(pod.clone()), pod.describe_with_command());
         }
     }
+
     for (pod, is_pending) in &unanswered.host_pods {
         if *is_pending || matches!(listed, Reading::Unknown) {
             add(
@@ -148,7 +155,8 @@ pub(super) fn has_stale_marks(row: &NodeRow) -> bool {
 }
 
 impl EndingRun {
-    /// Returns the recorded changes other than the lock. A cordon may never have been applied, or may have been removed since.
+    /// Returns the recorded changes other than the lock. A cordon may never have been applied, or may have
+    /// been removed since.
     pub(super) fn recorded(&self, nodes: &Reading<Vec<NodeRow>>) -> Vec<Leftover> {
         let mut found = Vec::new();
         for mut leftover in collect_leftovers(&self.view, self.end) {
@@ -166,6 +174,7 @@ impl EndingRun {
                     Some(LeftoverState::Changed(message)) => Some(message),
                     None => Some("the node was deleted".to_owned()),
                 };
+
                 if let Some(later) = later {
                     leftover.description = format!("{node} was cordoned by this run; later, {later}");
                 }
@@ -196,10 +205,13 @@ impl EndingRun {
             if has_begun && !is_meant_to_stay && !lists(found, &Change::Exclude(node.clone())) {
                 found.extend(orphaned_label(row));
             }
-            // Conditions are reported with their cordon, but a run also sets them on a node that someone else has cordoned.
+
+            // Conditions are reported with their cordon, but a run also sets them on a node that someone else
+            // has cordoned.
             if lists(found, &Change::Cordon(node.clone())) && !is_meant_to_stay {
                 continue;
             }
+
             let has_conditions = row.cordoned && row.conditions.iter().any(NodeCondition::is_own);
             if has_conditions && unfinished.contains(node) {
                 found.push(leftover_conditions(node));
@@ -213,6 +225,7 @@ impl EndingRun {
                 found.push(leftover_marks(node));
             }
         }
+
         // A query sets no taints, unless an earlier process started the roll.
         if self.view.roll.is_some() && (self.is_resumed || !self.view.is_query()) {
             found.extend(unrecorded_taints(rows, found));
@@ -243,10 +256,15 @@ impl EndingRun {
     }
 
     fn unrecorded_cordon(&self, row: &NodeRow, known: &[Leftover]) -> Option<Leftover> {
-        let (node, note) = (&row.name, row.cordon.as_ref()?);
-        let (run, change) = (note.run.as_ref()?, Some(Change::Cordon(node.clone())));
-        // The Node does not name the roll of a node run, so any cordon of pitstop's that is new since the start may be one.
+        let node = &row.name;
+        let note = row.cordon.as_ref()?;
+        let run = note.run.as_ref()?;
+        let change = Some(Change::Cordon(node.clone()));
+
+        // The Node does not name the roll of a node run, so any cordon of pitstop's that is new since the
+        // start may be one.
         let initial = self.initial.as_ref().and_then(|initial| initial.nodes.get(node));
+
         // The view forgets the earlier runs of a node that was postponed.
         let was_postponed =
             |roll: &RollView| roll.node_runs.iter().any(|it| it.node == *node && it.postponed > 0);
@@ -258,7 +276,9 @@ impl EndingRun {
         {
             return None;
         }
-        let (holder, uncordon) = (&note.holder, cmd!("pitstop uncordon {}", node));
+
+        let holder = &note.holder;
+        let uncordon = cmd!("pitstop uncordon {}", node);
         let description =
             format!("{node} is cordoned by run {run} of {holder}; verify the node, then run {uncordon}");
         Some(Leftover { description, change })
@@ -268,13 +288,15 @@ impl EndingRun {
 /// A hook leaves no trace in the cluster. One that the record shows as next in line may therefore have run.
 fn hooks_in_doubt(run: &RunView) -> Vec<Leftover> {
     use StepKind::{After, AfterNode, Before, BeforeNode, Cordon, Lock};
+
     let steps_of = |kind| run.steps.iter().filter(move |step| step.step.kind == kind);
     let has_begun = |kind| steps_of(kind).any(|step| step.attempts > 0 || step.state.is_done_or_skipped());
     let mut found = Vec::new();
     for (previous, before, after) in [(Cordon, BeforeNode, AfterNode), (Lock, Before, After)] {
         let (Some(first), Some(second)) = (steps_of(before).next(), steps_of(after).next()) else { continue };
         if has_begun(previous) && !has_begun(before) {
-            let (first, second) = (&first.step.command, &second.step.command);
+            let first = &first.step.command;
+            let second = &second.step.command;
             let text = format!("an earlier process may have run the hook {first}; if it has, run {second}");
             found.push(Leftover::from_description(text));
         }
@@ -295,6 +317,7 @@ fn nodes_under_maintenance(view: &RunView, end: RunState) -> BTreeSet<NodeName> 
     if !matches!(end, RunState::Failed | RunState::Interrupted) {
         return BTreeSet::new();
     }
+
     let mut nodes = BTreeSet::new();
     for step in &view.steps {
         let Some(node) = &step.step.node else { continue };
@@ -335,7 +358,8 @@ fn leftover_marks(node: &NodeName) -> Leftover {
     Leftover { description, change: Some(Change::Tidy(node.clone())) }
 }
 
-/// Reports pitstop's load balancer label on a node that someone else has cordoned, because their uncordon will not remove it.
+/// Reports pitstop's load balancer label on a node that someone else has cordoned, because their uncordon
+/// will not remove it.
 fn orphaned_label(row: &NodeRow) -> Option<Leftover> {
     let is_foreign_cordon = row.cordoned && row.cordon.as_ref().is_none_or(|note| note.run.is_none());
     if !is_foreign_cordon || !row.is_excluded_by_pitstop() {
@@ -392,9 +416,11 @@ mod tests {
             cordon: serde_json::from_value(json!({"holder": "ann", "run": run})).expect("a note"),
             ..clean.clone()
         };
+
         let marked = NodeRow { has_stale_marks: true, ..clean.clone() };
         let cordon = Change::Cordon("w".into());
-        // The nodes, the lock, the host pods, the pending requests, and what remains. `None` stands for "unknown".
+        // The nodes, the lock, the host pods, the pending requests, and what remains. `None` stands for
+        // "unknown".
         let cases = [
             (Known(vec![clean.clone()]), Known(None), Known(vec![]), vec![], vec![]),
             (Unaffected, Unaffected, Unaffected, vec![], vec![]),
@@ -414,6 +440,7 @@ mod tests {
             (Known(vec![]), Unknown, Unaffected, vec![], vec![None]),
             (Known(vec![]), Known(None), Unknown, vec![], vec![None]),
         ];
+
         for (nodes, lock, host_pods, pending, expected) in cases {
             let observed = Observed { nodes, lock, host_pods };
             let found =

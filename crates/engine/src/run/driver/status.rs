@@ -1,6 +1,8 @@
-//! Publishes a run's actions on its nodes, as Events and as the conditions `MaintenanceInProgress` and `Drained`.
+//! Publishes a run's actions on its nodes, as Events and as the conditions `MaintenanceInProgress` and
+//! `Drained`.
 //!
-//! The requests are sent in the background and never fail a step. The end of the run waits briefly for those in flight.
+//! The requests are sent in the background and never fail a step. The end of the run waits briefly for those
+//! in flight.
 
 use crate::check::gate::failed_gates;
 use crate::context::{Direction, RunContext, StepContext};
@@ -57,15 +59,19 @@ impl StatusPublisher {
 
     fn enqueue(&mut self, node: &NodeName, channel: Channel, request: BoxFuture<'static, Result<(), Error>>) {
         let key = (node.clone(), channel);
-        let (previous, slots, problems) = (self.last.remove(&key), self.slots.clone(), self.problems.clone());
+        let previous = self.last.remove(&key);
+        let slots = self.slots.clone();
+        let problems = self.problems.clone();
         let task = tokio::spawn(async move {
             if let Some(previous) = previous {
                 let _ = previous.await;
             }
+
             let _slot = slots.acquire().await;
             if problems.lock().forbidden.contains(&channel) {
                 return;
             }
+
             match request.await {
                 Ok(()) => {}
                 Err(error) if error.kind == FailureKind::Forbidden => {
@@ -80,7 +86,8 @@ impl StatusPublisher {
     fn event(&mut self, ctx: &StepContext, node: &NodeName, reason: &'static str, text: &str) {
         let message = format!("{text} ({})", describe_run(ctx));
         let event = NodeEvent { reason, message, is_warning: reason == FAILED };
-        let (ctx, name) = (ctx.clone(), node.clone());
+        let ctx = ctx.clone();
+        let name = node.clone();
         let request = async move {
             // Only the process that holds the lock may publish the status.
             let has_lock = ctx.ensure_lock().await.is_ok();
@@ -93,10 +100,13 @@ impl StatusPublisher {
     }
 
     fn conditions(&mut self, ctx: &StepContext, node: &NodeName, state: MaintenanceState) {
-        let (ctx, name, problems) = (ctx.clone(), node.clone(), self.problems.clone());
+        let ctx = ctx.clone();
+        let name = node.clone();
+        let problems = self.problems.clone();
         if state == MaintenanceState::Ended {
             problems.lock().uncleared.insert(name.clone());
         }
+
         let request = async move {
             set_conditions(&ctx, &name, state).await?;
             if state == MaintenanceState::Ended {
@@ -118,7 +128,8 @@ impl StatusPublisher {
 
     /// Publishes the outcome of a step.
     pub(super) fn step_ended(&mut self, ctx: &StepContext, outcome: &Outcome) {
-        let (plan, kind) = (&ctx.shared.plan, ctx.step.kind);
+        let plan = &ctx.shared.plan;
+        let kind = ctx.step.kind;
         let failed: Vec<GateId> = ctx.shared.events.with_step(ctx.index, |step| {
             failed_gates(&step.gates).into_iter().map(|gate| gate.name.clone()).collect()
         });
@@ -127,6 +138,7 @@ impl StatusPublisher {
                 .shared
                 .events
                 .with_step(ctx.index, |step| step.gates.iter().any(|gate| gate.name == GateId::PodsLeft));
+
         let is_done = matches!(outcome, Outcome::Done(_) | Outcome::Warned(_));
         let is_settled = is_done || matches!(outcome, Outcome::Skipped(SkipReason::NotNeeded(_)));
         let state = match kind {
@@ -135,6 +147,7 @@ impl StatusPublisher {
             StepKind::Uncordon => Some(MaintenanceState::Ended),
             _ => None,
         };
+
         for node in step_nodes(ctx) {
             if let Some(state) = state.filter(|_| is_settled) {
                 self.conditions(ctx, node, state);
@@ -142,7 +155,8 @@ impl StatusPublisher {
             if let Some((reason, text)) = completed_action(kind, plan.kind).filter(|_| is_done) {
                 self.event(ctx, node, reason, text);
             } else if matches!(outcome, Outcome::Failed(_)) && has_begun(ctx) {
-                // The failure's own text may quote the output of a command, which is not for every reader of Events.
+                // The failure's own text may quote the output of a command, which is not for every reader of
+                // Events.
                 let checks =
                     prefixed("; failed checks: ", (!failed.is_empty()).then(|| GateId::join(&failed)));
                 self.event(ctx, node, FAILED, &format!("Step \"{}\" failed{checks}", kind.label()));
@@ -182,7 +196,8 @@ fn step_nodes(ctx: &StepContext) -> &[NodeName] {
     }
 }
 
-/// Returns whether the run has begun a maintenance. A run that is refused before its cordon publishes nothing.
+/// Returns whether the run has begun a maintenance. A run that is refused before its cordon publishes
+/// nothing.
 fn has_begun(ctx: &StepContext) -> bool {
     ctx.shared.events.any_step(StepKind::Cordon, |step| step.state.is_done_or_skipped())
 }
@@ -191,10 +206,13 @@ fn describe_run(ctx: &StepContext) -> String {
     format!("run {} by {}", ctx.shared.run, ctx.settings().holder)
 }
 
-/// Journals the update and sends it, retrying transient errors. It proceeds even if the step was cancelled since.
+/// Journals the update and sends it, retrying transient errors. It proceeds even if the step was cancelled
+/// since.
 async fn set_conditions(ctx: &StepContext, node: &NodeName, state: MaintenanceState) -> Result<(), Error> {
-    let (change, message) = (Change::Publish(node.clone()), format!("Set for {}", describe_run(ctx)));
+    let change = Change::Publish(node.clone());
+    let message = format!("Set for {}", describe_run(ctx));
     ctx.begin_changes(std::slice::from_ref(&change), Direction::Revert).await?;
+
     let mut tries = 0;
     let result = loop {
         let attempt = async {
@@ -204,6 +222,7 @@ async fn set_conditions(ctx: &StepContext, node: &NodeName, state: MaintenanceSt
             }
             ctx.cluster().set_maintenance_conditions(node, state, &message, ctx.permit()).await
         };
+
         match attempt.await {
             Err(error) if error.kind == FailureKind::NotFound => break Ok(()),
             Err(error) if error.kind.is_transient() && tries < MAX_RETRIES => {}
@@ -230,6 +249,7 @@ impl StatusPublisher {
                 self.event(&ctx, node, "MaintenanceAborted", "Aborted the run");
             }
         }
+
         // The process that uncordoned a node may have been killed before it removed the conditions.
         for (index, planned) in shared.plan.steps.iter().enumerate() {
             let node =
@@ -241,6 +261,7 @@ impl StatusPublisher {
                 self.conditions(&ctx, &node, MaintenanceState::Ended);
             }
         }
+
         let pending = std::mem::take(&mut self.last);
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(pending.into_values())).await;
         let Problems { forbidden, uncleared } = std::mem::take(&mut *self.problems.lock());

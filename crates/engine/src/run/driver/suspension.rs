@@ -7,7 +7,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 const TICK: Duration = Duration::from_secs(2);
 
-/// Runs `work`, and extends the step by each suspension before `work` can compare its deadline with the clock.
+/// Runs `work`, and extends the step by each suspension before `work` can compare its deadline with the
+/// clock.
 pub(super) async fn excluding_suspensions<T>(ctx: &StepContext, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     let mut ticks = interval(TICK);

@@ -1,7 +1,7 @@
 //! Resumes or undoes a run that another process left unfinished.
 //!
-//! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process. Only one
-//! process can hold a journal open, so two processes never drive the same run.
+//! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process.
+//! Only one process can hold a journal open, so two processes never drive the same run.
 
 use super::imported::{check_imported, distrust, open_verified, open_with_settings, verified_plan};
 use super::{Driver, Run, journal_header, run_span};
@@ -41,7 +41,8 @@ pub(crate) struct Takeover {
     pub wrap_up: Option<WrapUp>,
 }
 
-/// Resumes or undoes the run in `record`. Fails if its journal cannot be opened or the run cannot be taken over here.
+/// Resumes or undoes the run in `record`. Fails if its journal cannot be opened or the run cannot be taken
+/// over here.
 pub(crate) fn take_over_run(
     backends: Backends,
     record: &Record,
@@ -76,7 +77,8 @@ fn reject_node_run(record: &Record, settings: &Settings) -> Result<(), Failure> 
     if !path.exists() {
         return Ok(());
     }
-    let (resume, abort) = (cmd!("pitstop runs resume {}", roll), cmd!("pitstop runs abort {}", roll));
+    let resume = cmd!("pitstop runs resume {}", roll);
+    let abort = cmd!("pitstop runs abort {}", roll);
     Err(failure!(Denied, "run {} is part of {roll}", record.header.run)
         .with_hint(format!("run {resume} or {abort}")))
 }
@@ -89,9 +91,11 @@ fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -
         let message = format!("run {run} belongs to context {}, not {}", header.context, settings.context);
         return Err(denied(message).with_hint(format!("add --context {}", header.context)));
     }
+
     let Some(view) = &record.view else {
         return Err(denied(format!("run {run} was killed before it made any changes; nothing to resume")));
     };
+
     let reason = match (aborts, view.state) {
         (true, RunState::Done) if view.ended.is_some() => Some("it is already complete".to_owned()),
         (true, RunState::Aborted) if view.ended.is_some() && !view.has_failed_undo() => {
@@ -114,6 +118,7 @@ fn take_over(
     let watched = record.lock.clone().filter(|_| record.is_lock_idle);
     // A Job that stops stores its copy and then releases the lock itself.
     let is_left_by_job = record.copy.is_some() && record.last_header().job.is_some();
+
     // The run of a node inherits the settings that its roll has restored.
     let (journal, mut record, approved) = if roll.is_some() {
         Journal::reopen(&record.path).map(|(journal, record)| (journal, record, BTreeSet::new()))?
@@ -126,6 +131,7 @@ fn take_over(
     };
     let settings = &backends.settings;
     check_context_and_state(&record, settings, aborts)?;
+
     let damaged = || failure!(Local, "journal {} contains no plan", record.path.display());
     let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
     let id = record.header.run.clone();
@@ -135,6 +141,7 @@ fn take_over(
         ..journal_header(&id, &plan, &backends, &permit)
     };
     journal.write(&JournalLine::Header(header), true)?;
+
     let by = settings.holder.clone();
     let confirmed = permit.confirmation().name().to_owned();
     let mut resume_actions = record.course();
@@ -154,25 +161,30 @@ fn take_over(
     shared.wrap_up = wrap_up;
     shared.doubts.inherit(&record.changes);
     restore_decisions(&shared, &record, &view);
+
     let mut driver = Driver::new(Arc::new(shared), channels, mode);
     driver.resume_actions = resume_actions;
     if !aborts {
         driver.control.restore_pause(&view);
     }
+
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;
         let locked = driver.reacquire_lock(&record.last_header().holder, is_left_by_job).await;
         let owns_run = locked.is_ok();
         if owns_run && aborts && (record.is_imported() || record.checkpoint.locked.is_some()) {
-            // The run may have released its lock, and others would continue a copy that does not show the abort.
+            // The run may have released its lock, and others would continue a copy that does not show the
+            // abort.
             driver.shared.copier();
         }
+
         let end = match locked {
             Err(failure) => driver.fail_takeover(failure).await,
             Ok(()) if aborts => driver.run_undo().await,
             Ok(()) => driver.resume_steps(record).boxed().await,
         };
+
         // Otherwise the process that still drives the run may be using them.
         if owns_run {
             driver.release_host_pods().boxed().await;
@@ -214,12 +226,15 @@ impl Driver {
         {
             return self.fail_takeover(failure).await;
         }
+
         self.start_probes(&super::run_probes::baselines_from_events(&record.events)).await;
         drop(record);
+
         let nodes = match self.fetch_same_nodes().await {
             Ok(nodes) => nodes,
             Err(failure) => return self.fail_takeover(failure).await,
         };
+
         // The `after` hooks follow the uncordon, and a process whose record is lost may have reached them.
         let has_node_hook = self.shared.events.any_step(StepKind::BeforeNode, |step| step.state.is_done());
         let is_back_in_service = has_node_hook && nodes.iter().any(|row| !row.cordoned);
@@ -247,6 +262,7 @@ impl Driver {
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
         let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
         let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return Ok(()) };
+
         let acquire = tokio::time::timeout(API_TIMEOUT, async {
             if let Some(holder) = fetch_holder_for_run(&ctx).await? {
                 if holder != last_holder {
@@ -265,6 +281,7 @@ impl Driver {
             }
             Ok(())
         });
+
         match unless_cancelled(&self.cancel, acquire).await {
             None => Err(failure!(Cancelled, "stopped before acquiring the lock")),
             Some(Ok(result)) => result,
@@ -281,7 +298,9 @@ impl Driver {
         if self.shared.plan.kind.rules().may_replace_nodes || self.shared.plan.is_query() {
             return Ok(Vec::new());
         }
-        let (checkpoint, mut rows) = (self.shared.checkpoint(), Vec::new());
+
+        let checkpoint = self.shared.checkpoint();
+        let mut rows = Vec::new();
         for node in &self.shared.plan.nodes {
             let initial = checkpoint.found.as_ref().and_then(|found| found.nodes.get(node));
             let uid = initial.map(|initial| initial.uid.clone()).or_else(|| checkpoint.node_uid.clone());

@@ -7,7 +7,8 @@ use pitstop_domain::{Change, LeftoverState, RunState, RunView};
 impl Leftovers<'_> {
     /// Returns the changes that can still take effect, including those that cannot be read.
     async fn read_unanswered(&self) -> Vec<Change> {
-        let (doubts, plan) = (&self.shared.doubts, &self.shared.plan);
+        let doubts = &self.shared.doubts;
+        let plan = &self.shared.plan;
         let is_own = |change: &Change| match change {
             // A roll shares its doubts with its node runs.
             Change::TakeLock => plan.parent.is_none(),
@@ -16,6 +17,7 @@ impl Leftovers<'_> {
             Change::Borrow(_) => false,
             _ => change.is_within(&plan.nodes),
         };
+
         let mut found = Vec::new();
         for change in doubts.outstanding().into_iter().filter(is_own) {
             match self.fetch_change_state(&change).await {
@@ -28,7 +30,8 @@ impl Leftovers<'_> {
         found
     }
 
-    /// Waits until each request without a response has taken effect or expired, so that an undo finds its change.
+    /// Waits until each request without a response has taken effect or expired, so that an undo finds its
+    /// change.
     ///
     /// Returns `false` if the run was interrupted. A failed read proves nothing, so the wait continues.
     pub(super) async fn await_unanswered(&self) -> bool {
@@ -47,6 +50,7 @@ impl Leftovers<'_> {
                 tokio::time::sleep(shared.backends.settings.timing.poll).await;
             }
         };
+
         if shared.doubts.outstanding().is_empty() {
             return true;
         }

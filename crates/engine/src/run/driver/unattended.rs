@@ -1,4 +1,5 @@
-//! Continues a run that has stopped, without ending its process. This is what `runs resume` does to a detached run.
+//! Continues a run that has stopped, without ending its process. This is what `runs resume` does to a
+//! detached run.
 
 use super::Driver;
 use super::stop_reason::warned_steps;
@@ -18,8 +19,8 @@ fn accepted_findings(command: &RunCommand) -> BTreeMap<String, String> {
     }
 }
 
-/// Returns the steps to repeat before step `index`: those that a new process would, and the check that ran last if it
-/// warned.
+/// Returns the steps to repeat before step `index`: those that a new process would, and the check that ran
+/// last if it warned.
 fn steps_to_repeat(view: &RunView, index: usize) -> Vec<usize> {
     let earlier = view.steps.get(..index).unwrap_or_default();
     let has_warned = |at: &usize| {
@@ -35,7 +36,8 @@ fn steps_to_repeat(view: &RunView, index: usize) -> Vec<usize> {
 }
 
 impl Driver {
-    /// Applies `Resume` or `Unblock` to a run that has stopped at step `index`. Returns whether it may continue.
+    /// Applies `Resume` or `Unblock` to a run that has stopped at step `index`. Returns whether it may
+    /// continue.
     pub(crate) async fn resume_stopped(&mut self, index: usize, command: RunCommand) -> bool {
         if matches!(command, RunCommand::Resume { .. })
             && let Some(reason) = self.automatic_mode_blocker(index).await
@@ -49,14 +51,16 @@ impl Driver {
         true
     }
 
-    /// Applies `Resume` or `Unblock` to a run that has not stopped. It cancels a pause, but passes no warning.
+    /// Applies `Resume` or `Unblock` to a run that has not stopped. It cancels a pause, but passes no
+    /// warning.
     pub(super) async fn resume_running(&mut self, index: usize, command: RunCommand) {
         self.control.apply(Trigger::Unpaused);
         self.accept_and_record(index, command).await;
     }
 
     async fn accept_and_record(&self, index: usize, command: RunCommand) {
-        let (shared, accepted) = (&self.shared, accepted_findings(&command));
+        let shared = &self.shared;
+        let accepted = accepted_findings(&command);
         if !accepted.is_empty()
             && let Err(failure) =
                 shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(accepted.clone()))
@@ -64,6 +68,7 @@ impl Driver {
             shared.events.warn(index, failure.to_line()).await;
         }
         shared.accepted.add_all(&accepted);
+
         // A roll records the decisions about its nodes, with their author.
         if shared.plan.parent.is_none() {
             for (gate, reason) in accepted {
@@ -74,7 +79,8 @@ impl Driver {
         self.record_decision(index, command, ()).await;
     }
 
-    /// Arranges for the checks that stopped the run before step `index` to run again. Returns the step to continue at.
+    /// Arranges for the checks that stopped the run before step `index` to run again. Returns the step to
+    /// continue at.
     pub(super) fn rewind(&mut self, index: usize) -> usize {
         let repeated = self.shared.events.with_view(|view| steps_to_repeat(view, index)).unwrap_or_default();
         let first = repeated.iter().copied().min().unwrap_or(index);

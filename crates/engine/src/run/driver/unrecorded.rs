@@ -10,7 +10,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Leftovers<'_> {
-    /// Records a reboot request that the Node shows and an outdated journal lacks, so that the undo keeps the cordon.
+    /// Records a reboot request that the Node shows and an outdated journal lacks, so that the undo keeps the
+    /// cordon.
     ///
     /// Returns `false` if the Node cannot be read, in which case the undo must not begin.
     pub(super) async fn adopt_unrecorded_reboot(&self) -> bool {
@@ -22,11 +23,13 @@ impl Leftovers<'_> {
         let Some(ctx) = index.filter(|_| self.is_resumed).and_then(|index| shared.step_context(index)) else {
             return true;
         };
+
         let checkpoint = shared.checkpoint();
         let (Some(node), Some(boot)) = (&ctx.step.node, checkpoint.stale_boot.or(checkpoint.boot_at_start))
         else {
             return true;
         };
+
         let read =
             ctx.retry("reading the node", || ctx.cluster().fetch_node_annotation(node, REBOOT_REQUESTED));
         match tokio::time::timeout(RETRY_TIMEOUT, read).await {
@@ -41,7 +44,8 @@ impl Leftovers<'_> {
         true
     }
 
-    /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort removes them.
+    /// Adds the taints that the journal of a resumed roll lacks to its temporary changes, so that an abort
+    /// removes them.
     ///
     /// A taint does not name its roll, so this needs the lock. Whatever fails here is reported as remaining.
     pub(super) async fn adopt_unrecorded_taints(&self) {
@@ -50,11 +54,13 @@ impl Leftovers<'_> {
         if !is_roll || !self.is_resumed || shared.renewer().is_none() {
             return;
         }
+
         let Ok(Ok(rows)) =
             tokio::time::timeout(READ_TIMEOUT, shared.backends.cluster.list_node_objects()).await
         else {
             return;
         };
+
         let own = rows.into_iter().filter(|row| is_tainted(row) && shared.plan.nodes.contains(&row.name));
         let mut nodes: Vec<NodeName> = own.map(|row| row.name).collect();
         let mut changes = shared.checkpoint().pending_reverts;
@@ -70,6 +76,7 @@ impl Leftovers<'_> {
         } else if nodes.is_empty() {
             return;
         }
+
         changes.push(TemporaryChange::NodesMarked { nodes });
         if shared.save(|checkpoint| checkpoint.pending_reverts.clone_from(&changes)).is_ok() {
             shared.events.emit(RunChange::TemporaryChanges { changes }).await;

@@ -1,4 +1,5 @@
-//! Enforces maintenance windows. Outside a window, a step that makes changes starts only after a user confirms it.
+//! Enforces maintenance windows. Outside a window, a step that makes changes starts only after a user
+//! confirms it.
 
 use super::Driver;
 use pitstop_backend::clock::now;
@@ -12,8 +13,8 @@ const MARGIN_DIVISOR: u32 = 4;
 impl Driver {
     /// Evaluates the window at the start of the run.
     ///
-    /// A drain that a user confirms outside the windows is exempt as a whole, because its steps are not confirmed
-    /// individually.
+    /// A drain that a user confirms outside the windows is exempt as a whole, because its steps are not
+    /// confirmed individually.
     pub(super) async fn check_initial_window(&mut self) {
         let opening = self.refresh_window().await;
         self.is_window_overridden = self.control.is_confirmed_as_a_whole() && !opening.is_open();
@@ -45,7 +46,8 @@ impl Driver {
         if opening.is_open() { None } else { Some(Hold::WindowClosed(opening)) }
     }
 
-    /// Turns off automatic mode if the run of `node` would not finish before the window closes, and returns whether it did.
+    /// Turns off automatic mode if the run of `node` would not finish before the window closes, and returns
+    /// whether it did.
     ///
     /// `duration` is the expected duration, and `estimate` describes it along with its basis.
     pub(crate) async fn hold_if_window_too_short(
@@ -78,7 +80,8 @@ impl Driver {
         true
     }
 
-    /// Turns off automatic mode before step `index`, and pauses a run whose steps are not confirmed individually.
+    /// Turns off automatic mode before step `index`, and pauses a run whose steps are not confirmed
+    /// individually.
     pub(super) async fn hold(&mut self, index: usize, hold: Hold) {
         self.control.apply(Trigger::Held);
         self.shared.events.emit(hold.at(index)).await;

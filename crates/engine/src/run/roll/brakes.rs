@@ -32,11 +32,13 @@ pub(super) struct BrakeState {
 impl BrakeState {
     /// Ends the request, so that neither it nor its answer applies to a later node or attempt.
     pub(super) fn end_request(&mut self) {
-        (self.requested, self.approved) = (None, None);
+        self.requested = None;
+        self.approved = None;
     }
 }
 
-/// Completes once rolls are paused, so that a roll shows a pause before its interval between two nodes has ended.
+/// Completes once rolls are paused, so that a roll shows a pause before its interval between two nodes has
+/// ended.
 ///
 /// Errors are ignored here, because the annotation is read again before each node.
 pub(super) async fn await_pause(backends: &Backends) {
@@ -59,9 +61,11 @@ impl Roll<'_> {
         now().plus(self.shared.backends.settings.timing.poll * POLL_FACTOR)
     }
 
-    /// Waits while rolls are paused. `next` is the step that is about to start, or `None` before one is selected.
+    /// Waits while rolls are paused. `next` is the step that is about to start, or `None` before one is
+    /// selected.
     ///
-    /// An idle roll reads the annotation before anything else, so that whatever people do during the pause cannot fail it.
+    /// An idle roll reads the annotation before anything else, so that whatever people do during the pause
+    /// cannot fail it.
     pub(super) async fn wait_while_paused(&mut self, next: Option<usize>) -> Scheduling {
         let applies = self.shared.events.with_roll(|roll| {
             let is_open = |step: &usize| roll.node_run(*step).is_some_and(NodeRunView::is_in_progress);
@@ -72,9 +76,11 @@ impl Roll<'_> {
                 }
             })
         });
+
         if applies != Some(true) {
             return ControlFlow::Continue(());
         }
+
         let pause = match find_pause(&self.shared.backends).await {
             Ok(None) => return ControlFlow::Continue(()),
             Ok(Some(pause)) => pause,
@@ -91,9 +97,12 @@ impl Roll<'_> {
                 return self.wait_for_next_node(Wait::External(describe_unreadable(&failure))).await;
             }
         };
+
         // A confirmation from before the pause says nothing about the cluster after it.
-        (self.runs.confirmed, self.runs.idle_since) = (None, None);
+        self.runs.confirmed = None;
+        self.runs.idle_since = None;
         self.runs.brakes.end_request();
+
         if self.runs.active.is_empty() {
             self.show_on_lock("paused");
             self.publish_wait(Wait::AllPaused { pause: pause.describe(), is_finishing: false }, None).await;
@@ -119,7 +128,8 @@ impl Roll<'_> {
         }
     }
 
-    /// Waits until the node of `step` is approved, if it needs to be. A confirmation approves it without this function.
+    /// Waits until the node of `step` is approved, if it needs to be. A confirmation approves it without this
+    /// function.
     pub(super) async fn wait_for_approval(&mut self, step: usize) -> Scheduling {
         let node = self.shared.events.with_roll(|roll| {
             let node_run = roll.node_run(step).filter(|node_run| !node_run.is_in_progress())?;
@@ -129,14 +139,18 @@ impl Roll<'_> {
         let Some(node) = node.filter(|_| self.runs.brakes.approved != Some(step)) else {
             return ControlFlow::Continue(());
         };
+
         self.runs.confirmed = None;
         let was_requested = self.runs.brakes.requested.replace(step) == Some(step);
         let mut command = None;
-        // A terminal that prompts does not follow the run meanwhile, and a stop for another reason needs its own decision.
+
+        // A terminal that prompts does not follow the run meanwhile, and a stop for another reason needs its
+        // own decision.
         let is_stopped = self.driver.control.is_paused()
             || self.shared.events.with_view(|view| view.held.is_some()).unwrap_or_default();
         let reads_lease =
             self.shared.attendance.is_unattended() && self.shared.renewer().is_some() && !is_stopped;
+
         if reads_lease {
             self.show_on_lock(&LockStep::AwaitingApproval(node.clone()).to_string());
             if self.take_approval(step, &node, was_requested).await {
@@ -149,13 +163,15 @@ impl Roll<'_> {
             let namespace = &self.shared.backends.settings.lease_namespace;
             command = Some(approve_command(namespace, &node));
         }
+
         self.publish_wait(Wait::Approval { node, command }, Some(step)).await;
         ControlFlow::Break(reads_lease.then(|| self.next_reading()))
     }
 
     /// Removes an approval from the Lease, and returns whether it answers the request for `node`.
     async fn take_approval(&self, step: usize, node: &NodeName, was_requested: bool) -> bool {
-        let (backends, events) = (&self.shared.backends, &self.shared.events);
+        let backends = &self.shared.backends;
+        let events = &self.shared.events;
         let taken = backends.cluster.take_approval(&backends.settings.lease_namespace, &self.shared.permit);
         match Box::pin(taken).await {
             Ok(Some(named)) if named == *node && was_requested => {

@@ -1,4 +1,5 @@
-//! Handles user commands sent to a roll: confirming, skipping, postponing or aborting nodes, and changing the pauses.
+//! Handles user commands sent to a roll: confirming, skipping, postponing or aborting nodes, and changing the
+//! pauses.
 
 use super::Roll;
 use super::state::Disposition;
@@ -11,6 +12,7 @@ impl Roll<'_> {
     pub(super) async fn handle_roll_command(&mut self, command: RunCommand) {
         // Force the state to be published again, even if unchanged, so that the client prompts again.
         self.driver.state = None;
+
         let stuck = self.runs.first_stuck().map(|(step, _)| step);
         let focus = stuck.or_else(|| self.runs.first_active());
         let decides_node = match command {
@@ -18,6 +20,7 @@ impl Roll<'_> {
             RunCommand::Retry | RunCommand::Postpone(_) | RunCommand::Unblock { .. } => stuck.is_some(),
             _ => false,
         };
+
         match command {
             RunCommand::Confirm(step) => self.confirm_node(step).await,
             RunCommand::Automatic => self.enable_automatic_roll().await,
@@ -64,6 +67,7 @@ impl Roll<'_> {
             | RunCommand::Extend { .. }
             | RunCommand::Named { .. } => {}
         }
+
         if decides_node {
             Box::pin(self.continue_unattended()).await;
         }
@@ -99,14 +103,18 @@ impl Roll<'_> {
             .or(next_step)
             .or(self.first_node_step())
             .unwrap_or(0);
+
         if let Some(reason) = self.driver.automatic_mode_blocker(index).await {
             self.driver.reject(index, reason).await;
             return;
         }
-        // Switching to automatic mode counts as confirming a canary that has ended, or as approving the one node that waits.
+
+        // Switching to automatic mode counts as confirming a canary that has ended, or as approving the one
+        // node that waits.
         self.approve_waiting_node(&RunCommand::Automatic);
         self.runs.is_past_canary |= next_step.is_some() && self.has_canary_ended();
         self.driver.enable_automatic(index).await;
+
         for child in self.runs.active.values_mut().filter(|child| child.state() != RunState::Failed) {
             child.send_command(RunCommand::Automatic).await;
             // Assume that it is running until it reports otherwise, so that the user is not prompted twice.
@@ -151,13 +159,15 @@ impl Roll<'_> {
         }
     }
 
-    /// Returns whether an earlier process started the run of a queued node. Only resuming that run can undo it.
+    /// Returns whether an earlier process started the run of a queued node. Only resuming that run can undo
+    /// it.
     fn has_interrupted_run(&self, step: usize) -> bool {
         self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone()).is_some()
     }
 
-    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once an undo would leave it cordoned,
-    /// and while the run of an earlier process waits to be resumed, because nothing would undo that run.
+    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once an undo would
+    /// leave it cordoned, and while the run of an earlier process waits to be resumed, because nothing would
+    /// undo that run.
     async fn postpone_node(&mut self, step: usize) {
         let queued = self.shared.events.with_roll(|roll| Some(roll.queue.contains(&step)));
         let name = self.shared.plan.steps.get(step).and_then(|step| step.node.clone());

@@ -50,6 +50,7 @@ impl Roll<'_> {
         if !self.runs.active.get(&step).is_some_and(NodeRun::is_stuck) {
             return;
         }
+
         let is_window_closed = self.driver.window_blocker(step).await.is_some();
         let affects_all_nodes =
             is_window_closed || self.driver.is_alarmed() || self.driver.control.is_paused();
@@ -58,6 +59,7 @@ impl Roll<'_> {
         let may_postpone =
             self.shared.events.with_roll(|roll| Some(roll.may_postpone(roll.node_run(step)?, who)));
         let Some(child) = self.runs.active.get_mut(&step) else { return };
+
         let stop = NodeStop {
             who,
             has_failed: child.state() == RunState::Failed,
@@ -67,12 +69,14 @@ impl Roll<'_> {
             keeps_going,
             is_abandoned: self.runs.is_abandoned,
         };
+
         let cause = child.stop_reason();
         match stop.action() {
             NodeAction::Postpone => child.undo(Disposition::Postpone(cause)).await,
             NodeAction::Leave => child.detach(),
             NodeAction::Hold => {
-                let (node, reason) = (child.node.clone(), child.view.as_ref().and_then(RunView::hold_reason));
+                let node = child.node.clone();
+                let reason = child.view.as_ref().and_then(RunView::hold_reason);
                 self.hold_roll(step, Hold::NodeStopped { node, cause, reason, has_failed: stop.has_failed })
                     .await;
             }

@@ -1,9 +1,9 @@
 //! Services many nodes, each in its own run, with as many at a time as may be unavailable.
 //!
-//! The driver executes a roll's plan like any other until it reaches the per-node steps. A [`Roll`] then starts the node
-//! runs, handles their events and forwards commands to them. It reads the cluster and carries out decisions, but makes none:
-//! the [`Scheduler`](pitstop_domain::run::roll::schedule::Scheduler) picks the next node, and the
-//! [policy](pitstop_domain::run::policy) says what happens when one stops.
+//! The driver executes a roll's plan like any other until it reaches the per-node steps. A [`Roll`] then
+//! starts the node runs, handles their events and forwards commands to them. It reads the cluster and carries
+//! out decisions, but makes none: the [`Scheduler`](pitstop_domain::run::roll::schedule::Scheduler) picks the
+//! next node, and the [policy](pitstop_domain::run::policy) says what happens when one stops.
 
 mod brakes;
 mod commands;
@@ -53,12 +53,14 @@ impl<'a> Roll<'a> {
     pub(crate) async fn run(mut self) -> RollEnding {
         self.requeue_own_worker().await;
         self.resume_node_runs().await;
+
         let mut wake = None;
         loop {
             if std::mem::take(&mut self.runs.needs_scheduling) {
                 wake = self.schedule_node_runs().await;
             }
             self.runs.siblings.is_queue_empty.store(self.first_queued().is_none(), Ordering::Relaxed);
+
             if let Some(ending) = self.status().ending() {
                 if ending == RollEnding::Completed {
                     *self.shared.first_pass.lock() = self.runs.siblings.first_pass.lock().take();
@@ -66,6 +68,7 @@ impl<'a> Roll<'a> {
                 self.publish_wait(Wait::Nodes, None).await;
                 return ending;
             }
+
             self.publish_state().await;
             let is_resting =
                 self.runs.wait_status.as_ref().is_some_and(|status| status.wait.until().is_some())
@@ -98,8 +101,8 @@ impl<'a> Roll<'a> {
         }
     }
 
-    /// Moves the node of a Job's runner to the end of the queue if it is an untouched worker. A successor can land on any
-    /// node, including the canary.
+    /// Moves the node of a Job's runner to the end of the queue if it is an untouched worker. A successor can
+    /// land on any node, including the canary.
     async fn requeue_own_worker(&self) {
         let Some(own_node) = self.shared.backends.settings.own_node() else { return };
         let reorder = |roll: &RollView| {
@@ -112,6 +115,7 @@ impl<'a> Roll<'a> {
             queue[position..].rotate_left(1);
             if queue == roll.queue { None } else { Some(queue) }
         };
+
         if let Some(queue) = self.shared.events.with_roll(reorder) {
             self.shared.events.emit(RunChange::Queued { queue, postponed: None, why: String::new() }).await;
         }
@@ -119,18 +123,22 @@ impl<'a> Roll<'a> {
 
     /// Resumes the node runs of an earlier process that cannot wait.
     ///
-    /// The other runs that it started stay at the head of the queue and pass the usual checks before they resume.
+    /// The other runs that it started stay at the head of the queue and pass the usual checks before they
+    /// resume.
     async fn resume_node_runs(&mut self) {
         let view = self.shared.events.view();
         let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return };
+
         // If another worker had started, the earlier process was already past the canary.
         let mut begun = roll.node_runs.iter().filter(|node_run| node_run.began.is_some());
         self.runs.is_past_canary = begun.any(|node_run| node_run.group == RollGroup::Workers);
         self.runs.siblings.restore(self.shared.checkpoint());
+
         if self.driver.is_resumed() && roll.options.action == RollAction::Reboot {
             let nodes = self.shared.checkpoint().found.into_iter().flat_map(|found| found.nodes);
             self.runs.siblings.set_initial_boots(nodes.map(|(name, node)| (name, node.boot_id)).collect());
         }
+
         let mut committed: Vec<&NodeRunView> = Vec::new();
         for node_run in
             roll.node_runs.iter().filter(|node| node.run.is_some() && roll.queue.contains(&node.step))
@@ -141,6 +149,7 @@ impl<'a> Roll<'a> {
                 ResumePriority::Immediate => self.start_node_run(node_run.step).await,
             }
         }
+
         // Resume one group at a time, and one node at a time outside the worker group.
         let group = committed.iter().map(|node_run| node_run.group).min();
         let max_concurrent = if group == Some(RollGroup::Workers) { usize::MAX } else { 1 };
@@ -171,7 +180,8 @@ impl<'a> Roll<'a> {
             has_failed_nodes: self.runs.has_failures,
             keeps_going: self.keeps_going(),
             is_abandoned: self.runs.is_abandoned,
-            // The published state lags behind a wait that has just begun, and nothing would wake the loop again.
+            // The published state lags behind a wait that has just begun, and nothing would wake the loop
+            // again.
             awaits_decision: self.runs.next_step().is_some() || is_published_as_waiting,
         }
     }
@@ -188,7 +198,8 @@ impl<'a> Roll<'a> {
         self.driver.set_state(state).await;
     }
 
-    /// Publishes what the roll is waiting for, unless that is unchanged. `next` is the step that a confirmation starts.
+    /// Publishes what the roll is waiting for, unless that is unchanged. `next` is the step that a
+    /// confirmation starts.
     async fn publish_wait(&mut self, wait: Wait, next: Option<usize>) {
         let status = WaitStatus { wait, next };
         if self.runs.wait_status.as_ref() == Some(&status) {

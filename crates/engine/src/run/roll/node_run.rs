@@ -42,6 +42,7 @@ impl Roll<'_> {
         let Some(node) = self.shared.plan.steps.get(step).and_then(|step| step.node.clone()) else { return };
         self.shared.events.emit(RunChange::StepStarted { step, attempt }).await;
         self.runs.siblings.set_baseline(self.shared.baseline());
+
         match self.determine_start(step, &node) {
             Ok(NodeRunStart::Fresh) => {
                 self.runs.prepare(step, node, PlanInput::fetch_with_retry(self.shared.backends.clone()));
@@ -69,8 +70,8 @@ impl Roll<'_> {
 
     /// Launches a node run once its plan input has been fetched.
     ///
-    /// The run is not launched if the fetch failed, the run was cancelled in the meantime, or the node is gone or
-    /// already upgraded.
+    /// The run is not launched if the fetch failed, the run was cancelled in the meantime, or the node is
+    /// gone or already upgraded.
     pub(super) async fn handle_plan_input(&mut self, step: usize, input: Result<PlanInput, Failure>) {
         let Some(child) = self.runs.active.get(&step) else { return };
         let node = child.node.clone();
@@ -82,6 +83,7 @@ impl Roll<'_> {
             self.runs.remove(step);
             return self.end_step(step, outcome, Duration::ZERO).await;
         }
+
         let not_needed = match &input {
             Ok(input) if !input.cluster.nodes.contains_key(&node) => Some(format!("{node} no longer exists")),
             Ok(input) if self.has_rebooted_since_selection(&node, input) => {
@@ -92,10 +94,12 @@ impl Roll<'_> {
             }
             Err(_) => None,
         };
+
         if let Some(reason) = not_needed {
             self.runs.remove(step);
             return self.end_step(step, Outcome::not_needed(reason), Duration::ZERO).await;
         }
+
         let launched = match input {
             Ok(input) => self.spawn_node_run(step, &node, &input).await,
             Err(failure) => Err(failure),
@@ -124,8 +128,8 @@ impl Roll<'_> {
         })
     }
 
-    /// Returns the outcome for a node that has rebooted since a resumed roll started. The journal may be outdated, so
-    /// that can have been this roll's own reboot, and it is not repeated.
+    /// Returns the outcome for a node that has rebooted since a resumed roll started. The journal may be
+    /// outdated, so that can have been this roll's own reboot, and it is not repeated.
     fn find_unrecorded_reboot(&self, node: &NodeName, input: &PlanInput) -> Option<Outcome> {
         let row = input.cluster.nodes.get(node)?;
         let is_reboot = self.shared.plan.roll_action() == Some(&RollAction::Reboot);
@@ -134,6 +138,7 @@ impl Roll<'_> {
         {
             return None;
         }
+
         let message = format!("{node} has rebooted since the roll started, and is not rebooted again");
         Some(if row.cordoned {
             Outcome::Warned(format!("{message}; verify it, then run {}", cmd!("pitstop uncordon {}", node)))
@@ -147,12 +152,13 @@ impl Roll<'_> {
 
     /// Returns the target version if `node` is already upgraded and can be skipped.
     ///
-    /// No node is skipped if all of them started at that version: the upgrade is then deliberate, since kubeadm may
-    /// still update etcd.
+    /// No node is skipped if all of them started at that version: the upgrade is then deliberate, since
+    /// kubeadm may still update etcd.
     async fn already_upgraded_to(&self, node: &NodeName, input: &PlanInput) -> Option<Version> {
         let &RollAction::Upgrade(Upgrade { to, reboots: false }) = self.shared.plan.roll_action()? else {
             return None;
         };
+
         let matches_target = |version: &str| Version::parse_lenient(version) == Some(to);
         let is_deliberate =
             self.shared.checkpoint().found?.nodes.values().all(|node| matches_target(&node.version));
@@ -160,6 +166,7 @@ impl Roll<'_> {
         if is_deliberate || row.cordoned || !matches_target(&row.version) {
             return None;
         }
+
         let components = self.shared.backends.cluster.list_control_plane_components().await.ok()?;
         let on_node = components.iter().filter(|component| component.node.as_ref() == Some(node));
         on_node
@@ -180,7 +187,9 @@ impl Roll<'_> {
         let id = run_id(&plan);
         // Journal the run ID first so that a process that resumes the roll can find it.
         self.shared.events.emit(RunChange::NodeRunStarted { step, run: id.clone() }).await;
-        let (backends, op) = (self.shared.backends.clone(), self.shared.events.op());
+
+        let backends = self.shared.backends.clone();
+        let op = self.shared.events.op();
         let run = start_node_run(backends, plan, permit, op, id, self.roll_context());
         if self.driver.control.is_paused() {
             // The run has just started, so its command channel has capacity.
@@ -214,11 +223,13 @@ impl Roll<'_> {
     pub(super) async fn handle_node_run_exit(&mut self, step: usize) {
         let Some(child) = self.runs.remove(step) else { return };
         self.publish_active_nodes();
+
         let elapsed = child.started.elapsed();
         let view = child.view.as_ref().filter(|view| view.ended.is_some());
         if let Some(undone) = view.filter(|view| view.state == RunState::Aborted) {
             self.schedule_recovery(step, undone);
         }
+
         // The undo may have found a reboot request that the journal lacked.
         let is_committed = view.is_some_and(pitstop_domain::RunView::is_committed);
         match (view.map(|view| view.state), child.disposition.clone()) {
@@ -262,7 +273,9 @@ impl Roll<'_> {
             Some(RollAction::Upgrade(_)) => "upgraded",
             _ => "rebooted",
         };
-        let (took, changes) = (format_duration(elapsed), self.change_summary(step));
+
+        let took = format_duration(elapsed);
+        let changes = self.change_summary(step);
         let message = if child.is_resumed {
             format!("{verb}, finished {took} after the resume{changes}")
         } else {
@@ -273,13 +286,15 @@ impl Roll<'_> {
             None => Outcome::Done(message),
         };
         self.complete_node_run(step, &child.node, outcome, elapsed).await;
+
         let warning = child.view.as_ref().and_then(final_check_warning);
         if let Some(reason) = warning.filter(|_| !self.keeps_going() && self.first_queued().is_some()) {
             self.hold_roll(step, Hold::NodeWarned { node: child.node.clone(), message: reason }).await;
         }
     }
 
-    /// Returns a message suffix that describes what a command or upgrade changed on the node, if anything was recorded.
+    /// Returns a message suffix that describes what a command or upgrade changed on the node, if anything was
+    /// recorded.
     fn change_summary(&self, step: usize) -> String {
         let action = self.shared.plan.roll_action();
         let is_command = matches!(action, Some(RollAction::Command(_) | RollAction::Upgrade(_)));
@@ -324,7 +339,8 @@ impl Roll<'_> {
     /// Records the nodes in progress in the maintenance lease.
     fn publish_active_nodes(&self) {
         let Some(renewer) = self.shared.renewer() else { return };
-        let (name, nodes) = (StepKind::NodeRun.name(), join(self.runs.siblings.active_nodes(), ", "));
+        let name = StepKind::NodeRun.name();
+        let nodes = join(self.runs.siblings.active_nodes(), ", ");
         renewer.set_step(&if nodes.is_empty() { name.to_owned() } else { format!("{name} of {nodes}") });
     }
 }

@@ -1,5 +1,5 @@
-//! Tracks postponed nodes. Each waits behind the others and is retried once its drain is unblocked or a delay has
-//! passed.
+//! Tracks postponed nodes. Each waits behind the others and is retried once its drain is unblocked or a delay
+//! has passed.
 
 use super::Roll;
 use super::remaining::describe_blocks;
@@ -52,7 +52,8 @@ impl Roll<'_> {
         now: Stamp,
     ) -> BTreeMap<usize, Deferral> {
         let delay = self.shared.backends.settings.timing.ready_timeout;
-        let (mut deferred, count) = (Vec::new(), queued.len());
+        let mut deferred = Vec::new();
+        let count = queued.len();
         for node_run in queued {
             let Some(until) = node_run.put_off.map(|at| at.plus(delay)) else { continue };
             let is_released = self.runs.confirmed == Some(node_run.step)
@@ -61,17 +62,21 @@ impl Roll<'_> {
                 deferred.push((node_run, until));
             }
         }
+
         let mut deferrals = BTreeMap::new();
         if deferred.is_empty() {
             return deferrals;
         }
-        // Each forecast lists all pods, and decides nothing while other nodes are ahead. The last may be the runner's own.
+
+        // Each forecast lists all pods, and decides nothing while other nodes are ahead. The last may be the
+        // runner's own.
         if count > deferred.len() + 1 {
             let deferral = |(node_run, until): (&NodeRunView, Stamp)| {
                 (node_run.step, Deferral { until, blocked_by: None })
             };
             return deferred.into_iter().map(deferral).collect();
         }
+
         let drainable = self.drainable_steps(deferred.iter().map(|(node_run, _)| *node_run).collect()).await;
         for (node_run, until) in
             deferred.into_iter().filter(|(node_run, _)| !drainable.contains(&node_run.step))
@@ -96,7 +101,10 @@ impl Roll<'_> {
         if self.runs.postponed.cache_key.as_ref() == Some(&cache_key) {
             return self.runs.postponed.drainable.clone();
         }
-        let (mut drainable, mut block_reason, mut is_cacheable) = (BTreeSet::new(), None, true);
+
+        let mut drainable = BTreeSet::new();
+        let mut block_reason = None;
+        let mut is_cacheable = true;
         for node_run in blocked {
             let prediction =
                 forecast(cluster, std::slice::from_ref(&node_run.node), &self.shared.plan.drain).await;
@@ -111,11 +119,13 @@ impl Roll<'_> {
                     Ok(_) => None,
                     Err(error) => Some(error.to_string()),
                 };
+
             match blocker {
                 Some(message) => drop(block_reason.get_or_insert(message)),
                 None => drop(drainable.insert(node_run.step)),
             }
         }
+
         self.runs.postponed.block_reason = block_reason.unwrap_or_default();
         self.runs.postponed.cache_key = is_cacheable.then_some(cache_key);
         self.runs.postponed.drainable.clone_from(&drainable);

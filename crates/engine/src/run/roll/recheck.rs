@@ -1,7 +1,8 @@
-//! Stops a roll from starting another node while an earlier one, which warned before a resume or was undone, has not recovered.
+//! Stops a roll from starting another node while an earlier one, which warned before a resume or was undone,
+//! has not recovered.
 //!
-//! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps the baseline of
-//! the applications in its own checkpoint and repeats the node's final checks itself.
+//! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps
+//! the baseline of the applications in its own checkpoint and repeats the node's final checks itself.
 
 use super::Roll;
 use super::schedule::Scheduling;
@@ -38,7 +39,8 @@ pub(super) enum ResumeCheck {
     NotNeeded,
     /// The check has not passed yet. Results are shown on `step`; `since` is the time of the first reading.
     Pending { step: usize, since: Option<Instant> },
-    /// The node of `step` was postponed or excluded after losing pods, so its run has not waited for their replacements.
+    /// The node of `step` was postponed or excluded after losing pods, so its run has not waited for their
+    /// replacements.
     Undone { step: usize, since: Instant },
     /// The check failed and the roll waits for the user.
     Failed { step: usize },
@@ -50,7 +52,8 @@ fn has_warned(step: &StepView) -> bool {
     matches!(step.state, StepState::Ended(Outcome::Warned(_), _))
 }
 
-/// Whether a queued node is partly drained. Its pods may be unable to start until it is finished, so it goes first.
+/// Whether a queued node is partly drained. Its pods may be unable to start until it is finished, so it goes
+/// first.
 fn has_unfinished_drain(view: &RunView) -> bool {
     let Some(roll) = &view.roll else { return false };
     let runs = roll.queue.iter().filter_map(|step| roll.node_run(*step)?.child.as_deref());
@@ -70,7 +73,8 @@ impl Roll<'_> {
         }
     }
 
-    /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them by name.
+    /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them
+    /// by name.
     pub(super) async fn copy_findings(&self, step: usize) {
         let Some(view) = self.runs.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
         let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery);
@@ -97,7 +101,8 @@ impl Roll<'_> {
         }
     }
 
-    /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no warning stops the roll.
+    /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no
+    /// warning stops the roll.
     pub(super) async fn schedule_recheck(&mut self) {
         let find = |view: &RunView| {
             let all = view.roll.iter().flat_map(|roll| &roll.node_runs);
@@ -108,6 +113,7 @@ impl Roll<'_> {
         };
         let warned = self.shared.events.with_view(find).unwrap_or_default();
         let Some(&step) = warned.last().filter(|_| !self.keeps_going()) else { return };
+
         // Older releases kept the baseline only in the journal of each node.
         for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
             self.runs.siblings.raise_baseline(&mut record.checkpoint.apps);
@@ -133,10 +139,12 @@ impl Roll<'_> {
             return ControlFlow::Continue(());
         };
         self.save_baseline(step).await;
+
         let Some(gate) = self.shared.stop.run_until_cancelled(Box::pin(read_applications(&mut ctx))).await
         else {
             return ControlFlow::Break(None);
         };
+
         let is_overdue =
             since.elapsed() >= pitstop_domain::cluster::apps::recovery_timeout(std::time::Duration::ZERO);
         let is_accepted = self.shared.accepted.contains(&gate.name, ctx.step.kind);
@@ -144,9 +152,11 @@ impl Roll<'_> {
             self.runs.recheck = ResumeCheck::NotNeeded;
             return ControlFlow::Continue(());
         }
+
         if is_overdue {
             self.runs.recheck = ResumeCheck::Pending { step, since: None };
         }
+
         let hold = Hold::NotRecovered(describe_gates([&gate]));
         self.publish_wait(Wait::Held(hold), None).await;
         ControlFlow::Break(Some(now().plus(POLL_INTERVAL)))
@@ -166,12 +176,14 @@ impl Roll<'_> {
             ResumeCheck::Failed { step } => (step, None),
             ResumeCheck::Pending { step, since } => (step, Some(since.unwrap_or_else(Instant::now))),
         };
+
         if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
             return ControlFlow::Continue(());
         }
         let Some(ctx) = self.shared.step_context(step).filter(|_| self.runs.active.is_empty()) else {
             return self.wait_for(Wait::Nodes, None).await;
         };
+
         let Some(findings) = self.shared.stop.run_until_cancelled(Box::pin(open_findings(ctx))).await else {
             return ControlFlow::Break(None);
         };
@@ -188,7 +200,8 @@ impl Roll<'_> {
         }
         self.runs.recheck = ResumeCheck::Failed { step };
         let next = self.first_queued();
-        // After the last node there is nothing to hold back, and the roll must still release its taints and its lock.
+        // After the last node there is nothing to hold back, and the roll must still release its taints and
+        // its lock.
         if next.is_some() {
             self.driver.control.apply(Trigger::Stopped);
         }
@@ -222,7 +235,8 @@ async fn open_findings(mut ctx: StepContext) -> Vec<String> {
     open
 }
 
-/// Evaluates the gates of a node's last check for the whole cluster, against the baseline from before the first node.
+/// Evaluates the gates of a node's last check for the whole cluster, against the baseline from before the
+/// first node.
 async fn last_check(ctx: &StepContext) -> Gate {
     let baseline = Box::new(ctx.checkpoint().baseline);
     let purpose =
@@ -230,6 +244,7 @@ async fn last_check(ctx: &StepContext) -> Gate {
     if let Err(failure) = Box::pin(crate::context::host_access::reach_etcd(ctx)).await {
         ctx.warn(failure.to_line()).await;
     }
+
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
     let nodes = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);
@@ -237,6 +252,7 @@ async fn last_check(ctx: &StepContext) -> Gate {
     let apply_overrides = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
     let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(apply_overrides).collect();
     failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.allows_progress());
+
     for (node, before) in &ctx.checkpoint().nodes_before {
         let gate = match node_regressions(&input, node, before) {
             Ok(offenders) => GateId::NodeRestored.result(offenders, "", now()),
@@ -244,6 +260,7 @@ async fn last_check(ctx: &StepContext) -> Gate {
         };
         failed.extend(Some(apply_overrides(gate)).filter(|gate| !gate.verdict.allows_progress()));
     }
+
     let mut problems = describe_gates(&failed);
     if let Some(before) = ctx.checkpoint().components {
         match recount(ctx.backends(), &before).await {
@@ -251,6 +268,7 @@ async fn last_check(ctx: &StepContext) -> Gate {
             Err(failure) => problems.push(format!("could not count the components: {}", failure.to_line())),
         }
     }
+
     if problems.is_empty() {
         return GateId::LastCheck.gate(Verdict::Passed, "no unexpected changes".to_owned(), now());
     }

@@ -40,6 +40,7 @@ async fn describe_remaining_nodes(shared: &RunContext, roll: &Roll) -> Vec<Strin
             reasons.insert(node, describe_blocks(&blocks));
         }
     }
+
     let rows = if reasons.is_empty() { Vec::new() } else { cluster.list_nodes().await.unwrap_or_default() };
     let version = |node: &NodeName| {
         let RollAction::Upgrade(upgrade) = &roll.options.action else { return None };

@@ -42,7 +42,8 @@ fn has_cordon(view: &RunView) -> bool {
 }
 
 impl Roll<'_> {
-    /// Loads the journal of the node run recorded for `step`. Returns `None` if there was no run or it did nothing.
+    /// Loads the journal of the node run recorded for `step`. Returns `None` if there was no run or it did
+    /// nothing.
     pub(super) fn load_node_record(&self, step: usize) -> Result<Option<Record>, Failure> {
         let run = self.shared.events.with_roll(|roll| roll.node_run(step)?.run.clone());
         let state_dir = &self.shared.backends.settings.state_dir;
@@ -56,7 +57,9 @@ impl Roll<'_> {
             Ok(None) => return ResumePriority::Queued,
             Ok(Some(record)) => record,
         };
-        let (is_request_sent, decision) = (record.may_have_sent_request(), self.wrap_up_decision(&record));
+        let is_request_sent = record.may_have_sent_request();
+        let decision = self.wrap_up_decision(&record);
+
         match record.state() {
             RunState::Done => ResumePriority::Immediate,
             RunState::Aborted if is_request_sent || node_run.left_out => ResumePriority::Immediate,
@@ -85,6 +88,7 @@ impl Roll<'_> {
         let is_excluded =
             self.shared.events.with_roll(|roll| Some(roll.node_run(step)?.left_out)) == Some(true);
         let run = &record.header.run;
+
         match record.state() {
             RunState::Done => {
                 return Ok(NodeRunStart::Finished(node_run_outcome(view, format!("completed by run {run}"))));
@@ -99,12 +103,15 @@ impl Roll<'_> {
             RunState::Aborted => return Ok(NodeRunStart::Fresh),
             _ => {}
         }
+
         let backends = self.shared.backends.clone();
-        let (permit, op) = (self.shared.node_run_permit(node)?, self.shared.events.op());
+        let permit = self.shared.node_run_permit(node)?;
+        let op = self.shared.events.op();
         if !has_undo_steps(view) && self.wrap_up_decision(&record) != Some(Abandoned::Undo) {
             let run = take_over_node_run(backends, &record, permit, op, self.roll_context(), false)?;
             return Ok(NodeRunStart::Resume(Box::new(run)));
         }
+
         let disposition = match (is_excluded, record.may_have_sent_request()) {
             (true, _) => Disposition::Exclude,
             (false, true) => Disposition::Complete,
@@ -127,8 +134,8 @@ pub(super) fn final_check_warning(view: &RunView) -> Option<String> {
     view.steps.iter().filter(|step| step.step.kind.is_final_check()).find_map(step_warning)
 }
 
-/// Returns the step outcome for a completed node run. It is a warning if the reboot, command or upgrade step, any later
-/// step or a final check warned.
+/// Returns the step outcome for a completed node run. It is a warning if the reboot, command or upgrade step,
+/// any later step or a final check warned.
 pub(super) fn node_run_outcome(view: &RunView, message: String) -> Outcome {
     let is_service = |step: &StepView| {
         matches!(step.step.kind, StepKind::Reboot | StepKind::Command | StepKind::Kubeadm) && !step.is_undo

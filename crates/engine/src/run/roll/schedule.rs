@@ -1,4 +1,5 @@
-//! Reads what the scheduler needs, starts the nodes that it picks, and publishes what the others are waiting for.
+//! Reads what the scheduler needs, starts the nodes that it picks, and publishes what the others are waiting
+//! for.
 
 use super::Roll;
 use super::recheck::ResumeCheck;
@@ -48,9 +49,11 @@ impl Roll<'_> {
         if let Some(wrap_up) = self.shared.wrap_up {
             return Box::pin(self.wrap_up(wrap_up)).await;
         }
+
         self.hold_for_pause().await?;
         Box::pin(self.wait_while_paused(None)).await?;
         Box::pin(self.recheck_warnings()).await?;
+
         match Box::pin(self.select_next_node()).await {
             NextNode::None => {
                 self.runs.idle_since = None;
@@ -102,6 +105,7 @@ impl Roll<'_> {
         };
         // If nodes have no role labels, the API server addresses identify the control plane.
         cluster.set_api_servers(backends.cluster.discover_endpoints().await.unwrap_or_default());
+
         let queued = scheduler.queued().filter(|node_run| node_run.group == group).collect();
         let deferrals = self.find_deferrals(queued, scheduler.now).await;
         let mut etcd_error = None;
@@ -114,6 +118,7 @@ impl Roll<'_> {
                 Err(error) => etcd_error = Some(error.to_string()),
             }
         }
+
         let readings = Readings {
             cluster: &cluster,
             etcd_error: etcd_error.as_deref(),
@@ -122,6 +127,7 @@ impl Roll<'_> {
             own_node: backends.settings.own_node(),
             accepts_outage: shared.plan.outage,
         };
+
         let decision = scheduler.select(group, readings);
         debug_assert!(
             !matches!(decision, NextNode::Start(_)) || group == RollGroup::Workers || active.is_empty(),
@@ -142,6 +148,7 @@ impl Roll<'_> {
             self.publish_wait(Wait::Slowdown(cause), None).await;
             return ControlFlow::Break(Some(now().plus(MIN_POLL_INTERVAL)));
         }
+
         // As in any run, a closing maintenance window or failing probes end automatic mode.
         let is_held = self.driver.hold_outside_window(step).await
             || self.hold_if_window_too_short(step).await
@@ -152,11 +159,13 @@ impl Roll<'_> {
         if self.driver.control.is_automatic() {
             return ControlFlow::Continue(());
         }
+
         let node = self.shared.plan.steps[step].node.clone().unwrap_or_default();
         self.wait_for(Wait::Confirmation(node), Some(step)).await
     }
 
-    /// Holds the roll if the node run would not finish within the maintenance window. Returns whether it did so.
+    /// Holds the roll if the node run would not finish within the maintenance window. Returns whether it did
+    /// so.
     async fn hold_if_window_too_short(&mut self, step: usize) -> bool {
         let Some(plan) = &self.shared.plan.roll else { return false };
         let settings = &self.shared.backends.settings;
@@ -173,8 +182,8 @@ impl Roll<'_> {
         self.driver.hold_if_window_too_short(step, node, estimate).await
     }
 
-    /// Publishes why no node can start. Holds the roll once a cause outside it has outlasted the readiness timeout while no
-    /// run is active.
+    /// Publishes why no node can start. Holds the roll once a cause outside it has outlasted the readiness
+    /// timeout while no run is active.
     pub(super) async fn wait_for_next_node(&mut self, wait: Wait) -> Scheduling {
         let timing = &self.shared.backends.settings.timing;
         let timeout = timing.ready_timeout;
@@ -183,11 +192,13 @@ impl Roll<'_> {
         let due =
             if is_external { Some(now().plus(timing.poll.max(MIN_POLL_INTERVAL))) } else { wait.until() };
         let wake = due.into_iter().chain(self.runs.recheck_at.take()).min();
+
         if is_external && self.runs.active.is_empty() {
             self.runs.idle_since.get_or_insert_with(Instant::now);
         } else {
             self.runs.idle_since = None;
         }
+
         if self.runs.idle_since.is_some_and(|since| since.elapsed() >= timeout) {
             let hold = Hold::Stalled { cause: wait.to_string(), lasted: timeout };
             self.hold_once(hold, wait, self.first_queued()).await;
@@ -197,7 +208,8 @@ impl Roll<'_> {
         ControlFlow::Break(wake)
     }
 
-    /// Holds the roll until a user confirms step `next`. The hold is reported once, and not each time that it is found again.
+    /// Holds the roll until a user confirms step `next`. The hold is reported once, and not each time that it
+    /// is found again.
     async fn hold_once(&mut self, hold: Hold, wait: Wait, next: Option<usize>) {
         let status = WaitStatus { wait, next };
         if self.driver.control.is_automatic() || self.runs.wait_status.as_ref() != Some(&status) {

@@ -1,4 +1,5 @@
-//! The in-memory state of a roll: its active node runs, and what it remembers between two rounds of scheduling.
+//! The in-memory state of a roll: its active node runs, and what it remembers between two rounds of
+//! scheduling.
 
 use super::brakes::BrakeState;
 use super::postponed::PostponedNodes;
@@ -81,8 +82,8 @@ impl NodeRun {
         }
     }
 
-    /// Makes the run undo its changes and records what happens to the node afterwards. A run that has not been spawned
-    /// is cancelled.
+    /// Makes the run undo its changes and records what happens to the node afterwards. A run that has not
+    /// been spawned is cancelled.
     pub async fn undo(&mut self, disposition: Disposition) {
         self.disposition = disposition;
         if self.is_spawned {
@@ -121,6 +122,7 @@ impl NodeRun {
         if let (Some(reason), false) = (&view.held, has_undo_steps) {
             return reason.clone();
         }
+
         let failed = self.last_failure().map(|(step, failure)| {
             let undo = if step.is_undo { "could not undo " } else { "" };
             format!("{undo}{}: {failure}", step.step.kind.label())
@@ -128,6 +130,7 @@ impl NodeRun {
         if failed.is_none() && view.ended.is_some() && view.state == RunState::Aborted {
             return "it was aborted".to_owned();
         }
+
         let position =
             view.current().and_then(|position| view.steps.get(position)).map(|step| step.step.kind.label());
         failed.unwrap_or_else(|| format!("waiting at {}", position.unwrap_or("the end")))
@@ -219,8 +222,8 @@ impl NodeRuns {
         }
     }
 
-    /// Registers a node run and fetches its plan input in a background task, so that commands and other runs are
-    /// handled meanwhile.
+    /// Registers a node run and fetches its plan input in a background task, so that commands and other runs
+    /// are handled meanwhile.
     pub fn prepare(
         &mut self,
         step: usize,
@@ -229,7 +232,8 @@ impl NodeRuns {
     ) {
         self.siblings.add_active(&node);
         let child = NodeRun::new(node);
-        let (sender, cancel) = (self.sender.clone(), child.cancel.clone());
+        let sender = self.sender.clone();
+        let cancel = child.cancel.clone();
         self.active.insert(step, child);
         tokio::spawn(async move {
             let stopped = || Err(failure!(Cancelled, "stopped before the node run started"));
@@ -238,8 +242,8 @@ impl NodeRuns {
         });
     }
 
-    /// Starts the handover and cancels the runs that have not been spawned. Spawned runs observe the shared handover
-    /// token themselves.
+    /// Starts the handover and cancels the runs that have not been spawned. Spawned runs observe the shared
+    /// handover token themselves.
     pub fn hand_over(&mut self) {
         self.has_seen_handover = true;
         if self.phase == RollPhase::Servicing {
@@ -255,11 +259,15 @@ impl NodeRuns {
     pub fn attach(&mut self, step: usize, node: &NodeName, run: Run, disposition: Disposition) {
         let Run { commands, mut events, cancel, .. } = run;
         self.siblings.add_active(node);
+
         // A new run is already registered, because it was prepared.
         let resumed = || NodeRun { is_resumed: true, ..NodeRun::new(node.clone()) };
         let child = self.active.entry(step).or_insert_with(resumed);
-        (child.commands, child.cancel, child.is_spawned) = (Some(commands), cancel, true);
+        child.commands = Some(commands);
+        child.cancel = cancel;
+        child.is_spawned = true;
         child.disposition = disposition;
+
         let sender = self.sender.clone();
         tokio::spawn(async move {
             // If the receiver is gone, keep consuming events so that the run is unaffected.

@@ -8,10 +8,11 @@ use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{NodeName, NodeRunView, RunChange, RunCommand, RunState, RunView};
 use std::ops::ControlFlow;
 
-/// Returns who paused the roll and the step that comes next, unless a node that an earlier process started has yet to
-/// be finished.
+/// Returns who paused the roll and the step that comes next, unless a node that an earlier process started
+/// has yet to be finished.
 fn effective_pause(view: &RunView) -> Option<(String, usize)> {
-    let (by, roll) = (view.paused_by.clone()?, view.roll.as_ref()?);
+    let by = view.paused_by.clone()?;
+    let roll = view.roll.as_ref()?;
     let is_open = |node_run: &NodeRunView| node_run.run.is_some() && roll.queue.contains(&node_run.step);
     Some((by, *roll.queue.first().filter(|_| !roll.node_runs.iter().any(is_open))?))
 }
@@ -53,11 +54,13 @@ impl Roll<'_> {
             Some((roll.node_runs.iter().find(|node_run| node_run.node == node)?.step, roll.queue.clone()))
         });
         let Some((step, mut queue)) = found else { return };
+
         let command = RunCommand::Unblock { node, reason };
         self.driver.record_decision(step, command.clone(), ()).await;
         if self.runs.active.get(&step).is_some_and(|child| child.is_spawned) {
             self.runs.continue_node_run(step, command.clone()).await;
         }
+
         // The node run may still be undoing itself in order to be postponed.
         self.runs.unblocked.insert(step, command);
         if queue.contains(&step) {
@@ -68,8 +71,8 @@ impl Roll<'_> {
 
     /// Returns a roll in a Job to automatic mode after a decision about one node.
     ///
-    /// The decision says nothing about the warnings of other nodes, so those are checked again unless the user has
-    /// confirmed the next node in spite of them.
+    /// The decision says nothing about the warnings of other nodes, so those are checked again unless the
+    /// user has confirmed the next node in spite of them.
     pub(super) async fn continue_unattended(&mut self) {
         let was_automatic = self.driver.control.is_automatic();
         self.driver.control.apply(Trigger::Decided);

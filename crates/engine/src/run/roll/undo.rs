@@ -17,6 +17,7 @@ pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
     let Some((step, run)) = node_run else {
         return Ok(Outcome::not_needed(format!("nothing to undo on {node}")));
     };
+
     let state_dir = &ctx.settings().state_dir;
     let record = journal::read_node_run(&journal::directory(state_dir), &run)?.filter(|record| {
         record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
@@ -24,11 +25,13 @@ pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
     let Some(record) = record else {
         return Ok(Outcome::not_needed(format!("run {run} left nothing to undo")));
     };
+
     let roll_context = ctx.shared.roll_context(Arc::<RollState>::default());
     let permit = ctx.shared.node_run_permit(node)?;
     let op = ctx.shared.events.op();
     let mut child = take_over_node_run(ctx.backends().clone(), &record, permit, op, roll_context, true)?;
     let _stop = child.cancel.clone().drop_guard();
+
     let mut leftovers = None;
     while let Some(event) = child.events.recv().await {
         if let RunChange::Finished { state, left: items, .. } = &event.change {
@@ -36,6 +39,7 @@ pub(crate) async fn undo_node_run(ctx: &StepContext) -> StepResult {
         }
         ctx.shared.events.emit(RunChange::Child { step, child: Box::new(event) }).await;
     }
+
     match leftovers {
         Some((RunState::Aborted, leftovers)) if leftovers.is_empty() => {
             Ok(Outcome::Done(format!("reverted the changes to {node}")))

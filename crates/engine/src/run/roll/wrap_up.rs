@@ -8,7 +8,8 @@ use pitstop_domain::run::policy::{Abandoned, RollPhase, WrapUp};
 use pitstop_domain::run::roll::Wait;
 
 impl Roll<'_> {
-    /// Returns what becomes of the unfinished node run in `record`, or `None` if this process continues the roll.
+    /// Returns what becomes of the unfinished node run in `record`, or `None` if this process continues the
+    /// roll.
     pub(super) fn wrap_up_decision(&self, record: &Record) -> Option<Abandoned> {
         Some(self.shared.wrap_up?.decide(record.view.as_ref()?, record.may_have_sent_request()))
     }
@@ -26,7 +27,8 @@ impl Roll<'_> {
         })
     }
 
-    /// Takes the place of the scheduler: waits for the nodes in progress, and then leaves the roll or has it undone.
+    /// Takes the place of the scheduler: waits for the nodes in progress, and then leaves the roll or has it
+    /// undone.
     pub(super) async fn wrap_up(&mut self, wrap_up: WrapUp) -> Scheduling {
         if !self.runs.active.is_empty() {
             return self.wait_for(Wait::Nodes, None).await;
@@ -36,11 +38,13 @@ impl Roll<'_> {
             self.runs.phase = RollPhase::HandingOver;
             return self.wait_for(Wait::Nodes, None).await;
         }
+
         // The next run would take what the last node has broken for the normal state.
         if !std::mem::replace(&mut self.runs.has_returned_nodes, true) {
             self.schedule_recheck().await;
         }
         Box::pin(self.recheck_warnings()).await?;
+
         if self.first_queued().is_some() {
             self.runs.phase = RollPhase::Aborting;
         }

@@ -1,4 +1,5 @@
-//! The checks that a scheduled Job makes before it starts or continues a run. They replace the judgment of a person.
+//! The checks that a scheduled Job makes before it starts or continues a run. They replace the judgment of a
+//! person.
 
 use crate::setup::settings::Backends;
 use crate::store::journal::Record;
@@ -19,7 +20,8 @@ pub enum LockState {
 
 /// Watches the maintenance lock until its state is known, which can take one lease duration.
 pub async fn observe_lock(backends: &Backends) -> Result<LockState, Failure> {
-    let (cluster, settings) = (&backends.cluster, &backends.settings);
+    let cluster = &backends.cluster;
+    let settings = &backends.settings;
     let namespace = &settings.lease_namespace;
     let Some(lock) = cluster.fetch_lease(namespace).await? else { return Ok(LockState::Free) };
     if is_held_by_unfinished_job(backends, &lock).await? {
@@ -28,6 +30,7 @@ pub async fn observe_lock(backends: &Backends) -> Result<LockState, Failure> {
     if lock.failure_note.is_some() {
         return Ok(LockState::Abandoned(lock));
     }
+
     match watch_idle(cluster, &lock, namespace, settings.timing.poll, &CancellationToken::new()).await {
         Ok(idle) => Ok(idle.map_or(LockState::Free, LockState::Abandoned)),
         Err(error) if error.kind == FailureKind::Denied => Ok(LockState::Active(lock)),
@@ -35,7 +38,8 @@ pub async fn observe_lock(backends: &Backends) -> Result<LockState, Failure> {
     }
 }
 
-/// Between two pods of a Job, its lock is marked or not renewed. If the Job cannot be read, only the lock counts.
+/// Between two pods of a Job, its lock is marked or not renewed. If the Job cannot be read, only the lock
+/// counts.
 async fn is_held_by_unfinished_job(backends: &Backends, lock: &LeaseRow) -> Result<bool, Failure> {
     let other = job_of_holder(&lock.holder).filter(|_| lock.holder != backends.settings.holder);
     let Some((namespace, job)) = other else { return Ok(false) };
@@ -45,7 +49,8 @@ async fn is_held_by_unfinished_job(backends: &Backends, lock: &LeaseRow) -> Resu
     }
 }
 
-/// Fails if a run that did not complete has left a node cordoned, unless it is the run that this Job continues.
+/// Fails if a run that did not complete has left a node cordoned, unless it is the run that this Job
+/// continues.
 ///
 /// The nodes decide this, because a person may have repaired them and because the copies in `records` expire.
 pub async fn ensure_no_changed_nodes(
@@ -66,17 +71,20 @@ pub async fn ensure_no_changed_nodes(
 }
 
 fn describe_change(row: &NodeRow, records: &[Record]) -> Option<String> {
-    let (node, uncordon) = (&row.name, cmd!("pitstop uncordon {}", row.name));
+    let node = &row.name;
+    let uncordon = cmd!("pitstop uncordon {}", row.name);
     let note = row.cordon.as_ref()?;
     let run = note.run.as_ref()?;
     let owner = records.iter().find(|record| includes_run(record, run));
     if let Some(owner) = owner.filter(|owner| !matches!(owner.state(), RunState::Done | RunState::Aborted)) {
         let id = &owner.header.run;
-        let (resume, abort) = (cmd!("pitstop runs resume {}", id), cmd!("pitstop runs abort {}", id));
+        let resume = cmd!("pitstop runs resume {}", id);
+        let abort = cmd!("pitstop runs abort {}", id);
         return Some(format!(
             "{node} is cordoned by run {id}; resume it with {resume}, or undo it with {abort}"
         ));
     }
+
     // A cordon or a drain leaves its node cordoned on purpose.
     let is_unintended = note.is_for(Kind::Reboot.rules().name);
     is_unintended.then(|| format!("{node} is cordoned by run {run}; once it is healthy, run {uncordon}"))
@@ -86,13 +94,15 @@ fn includes_run(record: &Record, run: &RunId) -> bool {
     record.view.as_ref().map(RunView::run_ids).unwrap_or_default().contains(run)
 }
 
-/// Fails if kured is installed. It ignores the maintenance lock, so it could reboot a second node at any time.
+/// Fails if kured is installed. It ignores the maintenance lock, so it could reboot a second node at any
+/// time.
 pub async fn ensure_no_kured(backends: &Backends) -> Result<(), Failure> {
     let is_kured = |name: &str| name.split('-').any(|part| part == "kured");
     let (daemon_sets, _) = backends.cluster.list_daemonsets_and_locks().await?;
     let mut running = daemon_sets.iter().filter(|row| row.desired != Some(0));
     let Some(kured) = running.find(|row| is_kured(&row.name) || is_kured(&row.app)) else { return Ok(()) };
-    let (namespace, name) = (&kured.namespace, &kured.name);
+    let namespace = &kured.namespace;
+    let name = &kured.name;
     Err(failure!(
         Denied,
         "kured is installed (DaemonSet {namespace}/{name}) and could reboot nodes at the same time"

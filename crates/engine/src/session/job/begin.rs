@@ -68,11 +68,14 @@ impl Pod<'_> {
     }
 
     async fn try_begin(&self, earlier: &mut Earlier) -> Result<Beginning, Failure> {
-        let (cluster, settings) = (&self.backends.cluster, &self.backends.settings);
-        // The Service address may lead to an API server that is rebooting. This enables failover to the others.
+        let cluster = &self.backends.cluster;
+        let settings = &self.backends.settings;
+        // The Service address may lead to an API server that is rebooting. This enables failover to the
+        // others.
         let _ = cluster.discover_endpoints().await;
         let lock = cluster.fetch_lease(&settings.lease_namespace).await?;
         let lock = lock.filter(|lock| lock.holder == settings.holder);
+
         let mut records = Vec::new();
         for record in remote_runs::list_runs(self.backends).await? {
             match record {
@@ -80,21 +83,25 @@ impl Pod<'_> {
                 Err(failure) => self.arguments.notify(&format!("ignored: {}", failure.message)),
             }
         }
+
         if let Some(own) = records.iter().find(|record| self.is_own_run(record)) {
             return match self.resumption.filter(|_| !self.has_driven(own)) {
                 Some(resumption) => Box::pin(self.adopt(own, resumption)).await,
                 None => Box::pin(self.rejoin(own)).await,
             };
         }
+
         let is_stored =
             |lock: &LeaseRow| records.iter().any(|record| lock.run.as_ref() == Some(&record.header.run));
         if let Some(run) = lock.as_ref().filter(|lock| !is_stored(lock)).and_then(|lock| lock.run.as_ref()) {
             // Starting over could reboot nodes a second time.
             let message = format!("this Job started run {run}, but its journal is missing from the cluster");
-            let (check, unlock) = (crate::cmd!("pitstop check"), crate::cmd!("pitstop runs unlock"));
+            let check = crate::cmd!("pitstop check");
+            let unlock = crate::cmd!("pitstop runs unlock");
             return Err(Failure::new(FailureKind::Denied, message)
                 .with_hint(format!("find its remaining changes with {check}, then run {unlock}")));
         }
+
         if self.identity.is_scheduled {
             return Box::pin(self.begin_scheduled(&records, lock.is_some(), earlier)).await;
         }
@@ -123,7 +130,8 @@ impl Pod<'_> {
     fn find_ending(&self, record: &Record) -> Option<Ending> {
         let last = record.last_driver();
         if last.job.as_ref() != Some(&self.identity.job_uid) && !self.holds_lock(record) {
-            let (run, state) = (&last.run, record.state().label());
+            let run = &last.run;
+            let state = record.state().label();
             return Some(Ending::new(
                 Exit::Done,
                 format!("run {run} was taken over by {} (now {state})", last.holder),
@@ -143,6 +151,7 @@ impl Pod<'_> {
         if let Some(ending) = self.find_ending(&record) {
             return Ok(Beginning::End(ending));
         }
+
         let (failure, returned) = match self.find_objection(&record).await? {
             Some(failure) => (failure, Box::pin(self.return_undrained_nodes(&record)).await),
             None => match self.resume_run(&record).await {
@@ -150,12 +159,14 @@ impl Pod<'_> {
                 Err(failure) => (failure, Vec::new()),
             },
         };
+
         let mut leftovers = record.leftovers();
         leftovers
             .retain(|left| !matches!(&left.change, Some(Change::Cordon(node)) if returned.contains(node)));
+
         let id = &record.header.run;
-        let (resume, abort) =
-            (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+        let resume = crate::cmd!("pitstop runs resume {}", id);
+        let abort = crate::cmd!("pitstop runs abort {}", id);
         Err(failure
             .with_causes(
                 returned.iter().map(|node| format!("{node} was not drained, and is schedulable again")),
@@ -169,11 +180,14 @@ impl Pod<'_> {
         resumption.ensure_current(record)?;
         let Some(record) = self.claim(record).await? else { return Ok(Beginning::Wait) };
         resumption.ensure_current(&record)?;
-        let (id, abort) = (&record.header.run, crate::cmd!("pitstop runs abort {}", record.header.run));
+
+        let id = &record.header.run;
+        let abort = crate::cmd!("pitstop runs abort {}", record.header.run);
         let hint = format!("resume it without --detach, or run {abort} and start a new run");
         if let Some(failure) = self.find_objection(&record).await? {
             return Err(failure.with_hint(hint));
         }
+
         if restore::restore(self.backends, &record, false, BTreeSet::new())?.ignores_local {
             return Err(failure!(
                 Denied,
@@ -181,6 +195,7 @@ impl Pod<'_> {
             )
             .with_hint(hint));
         }
+
         let beginning = self.resume_run(&record).await?;
         // A successor keeps a pause, but this pod acts for a user who has resumed the run.
         if let Beginning::Follow(run) = &beginning
@@ -191,7 +206,8 @@ impl Pod<'_> {
         Ok(beginning)
     }
 
-    /// Returns why this Job must not continue the run: its journal differs from the Job's arguments or configuration.
+    /// Returns why this Job must not continue the run: its journal differs from the Job's arguments or
+    /// configuration.
     async fn find_objection(&self, record: &Record) -> Result<Option<Failure>, Failure> {
         if let Some(difference) = self.find_mismatch(record, Scope::Run).await? {
             return Ok(Some(failure!(
@@ -210,8 +226,9 @@ impl Pod<'_> {
         wrap_up::claim(self.backends, record, |text| self.arguments.notify(&text)).await
     }
 
-    /// Describes how the run differs from what this Job's arguments request. Anyone who can edit the ConfigMap can forge a
-    /// journal, so it must not add nodes or options. Commands and destinations are compared when the run is resumed.
+    /// Describes how the run differs from what this Job's arguments request. Anyone who can edit the
+    /// ConfigMap can forge a journal, so it must not add nodes or options. Commands and destinations are
+    /// compared when the run is resumed.
     pub(super) async fn find_mismatch(
         &self,
         record: &Record,
@@ -222,17 +239,21 @@ impl Pod<'_> {
                 (!resumption.matches(record)).then(|| "it has changed since it was confirmed".to_owned())
             );
         }
-        let (stored, backends) = (record.request(), self.backends);
+
+        let stored = record.request();
+        let backends = self.backends;
         let Some(first) = stored.nodes.first() else { return Ok(Some("it has no nodes".to_owned())) };
         let mut wanted = self.arguments.request(LockChoice::Take, Some(first)).await?;
         if let (Some(wanted), Some(stored)) = (&mut wanted.roll, &stored.roll) {
             wanted.is_selected = wanted.if_needed && stored.is_selected;
         }
+
         // Compare the stored form, in which durations are rounded.
         let options = |request: &Request| match scope {
             Scope::Run => serde_json::json!([request.kind, request.drain, request.roll]),
             Scope::Node => serde_json::json!([is_of_reboots(request), request.drain]),
         };
+
         let mut accepted = record.plan().into_iter().flat_map(|plan| plan.accept.keys());
         if options(&stored) != options(&wanted)
             || stored.outage && !wanted.outage
@@ -241,10 +262,12 @@ impl Pod<'_> {
         {
             return Ok(Some("its options differ".to_owned()));
         }
+
         let selected = match self.arguments.request(LockChoice::Take, None).await {
             Err(failure) if failure.kind == FailureKind::NotFound => Vec::new(),
             request => request?.nodes,
         };
+
         // Servicing a node may remove the label that selected it.
         let Some(view) = &record.view else { return Ok(Some("it has no plan".to_owned())) };
         let runs = view.run_ids();
@@ -259,6 +282,7 @@ impl Pod<'_> {
                     .and_then(|note| note.run.as_ref())
                     .is_some_and(|run| runs.contains(run))
         };
+
         let rows = backends.cluster.list_node_objects().await?;
         let mut unselected =
             rows.iter().filter(|row| stored.nodes.contains(&row.name) && !selected.contains(&row.name));
@@ -273,12 +297,14 @@ impl Pod<'_> {
             return session::abort(backends.clone(), record, admitted, Launch::default())
                 .map(Beginning::Follow);
         }
+
         let accept = self.resumption.map(|resumption| resumption.accept.clone()).unwrap_or_default();
         let proposal =
             Box::pin(Proposal::resume(backends, record, accept, |text| self.arguments.notify(text))).await?;
         if let Some(holder) = proposal.lock.as_ref().filter(|_| self.identity.is_scheduled) {
             return Ok(Beginning::skip(format!("the maintenance lock is held by {holder}")));
         }
+
         // The cluster may still be recovering from whatever ended the previous pod, so a denial is retried.
         let admitted = proposal
             .grant(policy, self.confirmation())

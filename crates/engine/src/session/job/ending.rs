@@ -20,7 +20,8 @@ impl Ending {
         Self { exit, summary: summary.into() }
     }
 
-    /// Reports a run that has ended. `cause` describes the stop that was not answered, or why the takeover failed.
+    /// Reports a run that has ended. `cause` describes the stop that was not answered, or why the takeover
+    /// failed.
     pub(super) fn of_run(view: &RunView, who: Attendance, departure: Departure, cause: &str) -> Self {
         let result = RunResult::of(view);
         let exit = result.exit(who, departure);
@@ -56,6 +57,7 @@ impl Ending {
             _ => {}
         }
         ending.add_leftovers(view);
+
         let excluded = view.roll.iter().flat_map(|roll| &roll.left_alone);
         let is_listed =
             |node: &ExcludedNode| result.conclusion == Conclusion::Completed && node.reason.needs_attention();
@@ -71,8 +73,8 @@ impl Ending {
         let has_started = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node| node.began.is_some());
         ending.add_lines(view.roll.as_ref().filter(|_| has_started).map(|roll| roll.progress_summary(view)));
         if view.state != RunState::Aborted && (has_started || !view.left.is_empty()) {
-            let (resume, abort) =
-                (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+            let resume = crate::cmd!("pitstop runs resume {}", id);
+            let abort = crate::cmd!("pitstop runs abort {}", id);
             ending.add_lines([format!("resume with {resume}, or undo with {abort}")]);
         }
         ending.add_leftovers(view);

@@ -11,8 +11,8 @@ use pitstop_domain::run::result::Departure;
 use pitstop_domain::{Exit, RunChange, RunEvent, RunState};
 use std::time::Duration;
 
-/// How long the current step may continue after SIGTERM. The rest of the pod's grace period is for marking the lock and storing
-/// the journal.
+/// How long the current step may continue after SIGTERM. The rest of the pod's grace period is for marking
+/// the lock and storing the journal.
 const HANDOVER_GRACE: Duration = Duration::from_mins(1);
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -24,7 +24,8 @@ impl Pod<'_> {
         had_job: bool,
         observe: &mut (dyn FnMut(&RunEvent) + Send),
     ) -> Ending {
-        let (settings, who) = (&self.backends.settings, self.identity.attendance());
+        let settings = &self.backends.settings;
+        let who = self.identity.attendance();
         let mut attendant =
             Attendant::new(run, who).with_patience(self.wait, settings.timing.windows.clone());
         let mut first_warning = None;
@@ -41,15 +42,18 @@ impl Pod<'_> {
                 }
             }
         }
+
         let Some(view) = attendant.view().filter(|view| view.ended.is_some()) else {
             return Ending::new(Exit::Error, "the run ended without a result");
         };
+
         let is_unfinished = matches!(view.state, RunState::Interrupted | RunState::Failed);
         let departure = if is_unfinished && has_vacated(settings, view) {
             Departure::Signal
         } else {
             attendant.departure()
         };
+
         // A takeover that fails starts no step, and reports its cause as a warning.
         let cause = attendant.unanswered().map(|stop| stop.reason.clone()).or(first_warning);
         let mut ending = Ending::of_run(view, who, departure, &cause.unwrap_or_default());
@@ -59,6 +63,7 @@ impl Pod<'_> {
             let cause = format!("{loss}, so no other pod continues it");
             ending = Ending::of_run(view, who, Departure::Unanswered(StopCause::Problem), &cause);
         }
+
         let has_postponed = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|it| it.postponed > 0);
         if self.identity.is_scheduled && has_postponed && ending.exit != Exit::HandedOver {
             let listed =

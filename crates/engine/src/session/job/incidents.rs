@@ -1,4 +1,5 @@
-//! Finds what the watchdog must report about a Job. The Job and its pods keep the evidence, so an undelivered alarm is found again.
+//! Finds what the watchdog must report about a Job. The Job and its pods keep the evidence, so an undelivered
+//! alarm is found again.
 
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::{Cluster, JobKey};
@@ -68,12 +69,14 @@ impl RunJob {
             else {
                 continue;
             };
+
             let message = format!(
                 "{}, which was replaced {} ago. Check the node, and find the run with {}",
                 text(&condition["message"]),
                 format_duration(age),
                 cmd!("pitstop runs list")
             );
+
             lost.push((
                 Notice { cause: Cause::Failed, text: message },
                 self.receipt(text(&pod["metadata"]["uid"]).to_owned()),
@@ -91,6 +94,7 @@ impl RunJob {
         {
             return None;
         }
+
         let mut since = time(&self.job["metadata"]["creationTimestamp"]);
         for pod in &self.pods {
             // An evicted pod is deleted, so the creation of its successor also counts.

@@ -1,6 +1,8 @@
-//! The life cycle of one pod of a Job: it starts the Job's run, resumes it, or finds that there is nothing to do.
+//! The life cycle of one pod of a Job: it starts the Job's run, resumes it, or finds that there is nothing to
+//! do.
 //!
-//! Every pod of a Job has the same arguments and an empty disk, so the in-cluster journal decides what a pod does.
+//! Every pod of a Job has the same arguments and an empty disk, so the in-cluster journal decides what a pod
+//! does.
 
 pub(crate) mod admission;
 mod begin;
@@ -63,10 +65,12 @@ pub struct Pod<'a> {
 }
 
 impl Pod<'_> {
-    /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each event to `observe`.
+    /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each
+    /// event to `observe`.
     pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
         // Concurrent node runs would each hold all pods, and a Job has a memory limit.
         self.backends.cluster.share_pod_lists();
+
         let had_job = Box::pin(self.has_job()).await;
         let mut earlier = Earlier::default();
         let mut ending = loop {

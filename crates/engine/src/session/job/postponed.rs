@@ -1,4 +1,5 @@
-//! Counts the nights on which scheduled Jobs have postponed a node, from the runs that the cluster still stores.
+//! Counts the nights on which scheduled Jobs have postponed a node, from the runs that the cluster still
+//! stores.
 
 use crate::store::journal::Record;
 use pitstop_domain::base::text::pluralize;
@@ -8,7 +9,8 @@ use std::time::Duration;
 /// Jobs that begin within this time of a night's first Job belong to that night.
 const NIGHT: Duration = Duration::from_hours(16);
 
-/// Returns a line for each node that `view` leaves postponed. Old copies expire, so each count is a lower bound.
+/// Returns a line for each node that `view` leaves postponed. Old copies expire, so each count is a lower
+/// bound.
 pub(super) fn describe_postponed(view: &RunView, records: &[Record]) -> Vec<String> {
     let node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
     let postponed = node_runs.filter(|node_run| node_run.postponed > 0 && !is_done(view, node_run));
@@ -25,7 +27,8 @@ fn is_done(view: &RunView, node_run: &NodeRunView) -> bool {
 
 /// Returns when Jobs have taken up a roll that postponed `node`, since the last roll that serviced it.
 fn postponements(node: &NodeName, records: &[Record]) -> Vec<Stamp> {
-    let (mut times, mut serviced) = (Vec::new(), None);
+    let mut times = Vec::new();
+    let mut serviced = None;
     for record in records {
         let Some(view) = &record.view else { continue };
         let mut node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
@@ -37,6 +40,7 @@ fn postponements(node: &NodeName, records: &[Record]) -> Vec<Stamp> {
             times.extend(Some(record.last_driver()).filter(|it| it.job.is_some()).map(|header| header.at));
         }
     }
+
     times.retain(|at| Some(*at) > serviced);
     times
 }

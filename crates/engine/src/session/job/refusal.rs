@@ -17,17 +17,19 @@ fn is_undrained(view: &RunView) -> bool {
 }
 
 impl Pod<'_> {
-    /// Uncordons the healthy nodes that the run in `record` has cordoned and not begun to drain, as a runner leaves its own
-    /// node. Returns those that are schedulable again.
+    /// Uncordons the healthy nodes that the run in `record` has cordoned and not begun to drain, as a runner
+    /// leaves its own node. Returns those that are schedulable again.
     pub(super) async fn return_undrained_nodes(&self, record: &Record) -> Vec<NodeName> {
         let children = journal::read_node_runs(record);
         let views = std::iter::once(record).chain(&children).filter_map(|record| record.view.as_ref());
         let undrained: Vec<_> = views.filter(|view| is_undrained(view)).map(|view| view.id.clone()).collect();
-        // The journal is not trusted here, so the Node must show that it is this run's, and that it is not about to go down.
+        // The journal is not trusted here, so the Node must show that it is this run's, and that it is not
+        // about to go down.
         let is_returnable = |row: &NodeRow| {
             let run = row.cordon.as_ref().and_then(|note| note.run.as_ref());
             run.is_some_and(|run| undrained.contains(run)) && row.is_ready() && !row.is_reboot_pending
         };
+
         let rows = self.backends.cluster.list_node_objects().await.unwrap_or_default();
         let mut returned = Vec::new();
         for row in rows.into_iter().filter(is_returnable) {

@@ -11,7 +11,8 @@ use pitstop_domain::{Failure, Kind, NodeName, NodeRow, Policy, RollAction, RunId
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a rescue may take. With the wait for the lock, it ends before the watchdog's next pod replaces this one.
+/// How long a rescue may take. With the wait for the lock, it ends before the watchdog's next pod replaces
+/// this one.
 const TIME_LIMIT: Duration = Duration::from_secs(150);
 const HANDOVER_GRACE: Duration = Duration::from_secs(20);
 /// How often watchdogs take up one run. Each attempt is notified.
@@ -25,7 +26,8 @@ pub(super) struct Rescue {
     pub is_over: bool,
 }
 
-/// Wraps up `run` without ending it. Returns `None` if it has no node that could return now, or if its lock is still renewed.
+/// Wraps up `run` without ending it. Returns `None` if it has no node that could return now, or if its lock
+/// is still renewed.
 pub(super) async fn rescue(
     backends: &Backends,
     policy: &Policy,
@@ -55,6 +57,7 @@ pub(super) async fn rescue(
             event = attendant.next_event() => if event.is_none() { break },
         }
     }
+
     let view = attendant.view();
     let is_over = view.is_some_and(|view| matches!(view.state, RunState::Done | RunState::Aborted));
     let rows = backends.cluster.list_node_objects().await.unwrap_or_default();

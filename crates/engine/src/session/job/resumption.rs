@@ -1,6 +1,7 @@
 //! What a user has confirmed with `runs resume --detach`.
 //!
-//! Such a Job has no arguments to compare the journal with, so it compares it with the journal that the user saw.
+//! Such a Job has no arguments to compare the journal with, so it compares it with the journal that the user
+//! saw.
 
 use crate::store::journal::Record;
 use pitstop_backend::clock::now;
@@ -43,7 +44,8 @@ impl Resumption {
 
     /// Fails if the confirmation has expired, or if someone else has taken the run up since.
     pub(super) fn ensure_current(&self, record: &Record) -> Result<(), Failure> {
-        let (run, holder) = (&record.header.run, &record.last_header().holder);
+        let run = &record.header.run;
+        let holder = &record.last_header().holder;
         if record.later_headers.len() != self.takeovers {
             let show = crate::cmd!("pitstop runs show {}", run);
             return Err(failure!(Denied, "{holder} has taken over run {run} since it was confirmed")

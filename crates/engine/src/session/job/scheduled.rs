@@ -1,7 +1,7 @@
 //! Decides what a Job of the CronJob does before it has a run of its own.
 //!
-//! It first wraps up what earlier Jobs have left, and then selects nodes anew with its own configuration. It continues an earlier
-//! run only if the cluster cannot show which nodes that run has yet to service.
+//! It first wraps up what earlier Jobs have left, and then selects nodes anew with its own configuration. It
+//! continues an earlier run only if the cluster cannot show which nodes that run has yet to service.
 
 use super::admission::{LockState, ensure_no_changed_nodes, ensure_no_kured, observe_lock};
 use super::begin::{Beginning, Scope, is_of_reboots};
@@ -36,6 +36,7 @@ impl Earlier {
         if matches!(event.change, RunChange::Resumed { .. }) {
             self.view = None;
         }
+
         let Some(view) = RunView::observe(&mut self.view, event) else { return };
         let (run, change) = match &event.change {
             RunChange::Child { step, child } => {
@@ -43,6 +44,7 @@ impl Earlier {
             }
             change => (Some(view), change),
         };
+
         match change {
             RunChange::Decided { command: RunCommand::Abort | RunCommand::HandOver, .. } => {
                 self.is_stopped_by_user |= run.is_some_and(|run| run.parent.is_none());
@@ -70,8 +72,8 @@ impl Earlier {
 }
 
 impl Pod<'_> {
-    /// Begins a scheduled Job that has no run yet. `records` are the runs in the cluster. `has_lock` is whether an earlier pod of
-    /// this Job has the lock, and may have left a node.
+    /// Begins a scheduled Job that has no run yet. `records` are the runs in the cluster. `has_lock` is
+    /// whether an earlier pod of this Job has the lock, and may have left a node.
     pub(super) async fn begin_scheduled(
         &self,
         records: &[Record],
@@ -83,6 +85,7 @@ impl Pod<'_> {
         if let Some(brake) = brake.as_ref().filter(|_| !has_lock) {
             return Ok(Beginning::skip(format!("nothing started: {brake}")));
         }
+
         let abandoned = match observe_lock(backends).await? {
             LockState::Free => None,
             LockState::Abandoned(lock) => Some(lock),
@@ -94,6 +97,7 @@ impl Pod<'_> {
                 )));
             }
         };
+
         ensure_no_kured(backends).await?;
         let is_open = |record: &&Record| {
             is_left_by_job(record)
@@ -102,6 +106,7 @@ impl Pod<'_> {
         };
         let mut open: Vec<&Record> = records.iter().filter(is_open).collect();
         open.sort_by_key(|record| std::cmp::Reverse(record.last_activity()));
+
         let mut continued = None;
         for record in open {
             let has_same_arguments = self.find_mismatch(record, Scope::Run).await?.is_none();
@@ -111,6 +116,7 @@ impl Pod<'_> {
                 return Box::pin(self.wrap_up(record, earlier)).await;
             }
         }
+
         ensure_no_changed_nodes(backends, records, continued).await?;
         if let Some(lock) = &abandoned {
             ensure_left_by_job(lock, records)?;
@@ -118,6 +124,7 @@ impl Pod<'_> {
         if let Some(ending) = find_obstacle(records, continued) {
             return Ok(Beginning::End(ending));
         }
+
         match (continued, brake) {
             (Some(record), _) => match self.claim(record).await?.filter(is_left_by_job) {
                 Some(record) => self.resume_run(&record).await,
@@ -139,7 +146,8 @@ impl Pod<'_> {
         Ok(brakes::find_pause(self.backends).await?.map(|pause| pause.describe()))
     }
 
-    /// Returns whether this Job continues a run that has its arguments. A new run would service the completed nodes again.
+    /// Returns whether this Job continues a run that has its arguments. A new run would service the completed
+    /// nodes again.
     fn continues(&self, record: &Record) -> bool {
         let Some(view) = &record.view else { return false };
         let request = record.request();
@@ -148,6 +156,7 @@ impl Pod<'_> {
         if selects_anew || !has_begun(record, view) || has_abort(record) || resume_blocker(view).is_some() {
             return false;
         }
+
         // The comparison goes both ways: a hook that was added since must not be omitted.
         let restored = restore::restore(self.backends, record, false, BTreeSet::new());
         let has_same_settings = restored.is_ok_and(|it| it.review.unapproved.is_empty() && !it.ignores_local);
@@ -162,9 +171,11 @@ impl Pod<'_> {
         let Some(record) = self.claim(record).await?.filter(is_left_by_job) else {
             return Ok(Beginning::Wait);
         };
-        let (id, may_resend) =
-            (&record.header.run, self.find_mismatch(&record, Scope::Node).await?.is_none());
+
+        let id = &record.header.run;
+        let may_resend = self.find_mismatch(&record, Scope::Node).await?.is_none();
         self.arguments.notify(&format!("wrapping up run {id}, which an earlier Job has left"));
+
         let begun =
             wrap_up::begin(self.backends, self.policy, &record, WrapUp { ends_run: true, may_resend });
         let run = match Box::pin(begun).await {
@@ -176,13 +187,15 @@ impl Pod<'_> {
             }
             Ok(run) => run,
         };
+
         earlier.tried.insert(id.clone());
         Ok(run.map_or(Beginning::Wait, Beginning::WrapUp))
     }
 }
 
-/// Returns how the Job ends if an unfinished run of any Job needs a person first. A new run would take what that run has
-/// broken for the normal state. `continued` is the run that this Job would resume, which repeats its checks itself.
+/// Returns how the Job ends if an unfinished run of any Job needs a person first. A new run would take what
+/// that run has broken for the normal state. `continued` is the run that this Job would resume, which repeats
+/// its checks itself.
 fn find_obstacle(records: &[Record], continued: Option<&Record>) -> Option<Ending> {
     let is_unfinished = |record: &&Record| {
         record.header.job.is_some()
@@ -203,8 +216,9 @@ fn find_obstacle(records: &[Record], continued: Option<&Record>) -> Option<Endin
             Some(problem) => (Exit::Findings, format!("stopped on a problem: {problem}")),
             None => (Exit::Done, format!("was paused by {}", view.paused_by.as_ref()?)),
         };
-        let (resume, abort) =
-            (crate::cmd!("pitstop runs resume {}", id), crate::cmd!("pitstop runs abort {}", id));
+
+        let resume = crate::cmd!("pitstop runs resume {}", id);
+        let abort = crate::cmd!("pitstop runs abort {}", id);
         let summary =
             format!("nothing started: run {id} {reason}; continue it with {resume}, or end it with {abort}");
         Some(Ending::new(exit, summary))
@@ -248,7 +262,8 @@ fn has_begun(record: &Record, view: &RunView) -> bool {
         || describe_node_failure(view).is_some()
 }
 
-/// Returns whether a roll has postponed all the nodes that remain. Continuing it would never reach the others again.
+/// Returns whether a roll has postponed all the nodes that remain. Continuing it would never reach the others
+/// again.
 fn has_only_postponed_nodes(view: &RunView) -> bool {
     let is_open = |step: usize| view.steps.get(step).is_some_and(|step| !step.state.is_done_or_skipped());
     let mut open = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|it| is_open(it.step)).peekable();
@@ -265,7 +280,8 @@ fn ensure_left_by_job(lock: &LeaseRow, records: &[Record]) -> Result<(), Failure
         return Ok(());
     }
     let message = format!("the maintenance lock was left behind by {}", lock.describe(now()));
-    let (list, unlock) = (crate::cmd!("pitstop runs list"), crate::cmd!("pitstop runs unlock"));
+    let list = crate::cmd!("pitstop runs list");
+    let unlock = crate::cmd!("pitstop runs unlock");
     Err(Failure::new(FailureKind::Denied, message)
         .with_hint(format!("resume or abort that run ({list}), or clear the lock with {unlock}")))
 }

@@ -1,6 +1,7 @@
 //! Finds out whether a pod that leaves its run will have a successor.
 //!
-//! `helm uninstall` removes the Job, its roles and the watchdog together, so only the pod itself can report that it has none.
+//! `helm uninstall` removes the Job, its roles and the watchdog together, so only the pod itself can report
+//! that it has none.
 
 use super::{Ending, Pod};
 use pitstop_domain::{Exit, FailureKind, cmd};
@@ -43,6 +44,7 @@ impl Pod<'_> {
         {
             return Some("the runner's service account or roles were removed");
         }
+
         match job {
             Ok(Ok(None)) if had_job => Some("its Job was deleted"),
             Ok(Ok(Some(true))) => Some("its Job has ended"),

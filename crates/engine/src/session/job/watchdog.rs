@@ -1,8 +1,9 @@
-//! Notices a run that has lost its runner. The watchdog is a pod of its own, which a second CronJob starts every few minutes.
+//! Notices a run that has lost its runner. The watchdog is a pod of its own, which a second CronJob starts
+//! every few minutes.
 //!
-//! It never continues a run, because only a pod of the run's Job has the arguments against which a journal is verified. It makes
-//! that Job start a successor instead, and returns the run's nodes to service if none starts. A wrong verdict is harmless, because
-//! the lock fences a runner that is still alive.
+//! It never continues a run, because only a pod of the run's Job has the arguments against which a journal is
+//! verified. It makes that Job start a successor instead, and returns the run's nodes to service if none
+//! starts. A wrong verdict is harmless, because the lock fences a runner that is still alive.
 
 use super::incidents::{OVERDUE_AFTER, Receipt, RunJob};
 use super::rescue::{Rescue, rescue};
@@ -22,7 +23,8 @@ use pitstop_domain::{
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Tells the watchdog's pods from other runners. They have a runner's labels, so that drains and checks ignore them.
+/// Tells the watchdog's pods from other runners. They have a runner's labels, so that drains and checks
+/// ignore them.
 const WATCHDOG_LABEL: &str = "pitstop.dev/watchdog";
 /// How long the Ready condition of a runner's node must have been Unknown.
 const LOST_AFTER: Duration = Duration::from_mins(1);
@@ -52,12 +54,15 @@ struct LostRunner {
 }
 
 impl Watchdog<'_> {
-    /// Replaces the runners that were lost with their nodes. If there are none, reports the runs and Jobs without a runner.
+    /// Replaces the runners that were lost with their nodes. If there are none, reports the runs and Jobs
+    /// without a runner.
     pub async fn inspect(&self) -> Result<Vec<Alarm>, Failure> {
         let cluster = &self.backends.cluster;
         let _ = cluster.discover_endpoints().await;
         let lock = cluster.fetch_lease(&self.backends.settings.lease_namespace).await?;
-        let (mut alarms, mut obstacle) = (Vec::new(), None);
+
+        let mut alarms = Vec::new();
+        let mut obstacle = None;
         for runner in self.find_lost_runners().await? {
             let held = lock.as_ref().filter(|lock| self.job_of(lock) == Some(runner.job.as_str()));
             // A runner outlives its kubelet.
@@ -71,9 +76,11 @@ impl Watchdog<'_> {
                 Err(failure) => obstacle = Some(failure),
             }
         }
+
         if !alarms.is_empty() {
             return Ok(alarms);
         }
+
         let incidents = Box::pin(self.find_incidents(lock.as_ref().and_then(|lock| self.job_of(lock)))).await;
         if let Some(lock) = lock {
             alarms.extend(self.find_overdue(lock, obstacle.as_ref()).await?);
@@ -97,9 +104,11 @@ impl Watchdog<'_> {
         Ok(self.backends.cluster.mark_lock_reported(lock, &self.permit()?).await?)
     }
 
-    /// Finds the incidents that have not been reported. The stall of the Job `with_lock` is reported through its run.
+    /// Finds the incidents that have not been reported. The stall of the Job `with_lock` is reported through
+    /// its run.
     async fn find_incidents(&self, with_lock: Option<&str>) -> Result<Vec<Alarm>, Failure> {
-        let (cluster, mut alarms) = (&self.backends.cluster, Vec::new());
+        let cluster = &self.backends.cluster;
+        let mut alarms = Vec::new();
         for job in RunJob::list(cluster, self.namespace).await? {
             let mut incidents = job.lost_runners();
             if with_lock != Some(job.key.name.as_str()) {
@@ -120,17 +129,20 @@ impl Watchdog<'_> {
     }
 
     async fn find_lost_runners(&self) -> Result<Vec<LostRunner>, Failure> {
-        let (cluster, mut lost) = (&self.backends.cluster, Vec::new());
+        let cluster = &self.backends.cluster;
+        let mut lost = Vec::new();
         for pod in cluster.list_pods_in_namespace(self.namespace).await? {
             if !pod.is_runner() || pod.is_finished() || pod.labels.get(WATCHDOG_LABEL).is_some() {
                 continue;
             }
             let (Some(node), Some(job)) = (&pod.node, &pod.owner) else { continue };
+
             let is_lost = match cluster.fetch_node_object(node).await {
                 // Kubernetes itself ends the pods of a Node that was deleted.
                 Err(error) if error.kind == FailureKind::NotFound => false,
                 row => is_silent(&row?),
             };
+
             if is_lost && cluster.is_job_finished(self.namespace, &job.name).await? == Some(false) {
                 lost.push(LostRunner {
                     pod: pod.key.clone(),
@@ -148,8 +160,10 @@ impl Watchdog<'_> {
         if lock.failure_note.is_some() {
             return Ok(true);
         }
-        let (cluster, settings) = (&self.backends.cluster, &self.backends.settings);
-        let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+        let cluster = &self.backends.cluster;
+        let settings = &self.backends.settings;
+        let namespace = &settings.lease_namespace;
+        let poll = settings.timing.poll;
         match watch_idle(cluster, lock, namespace, poll, &CancellationToken::new()).await {
             Ok(idle) => Ok(idle.is_some()),
             Err(error) if error.kind == FailureKind::Denied => Ok(false),
@@ -173,7 +187,8 @@ impl Watchdog<'_> {
         Ok(Alarm { notice: Notice { cause: Cause::Failed, text }, lock: None, receipt: Some(receipt) })
     }
 
-    /// Reports the lock of a Job whose runner has been gone for too long. `obstacle` is why it could not be replaced.
+    /// Reports the lock of a Job whose runner has been gone for too long. `obstacle` is why it could not be
+    /// replaced.
     async fn find_overdue(
         &self,
         lock: LeaseRow,
@@ -182,21 +197,25 @@ impl Watchdog<'_> {
         let (Some(job), Some(run), Some(renewed)) = (self.job_of(&lock), &lock.run, lock.renewed) else {
             return Ok(None);
         };
+
         let cluster = &self.backends.cluster;
         if now().since(renewed) < OVERDUE_AFTER {
             return Ok(None);
         }
+
         let is_finished = cluster.is_job_finished(self.namespace, job).await?;
         // A runner that has marked the lock and ended its Job has also sent its result.
         if is_finished == Some(true) && lock.failure_note.is_some() {
             return Ok(None);
         }
+
         let age = format_duration(now().since(renewed));
         let outcome = Box::pin(rescue(self.backends, self.policy, run)).await;
         let has_acted = matches!(outcome, Ok(Some(_)));
         if !has_acted && (cluster.is_lock_reported(&lock).await? || !self.is_abandoned(&lock).await?) {
             return Ok(None);
         }
+
         let advice = match (obstacle, is_finished) {
             (Some(failure), _) => format!("Its runner could not be replaced: {}", failure.to_line()),
             (None, Some(false)) => {
@@ -205,11 +224,12 @@ impl Watchdog<'_> {
                 format!("Its next runner has not started. To see why, run {describe}")
             }
             (None, _) => {
-                let (resume, abort) =
-                    (cmd!("pitstop runs resume {}", run), cmd!("pitstop runs abort {}", run));
+                let resume = cmd!("pitstop runs resume {}", run);
+                let abort = cmd!("pitstop runs abort {}", run);
                 format!("Its Job has ended. Resume it with {resume}, or undo it with {abort}")
             }
         };
+
         let node = lock.node.as_ref().map_or("a node", NodeName::as_str);
         let (state, advice) = match outcome {
             Ok(Some(Rescue { summary, is_over: true })) => (
@@ -220,6 +240,7 @@ impl Watchdog<'_> {
             Ok(None) => (format!("{node} may be out of service"), advice),
             Err(failure) => (format!("{node} may be out of service ({})", failure.to_line()), advice),
         };
+
         let text = format!("run {run} has had no runner for {age}, and {state}. {advice}");
         // A rescue has changed the lock.
         let lock = if has_acted { self.fetch_own_lock().await } else { Some(lock) };
@@ -232,7 +253,8 @@ impl Watchdog<'_> {
         lock.filter(|lock| lock.holder == settings.holder)
     }
 
-    /// As for a handover, no confirmation is needed, because the watchdog only changes which pod continues a run.
+    /// As for a handover, no confirmation is needed, because the watchdog only changes which pod continues a
+    /// run.
     fn permit(&self) -> Result<Permit, Failure> {
         let confirmation = Confirmation::Flag { context: Some(self.policy.context.clone()) };
         let request = Request::new(Kind::Unlock, Vec::new());

@@ -11,7 +11,8 @@ use pitstop_domain::{
     Confirmation, Failure, FailureKind, Mode, OpId, PermitPurpose, Policy, RunResult, RunState, RunView,
 };
 
-/// Returns the latest journal of a run whose lock is released, marked or no longer renewed. Returns `None` if it is renewed.
+/// Returns the latest journal of a run whose lock is released, marked or no longer renewed. Returns `None` if
+/// it is renewed.
 pub(super) async fn claim(
     backends: &Backends,
     record: &Record,
@@ -40,11 +41,13 @@ fn decide(record: &Record, view: &RunView, wrap_up: WrapUp) -> Abandoned {
         return Abandoned::Undo;
     }
     let Some(roll) = &view.roll else { return wrap_up.decide(view, record.may_have_sent_request()) };
+
     // An abort would neither verify a node nor repeat the checks that have warned.
     let has_node = roll.node_runs.iter().any(|node_run| {
         node_run.run.is_some()
             && view.steps.get(node_run.step).is_some_and(|step| !step.state.is_done_or_skipped())
     });
+
     if has_node || RunResult::of(view).warning_after_node().is_some() {
         Abandoned::Complete
     } else if wrap_up.ends_run {
@@ -72,6 +75,7 @@ pub(super) async fn begin(
             (proposal, false)
         }
     };
+
     // A Job is bound to its cluster, so it counts as naming a protected context.
     let admitted = proposal.grant(policy, Confirmation::Flag { context: Some(policy.context.clone()) })?;
     let takeover = Takeover { op: OpId(1), mode: Mode::Automatic, aborts, wrap_up: Some(wrap_up) };

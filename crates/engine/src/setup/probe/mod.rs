@@ -1,9 +1,9 @@
 //! Runs probes alongside runs and reports when they degrade from their baseline.
 //!
-//! Each cluster has one `ProbeRunner`, shared by all runs of the process. A run calls `start` and holds the returned
-//! `ProbeGuard`. The first caller triggers the baseline measurement and later ones reuse it. A run over many nodes
-//! holds a guard throughout, so that all of its node runs share one baseline. Probing stops when the last guard is
-//! dropped.
+//! Each cluster has one `ProbeRunner`, shared by all runs of the process. A run calls `start` and holds the
+//! returned `ProbeGuard`. The first caller triggers the baseline measurement and later ones reuse it. A run
+//! over many nodes holds a guard throughout, so that all of its node runs share one baseline. Probing stops
+//! when the last guard is dropped.
 
 mod other_cluster;
 mod task;
@@ -124,33 +124,39 @@ impl ProbeRunner {
         Self { connector: self.connector.clone(), ..Self::from_probes(probes.collect()) }
     }
 
-    /// Starts probing with a baseline measurement, unless the probes are already running. Probes with an entry in
-    /// `baselines`, taken earlier in the same run, are not measured again.
+    /// Starts probing with a baseline measurement, unless the probes are already running. Probes with an
+    /// entry in `baselines`, taken earlier in the same run, are not measured again.
     pub fn start(&self, baselines: &Baselines) -> ProbeGuard {
         let mut state = self.inner.state();
         if let Some(held) = state.guard.upgrade() {
             return ProbeGuard { _held: held };
         }
+
         state.meters = self.inner.probes.iter().map(|(spec, _)| Meter::new(spec.clone())).collect();
         for meter in &mut state.meters {
             if let Some(baseline) = baselines.get(&meter.spec().name) {
                 meter.set_baseline(baseline.clone());
             }
         }
+
         let settled = state.meters.iter().filter(|meter| meter.baseline().is_some()).count();
         self.inner.settled.send_replace(settled);
         self.inner.alarm.send_replace(None);
         self.inner.slow.send_replace(None);
         state.slow_since = None;
         state.redirected.clear();
+
         let stop = CancellationToken::new();
         for (index, (spec, client)) in self.inner.probes.iter().enumerate() {
-            let (shared, spec, client, stop) =
-                (self.inner.clone(), spec.clone(), client.clone(), stop.clone());
+            let shared = self.inner.clone();
+            let spec = spec.clone();
+            let client = client.clone();
+            let stop = stop.clone();
             tokio::spawn(async move {
                 unless_cancelled(&stop, task::run_probe(&shared, index, &spec, &client)).await
             });
         }
+
         let held = Arc::new(HeldProbes { _stop: stop.drop_guard() });
         state.guard = Arc::downgrade(&held);
         ProbeGuard { _held: held }
@@ -224,7 +230,8 @@ impl RunningProbes {
 
     fn evaluate(&self) {
         let now = now();
-        let (mut exhausted, mut slow) = (Vec::new(), Vec::new());
+        let mut exhausted = Vec::new();
+        let mut slow = Vec::new();
         let mut state = self.state();
         for reading in state.meters.iter_mut().map(|meter| meter.reading(now)) {
             match reading.verdict {
@@ -233,13 +240,16 @@ impl RunningProbes {
                 _ => {}
             }
         }
+
         let since = slow.first().map(|_| state.slow_since.unwrap_or(now));
         state.slow_since = since;
         drop(state);
+
         // Slowness that does not recover on its own needs a user's attention.
         if !exhausted.is_empty() || since.is_some_and(|since| now.since(since) > MAX_SLOW_PERIOD) {
             exhausted.append(&mut slow);
         }
+
         for (sender, lines) in [(&self.alarm, exhausted), (&self.slow, slow)] {
             let reason = (!lines.is_empty()).then(|| lines.join("; "));
             sender.send_if_modified(|current| {

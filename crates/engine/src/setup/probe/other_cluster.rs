@@ -18,7 +18,8 @@ impl ProbeRunner {
         Self { connector: Some(connector), ..self }
     }
 
-    /// Returns a separate runner whose `service://` probes go through `context`. The other probes are unchanged.
+    /// Returns a separate runner whose `service://` probes go through `context`. The other probes are
+    /// unchanged.
     pub async fn through(&self, context: &str) -> Result<Self, Failure> {
         let mut probes = self.inner.probes.clone();
         if self.specs().any(|spec| spec.target.is_service()) {
@@ -33,7 +34,8 @@ impl ProbeRunner {
 
     /// Sends this runner's `service://` probes through `context` from now on.
     ///
-    /// If there is no connection, they fail, so that the previous cluster's responses are not mistaken for its.
+    /// If there is no connection, they fail, so that the previous cluster's responses are not mistaken for
+    /// its.
     pub async fn redirect(&self, context: &str) -> Result<(), Failure> {
         let other = self.through(context).await;
         let probes = other.as_ref().map_or(&self.inner.probes, |other| &other.inner.probes);

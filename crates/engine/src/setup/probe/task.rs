@@ -1,5 +1,5 @@
-//! Runs one probe. It measures a baseline as fast as the target responds, then samples at its interval until the last
-//! guard is dropped.
+//! Runs one probe. It measures a baseline as fast as the target responds, then samples at its interval until
+//! the last guard is dropped.
 
 use super::RunningProbes;
 use futures::StreamExt;
@@ -14,7 +14,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 const BASELINE_PAUSE: Duration = Duration::from_millis(20);
 /// Time limit for measuring a baseline. The samples collected by then are used.
 const BASELINE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of concurrent requests. Requests overlap so that a missing response does not delay sampling.
+/// Maximum number of concurrent requests. Requests overlap so that a missing response does not delay
+/// sampling.
 const MAX_IN_FLIGHT: usize = 64;
 
 /// Runs the probe at `index`. Never completes.
@@ -23,9 +24,11 @@ pub(super) async fn run_probe(shared: &RunningProbes, index: usize, spec: &Probe
     if !has_baseline {
         measure_baseline(shared, index, spec, client).await;
     }
+
     let period = spec.pace.interval.max(compare::MIN_INTERVAL);
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut in_flight = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -55,6 +58,7 @@ async fn measure_baseline(shared: &RunningProbes, index: usize, spec: &ProbeSpec
         }
         tokio::time::sleep(BASELINE_PAUSE).await;
     });
+
     let all = requests.buffer_unordered(spec.pace.concurrency.clamp(1, MAX_IN_FLIGHT)).collect::<()>();
     // On timeout, keep the samples collected so far.
     let _ = tokio::time::timeout(BASELINE_TIMEOUT, all).await;

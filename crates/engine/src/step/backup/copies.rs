@@ -20,11 +20,16 @@ pub(super) async fn upload_file(ctx: &StepContext, upload: &Upload, file: &Path)
     Ok(format!("uploaded to {} and verified", copied.location))
 }
 
-/// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
+/// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only
+/// logged.
 pub(super) async fn prune(ctx: &StepContext, cluster_id: &str, verified: &Path) -> Option<String> {
     let settings = ctx.settings();
-    let (dir, keep) = (settings.backup_dir().to_owned(), settings.backup.keep);
-    let (node, cluster, verified) = (ctx.step.node.clone(), cluster_id.to_owned(), verified.to_owned());
+    let dir = settings.backup_dir().to_owned();
+    let keep = settings.backup.keep;
+    let node = ctx.step.node.clone();
+
+    let cluster = cluster_id.to_owned();
+    let verified = verified.to_owned();
     let listing = pitstop_backend::entropy::blocking(move || {
         let mut surplus = retention::surplus_snapshots(&dir, &cluster, keep, Some(&verified))?;
         if let Some(node) = node {
@@ -32,6 +37,7 @@ pub(super) async fn prune(ctx: &StepContext, cluster_id: &str, verified: &Path) 
         }
         Ok::<Vec<PathBuf>, Error>(surplus)
     });
+
     let crashed = |error: tokio::task::JoinError| {
         Err(Error::new(FailureKind::Unexpected, "prune", "old snapshots", error.to_string()))
     };
@@ -42,6 +48,7 @@ pub(super) async fn prune(ctx: &StepContext, cluster_id: &str, verified: &Path) 
             return None;
         }
     };
+
     let mut removed = 0;
     for path in &expired {
         let change = Change::File(format!("remove {} (keeping the newest {keep})", path.display()));

@@ -1,4 +1,5 @@
-//! Archives the certificates and configuration that are needed to rebuild a control plane but are not stored in etcd.
+//! Archives the certificates and configuration that are needed to rebuild a control plane but are not stored
+//! in etcd.
 
 use super::progress::StreamProgress;
 use super::{BackupReport, REUSE_WINDOW, list_paths};
@@ -32,6 +33,7 @@ pub(super) async fn archive_hosts(
     if !plan.kind.rules().reboots {
         return Ok(Vec::new());
     }
+
     let nodes: Vec<NodeName> = match (&ctx.step.node, &plan.roll) {
         (None, Some(roll)) => {
             let control_planes = roll.nodes.iter().filter(|entry| entry.group == RollGroup::ControlPlane);
@@ -39,15 +41,18 @@ pub(super) async fn archive_hosts(
         }
         (node, _) => node.iter().cloned().collect(),
     };
+
     if let Some(path) = ctx.checkpoint().archive.filter(|path| is_recent(path)) {
         summary.add(format!("reusing this run's archive: {}", path.display()));
         return Ok(vec![path]);
     }
+
     let object = fetch_kubeadm_config(ctx, summary).await;
     let distribution = ctx.backends().etcd.as_ref().and_then(Etcd::distribution);
     let paths = control_plane_paths(distribution).iter().map(|path| (*path).to_owned()).collect();
     let contents = ArchiveContents { paths, objects: object.iter().cloned().collect() };
     let path_list = list_paths(&contents.paths);
+
     let mut stored = Vec::new();
     for node in &nodes {
         if let Some(platform) =
@@ -56,6 +61,7 @@ pub(super) async fn archive_hosts(
             summary.add(format!("the files of {node} are not archived: {}", platform.limit()));
             continue;
         }
+
         match archive_host(ctx, node, &contents).await {
             Ok(Some((message, path))) => {
                 summary.add(if nodes.len() == 1 { message } else { format!("{node}: {message}") });
@@ -68,6 +74,7 @@ pub(super) async fn archive_hosts(
             Err(failure) => summary.warn(format!("{path_list} on {node} was not backed up: {failure}")),
         }
     }
+
     if let (Some((_, text)), Some(node), []) = (&object, nodes.first(), stored.as_slice()) {
         stored.push(store_kubeadm_config(ctx, node, text, summary).await?);
     }
@@ -80,8 +87,8 @@ fn is_recent(path: &Path) -> bool {
     file.len() > 0 && age.is_some_and(|age| age <= REUSE_WINDOW)
 }
 
-/// Fetches the kubeadm `ConfigMap`. Returns `None` if it cannot be read or does not exist, as on clusters without
-/// kubeadm.
+/// Fetches the kubeadm `ConfigMap`. Returns `None` if it cannot be read or does not exist, as on clusters
+/// without kubeadm.
 async fn fetch_kubeadm_config(ctx: &StepContext, summary: &mut BackupReport) -> Option<ArchivedObject> {
     let (namespace, name) = KUBEADM_CONFIG;
     match ctx.cluster().fetch_config_map(namespace, name).await {
@@ -94,7 +101,8 @@ async fn fetch_kubeadm_config(ctx: &StepContext, summary: &mut BackupReport) -> 
     }
 }
 
-/// Archives the files of `node` and returns a summary and the archive's path. Returns `None` if SSH is not configured.
+/// Archives the files of `node` and returns a summary and the archive's path. Returns `None` if SSH is not
+/// configured.
 async fn archive_host(
     ctx: &StepContext,
     node: &NodeName,
@@ -113,6 +121,7 @@ async fn archive_host(
         let path = file.path.clone();
         ctx.save(|checkpoint| checkpoint.archive = Some(path))?;
     }
+
     let (objects, host_files): (Vec<_>, Vec<_>) =
         file.meta.paths.iter().partition(|path| contents.objects.iter().any(|(name, _)| name == *path));
     let mut message = list_paths(host_files);
@@ -120,6 +129,7 @@ async fn archive_host(
         message.push_str(&format!(" and ConfigMap {}", KUBEADM_CONFIG.1));
     }
     message.push_str(&format!(", {}: {}", format_bytes(file.meta.size), file.path.display()));
+
     if let Some(size) = hosts.kubeadm_backups_size(&row).await.filter(|size| *size >= OLD_BACKUPS_THRESHOLD) {
         message.push_str(&format!(
             "; excluded old kubeadm backups in /etc/kubernetes/tmp ({} on {node}), which can be deleted",

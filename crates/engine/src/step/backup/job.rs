@@ -35,9 +35,11 @@ fn lasting_upload(settings: &Settings) -> Option<&Upload> {
     })
 }
 
-/// Returns the control-plane nodes that can keep the backup taken before `target`, or before a roll, in order of preference.
+/// Returns the control-plane nodes that can keep the backup taken before `target`, or before a roll, in order
+/// of preference.
 ///
-/// They hold the same data already. The order starts after the node that goes down, which spreads the backups of a roll.
+/// They hold the same data already. The order starts after the node that goes down, which spreads the backups
+/// of a roll.
 fn keepers<'a>(
     backends: &Backends,
     plan: &Plan,
@@ -69,6 +71,7 @@ pub(super) fn check_destination<'a>(
     if !needs_keeper || !keepers(backends, plan, target, rows).is_empty() {
         return Ok(());
     }
+
     let failure = failure!(
         Denied,
         "cannot service a control-plane node from a Job without a place for the etcd snapshot"
@@ -94,7 +97,8 @@ pub(crate) fn nodes_without_destination(
     control_plane.map(|entry| ExcludedNode::without_snapshot(entry.node.clone(), HINT)).collect()
 }
 
-/// Makes sure that `files` outlast the pod, records where they are and frees the pod's disk. Any upload has succeeded.
+/// Makes sure that `files` outlast the pod, records where they are and frees the pod's disk. Any upload has
+/// succeeded.
 pub(super) async fn keep(
     ctx: &StepContext,
     files: &[PathBuf],
@@ -118,12 +122,16 @@ pub(super) async fn keep(
             RemoteBackup::Host { node, directory, file }
         }
     };
+
     ctx.note(backup.describe()).await;
     ctx.save(|checkpoint| {
-        (checkpoint.snapshot, checkpoint.archive, checkpoint.remote_backup) = (None, None, Some(backup));
+        checkpoint.snapshot = None;
+        checkpoint.archive = None;
+        checkpoint.remote_backup = Some(backup);
         checkpoint.snapshot_taken = taken;
         checkpoint.other_snapshots.clear();
     })?;
+
     for path in files {
         let change = Change::File(format!("remove {} from the pod", path.display()));
         if let Err(error) = ctx.apply_change(&change, async { retention::remove(path, ctx.permit()) }).await {
@@ -133,7 +141,8 @@ pub(super) async fn keep(
     Ok(())
 }
 
-/// Copies `files` to the first of `keepers` that accepts them, and returns that node and the backup's directory.
+/// Copies `files` to the first of `keepers` that accepts them, and returns that node and the backup's
+/// directory.
 async fn copy_to_any(
     ctx: &StepContext,
     keepers: &[&NodeRow],
@@ -152,6 +161,7 @@ async fn copy_to_any(
             Err(failure) => causes.push(failure.to_line()),
         }
     }
+
     let failure = failure!(Refused, "could not copy the backup to another control-plane node");
     Err(failure.with_causes(causes).with_hint(format!("fix the cause and retry, or {HINT}")))
 }
@@ -168,19 +178,23 @@ async fn copy_to(ctx: &StepContext, row: &NodeRow, files: &[PathBuf]) -> Result<
     Ok(with_host(ctx, row, ctx.apply_change(&change, request)).await??)
 }
 
-/// In a Job, replaces a snapshot that has become too old for the reboot, because no user can take one there by hand.
+/// In a Job, replaces a snapshot that has become too old for the reboot, because no user can take one there
+/// by hand.
 pub(crate) async fn refresh_snapshot(ctx: &StepContext) -> Result<(), Failure> {
     let is_old = |taken| now().since(taken) + REFRESH_MARGIN > MAX_SNAPSHOT_AGE;
     if ctx.settings().runner.is_none() || !ctx.checkpoint().snapshot_taken.is_some_and(is_old) {
         return Ok(());
     }
+
     ctx.extend(super::TIMEOUT);
     // These paths may come from the in-cluster journal, and the backup would upload and delete them.
     ctx.save(|checkpoint| {
-        (checkpoint.snapshot, checkpoint.archive) = (None, None);
+        checkpoint.snapshot = None;
+        checkpoint.archive = None;
         checkpoint.other_snapshots.clear();
     })?;
     reach_etcd(ctx).boxed().await?;
+
     match run_backup(ctx).boxed().await {
         Ok(Outcome::Done(message)) => ctx.note(format!("took a new snapshot: {message}")).await,
         Ok(Outcome::Warned(message)) => ctx.warn(format!("took a new snapshot: {message}")).await,

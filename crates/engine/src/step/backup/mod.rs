@@ -1,5 +1,5 @@
-//! The backup step: stores a verified etcd snapshot off the node, along with the files needed to rebuild a control
-//! plane.
+//! The backup step: stores a verified etcd snapshot off the node, along with the files needed to rebuild a
+//! control plane.
 
 mod copies;
 mod files;
@@ -40,6 +40,7 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
     let dir = input.settings.backup_dir().display();
     let source_note = node.map_or_else(String::new, |node| format!(" from a member not on {node}"));
     let mut what = format!("take an etcd snapshot{source_note}, verify it, and store it in {dir}");
+
     // Use a directory that the member's pod shares with its host.
     let data_dir =
         input.etcd_location.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
@@ -50,6 +51,7 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
         command = format!("# {backup_hint}");
         unchecked = vec!["whether the datastore has a backup".to_owned()];
     }
+
     if let (true, Some(node)) = (with_files, node) {
         let files = control_plane_paths(input.distribution);
         let path_list = list_paths(files);
@@ -68,8 +70,8 @@ pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool)
     Step { node: node.cloned(), timeout: TIMEOUT, unchecked, ..Step::new(StepKind::Backup, what, command) }
 }
 
-/// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may affect them
-/// all.
+/// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may
+/// affect them all.
 pub(crate) fn plan_for_roll(input: &PlanInput) -> Step {
     let step = plan(None, input, false);
     let has_shell = |row: &NodeRow| row.hosts_control_plane_or_etcd() && row.platform().is_none();
@@ -110,10 +112,15 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
     if let Some(doubt) = &doubt {
         ctx.warn(doubt.clone()).await;
     }
+
     let on_node = check_storage_node(ctx.settings(), ctx.step.node.as_ref(), nodes.iter())?;
     job::check_destination(ctx.backends(), &ctx.shared.plan, ctx.step.node.as_ref(), nodes.iter())?;
-    let (mut stored, mut clusters, mut taken) = (Vec::new(), Vec::new(), None);
+
+    let mut stored = Vec::new();
+    let mut clusters = Vec::new();
+    let mut taken = None;
     let datastore = ctx.backends().datastore();
+
     if let Datastore::Other { reason, backup_hint } = &datastore {
         if ctx.shared.plan.kind == Kind::Snapshot {
             return Err(failure!(Denied, "cannot take a snapshot: {reason}").with_hint(backup_hint));
@@ -126,15 +133,18 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
         clusters.push(file.meta.cluster_id.clone());
         stored.push(file.path);
     }
+
     for (name, etcd) in ctx.backends().etcd.iter().flat_map(Etcd::named_extra_clusters) {
         let file = snapshot_extra_cluster(ctx, &name, &etcd, &mut summary).await?;
         clusters.push(file.meta.cluster_id.clone());
         stored.push(file.path);
     }
     stored.extend(files::archive_hosts(ctx, &mut summary).await?);
+
     let files = encrypt_all(ctx, stored, &mut summary).await?;
     upload_all(ctx, &files, on_node.is_some() || job::is_ephemeral(ctx.settings()), &mut summary).await?;
     job::keep(ctx, &files, taken, &nodes, &mut summary).boxed().await?;
+
     if let Some(node) = on_node.filter(|_| ctx.settings().backup.upload.is_none()) {
         summary.warn(format!("the backup is stored on {node} itself; copy it elsewhere"));
     }
@@ -144,6 +154,7 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
     for (cluster, verified) in clusters.iter().zip(&files) {
         summary.messages.extend(copies::prune(ctx, cluster, verified).await);
     }
+
     let message = summary.messages.join("; ");
     Ok(if summary.has_warnings {
         ctx.finding_outcome(&GateId::BackupCopy, message).await
@@ -154,7 +165,8 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
     })
 }
 
-/// Lists the nodes. A standalone snapshot must work during an API outage, so it can fall back to the last known nodes.
+/// Lists the nodes. A standalone snapshot must work during an API outage, so it can fall back to the last
+/// known nodes.
 async fn fetch_nodes(ctx: &StepContext) -> Result<NodeListing, Failure> {
     if ctx.shared.plan.kind == Kind::Snapshot {
         ctx.set_status("listing nodes");
@@ -184,11 +196,13 @@ fn check_storage_node<'a>(
     if settings.runner.is_some() {
         return Ok(None);
     }
+
     let is_local = |row: &&NodeRow| locality::is_on_machine(&settings.snapshot_dir, &row.boot_id);
     let rows = rows.filter(|row| target.is_none_or(|node| row.name == *node));
     let Some(row) = rows.filter(is_local).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
     if target.is_some() && !uploads_off_machine(settings, &row.boot_id) {
-        let (dir, node) = (settings.snapshot_dir.display(), &row.name);
+        let dir = settings.snapshot_dir.display();
+        let node = &row.name;
         let failure =
             failure!(Denied, "cannot store the backup in {dir}: it is on {node}, which will be rebooted");
         return Err(failure.with_hint(
@@ -227,23 +241,27 @@ fn uploads_off_machine(settings: &Settings, boot_id: &str) -> bool {
 /// A backup younger than this is reused when the step is retried or the run is resumed.
 const REUSE_WINDOW: Duration = Duration::from_mins(30);
 
-/// Maximum age of the run's snapshot when the node is rebooted. A slow drain or a run left overnight can exceed it.
+/// Maximum age of the run's snapshot when the node is rebooted. A slow drain or a run left overnight can
+/// exceed it.
 const MAX_SNAPSHOT_AGE: Duration = Duration::from_hours(1);
 
-/// Fails unless this run's snapshot, or a newer one of its cluster, is recent enough for the reboot. Passes if
-/// the user skipped the backup.
+/// Fails unless this run's snapshot, or a newer one of its cluster, is recent enough for the reboot. Passes
+/// if the user skipped the backup.
 pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
     let Some(taken) = ctx.checkpoint().snapshot_taken else { return Ok(()) };
     let age = now().since(taken);
     if age <= MAX_SNAPSHOT_AGE {
         return Ok(());
     }
+
     let files = Provenance::load(ctx.backends()).list(ctx.settings().backup_dir()).unwrap_or_default();
     let newest = files.iter().find(|file| file.meta.has_quorum).map(|file| file.meta.taken);
     if newest.is_some_and(|newest| newest > taken && now().since(newest) <= MAX_SNAPSHOT_AGE) {
         return Ok(());
     }
-    let (age, max_age) = (format_duration(age), format_duration(MAX_SNAPSHOT_AGE));
+
+    let age = format_duration(age);
+    let max_age = format_duration(MAX_SNAPSHOT_AGE);
     Err(failure!(Denied, "this run's etcd snapshot is {age} old (maximum {max_age})")
         .with_hint(format!("take a new one with {}, then retry this step", cmd!("pitstop snapshot"))))
 }
@@ -265,15 +283,19 @@ async fn snapshot_main_cluster(
         summary.add(format!("reusing this run's verified snapshot: {}", file.path.display()));
         return Ok(file);
     }
+
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
         failure!(Local, "cannot take a snapshot: etcd is not configured")
             .with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
+
     if !rows.is_empty() {
         crate::setup::locate::locate_etcd(ctx.backends(), rows).await;
     }
+
     let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
     node_cache::store_etcd_id(ctx.backends());
+
     // In a pod, the snapshot counts only once it has been copied elsewhere.
     let earlier = ctx.checkpoint().snapshot_taken;
     let taken = if job::is_ephemeral(ctx.settings()) { earlier } else { Some(file.meta.taken) };
@@ -315,9 +337,13 @@ async fn take_snapshot(
             ctx.apply_change(&change, request)
         })
         .await?;
-    let (member, revision) = (&file.meta.member, file.meta.revision);
-    let (size, path) = (format_bytes(file.meta.size), file.path.display());
+
+    let member = &file.meta.member;
+    let revision = file.meta.revision;
+    let size = format_bytes(file.meta.size);
+    let path = file.path.display();
     summary.add(format!("verified snapshot of {member} at revision {revision}, {size}: {path}"));
+
     if !file.meta.has_quorum {
         summary
             .warn(format!("etcd has no quorum, so this snapshot from {member} may lack the latest writes"));
@@ -325,7 +351,8 @@ async fn take_snapshot(
     Ok(file)
 }
 
-/// Encrypts the verified files for the configured recipients, skipping those that an earlier attempt encrypted.
+/// Encrypts the verified files for the configured recipients, skipping those that an earlier attempt
+/// encrypted.
 ///
 /// Returns the resulting paths in the input order, so the snapshots come first.
 async fn encrypt_all(
@@ -341,6 +368,7 @@ async fn encrypt_all(
             encrypted.push(file);
             continue;
         }
+
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let recipient_count = pluralize(recipients.len(), "recipient");
         let encryption = encryption::encrypt_file(&file, recipients, ctx.permit()).boxed();
@@ -350,6 +378,7 @@ async fn encrypt_all(
             .map_err(|error| {
                 Failure::from(error).with_cause(format!("the unencrypted file remains at {}", file.display()))
             })?;
+
         ctx.save(|checkpoint| {
             let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
             for recorded in
@@ -366,8 +395,8 @@ async fn encrypt_all(
 
 /// Uploads the stored files, if an upload destination is configured.
 ///
-/// A failed upload fails the step if the run is a standalone snapshot or the files are on a cluster node. Otherwise it
-/// is a warning, since a backup still exists.
+/// A failed upload fails the step if the run is a standalone snapshot or the files are on a cluster node.
+/// Otherwise it is a warning, since a backup still exists.
 async fn upload_all(
     ctx: &StepContext,
     files: &[PathBuf],

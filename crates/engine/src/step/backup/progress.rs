@@ -32,7 +32,8 @@ impl<'a> StreamProgress<'a> {
         Self { ctx, prefix: prefix.into(), times: Mutex::default() }
     }
 
-    /// Reports that `done` of `total` bytes were transferred. Updates are throttled, except for the final one.
+    /// Reports that `done` of `total` bytes were transferred. Updates are throttled, except for the final
+    /// one.
     pub(super) fn update(&self, done: u64, total: Option<u64>) {
         let now = Instant::now();
         let elapsed = {

@@ -27,7 +27,8 @@ pub(crate) async fn compact(ctx: &StepContext) -> StepResult {
     Ok(outcome)
 }
 
-/// Disarms the alarm if every member is below its quota, then verifies that a write succeeds and the alarm stays off.
+/// Disarms the alarm if every member is below its quota, then verifies that a write succeeds and the alarm
+/// stays off.
 pub(crate) async fn disarm(ctx: &StepContext) -> StepResult {
     let steps = ctx.shared.events.with_view(|view: &RunView| view.steps.clone()).unwrap_or_default();
     let has_compacted = steps.iter().any(|step| step.step.kind == StepKind::Compact && step.state.is_done());
@@ -36,13 +37,16 @@ pub(crate) async fn disarm(ctx: &StepContext) -> StepResult {
     if !has_compacted && !is_retry && !clusters.iter().any(|cluster| cluster.view.is_full()) {
         return Ok(Outcome::not_needed("no active alarm"));
     }
+
     let is_allowed = |step: &&StepView| {
         step.step.kind == StepKind::Defragment
             && !matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _))
     };
     let nodes: Vec<NodeName> =
         steps.iter().filter(is_allowed).filter_map(|step| step.step.node.clone()).collect();
-    // The alarm was raised after the compaction step, or the user may have deleted objects since the last attempt.
+
+    // The alarm was raised after the compaction step, or the user may have deleted objects since the last
+    // attempt.
     if (!has_compacted || is_retry)
         && DefragTarget::all(&clusters).any(|target| target.member.is_over_quota())
     {
@@ -50,11 +54,14 @@ pub(crate) async fn disarm(ctx: &StepContext) -> StepResult {
         clusters = refresh(ctx).await?;
     }
     require(ctx, &[below_quota(&clusters, &nodes)]).await?;
-    let (change, mut disarmed) = (defrag::disarm(), 0);
+
+    let change = defrag::disarm();
+    let mut disarmed = 0;
     for cluster in clusters.iter().filter(|cluster| cluster.view.has_nospace()) {
         let request = || ctx.apply_change(&change, cluster.client.disarm(ctx.permit()).boxed());
         disarmed += ctx.retry("disarming the alarm", request).await?;
     }
+
     let verified = verify(ctx, &clusters).boxed().await?;
     Ok(Outcome::Done(format!("{} disarmed; {verified}", pluralize(disarmed, "alarm"))))
 }
@@ -73,11 +80,14 @@ async fn shrink_again(ctx: &StepContext, nodes: &[NodeName]) -> Result<(), Failu
     Ok(())
 }
 
-/// Checks that no member of a full cluster would raise the alarm again. `nodes` are those that the run defragments.
+/// Checks that no member of a full cluster would raise the alarm again. `nodes` are those that the run
+/// defragments.
 fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
     let is_included =
         |member: &MemberRow| !member.learner && member.node.as_ref().is_some_and(|node| nodes.contains(node));
-    let (mut offenders, mut sizes, mut verdict) = (Vec::new(), Vec::new(), Verdict::Passed);
+    let mut offenders = Vec::new();
+    let mut sizes = Vec::new();
+    let mut verdict = Verdict::Passed;
     for DefragTarget { cluster, member } in DefragTarget::all(clusters) {
         let name = member_name(&cluster.view, member);
         match member.current_status() {
@@ -102,6 +112,7 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
             }
         }
     }
+
     if offenders.is_empty() {
         GateId::EtcdQuota.gate(verdict, sizes.join("; "), now())
     } else {
@@ -109,7 +120,8 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
     }
 }
 
-/// Writes to each cluster, lets the control plane catch up on its own writes, and checks that no alarm returned.
+/// Writes to each cluster, lets the control plane catch up on its own writes, and checks that no alarm
+/// returned.
 async fn verify(ctx: &StepContext, clusters: &[EtcdCluster]) -> Result<String, Failure> {
     let change = Change::Defragment("test a write to etcd".to_owned());
     for cluster in clusters {
@@ -118,10 +130,12 @@ async fn verify(ctx: &StepContext, clusters: &[EtcdCluster]) -> Result<String, F
             if failure.kind == FailureKind::Denied { failure.with_hint(does_not_fit_hint()) } else { failure }
         })?;
     }
+
     let interval = ctx.settings().timing.verify_interval;
     let period = format_duration(interval);
     ctx.set_status(format!("a test write succeeded; checking that the alarm stays off for {period}"));
     tokio::time::sleep(interval).await;
+
     let clusters = refresh(ctx).await?;
     for view in clusters.iter().map(|cluster| &cluster.view) {
         let label = view.label();
@@ -137,6 +151,7 @@ async fn verify(ctx: &StepContext, clusters: &[EtcdCluster]) -> Result<String, F
             return Err(failure.with_hint(format!("run {}, then retry", cmd!("pitstop check"))));
         }
     }
+
     for target in DefragTarget::all(&clusters) {
         if let Some((percent @ 80.., false)) = target.member.quota_usage() {
             let advice = "delete objects or raise the quota soon";

@@ -89,7 +89,9 @@ fn failed(name: String, what: impl Into<String>, hint: impl Into<String>) -> Che
 
 fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
     let condition = if name == GateId::EtcdQuorum { QUORUM_CONDITION } else { name.description() };
-    let (mut passed, mut unchecked, mut offenders) = (Vec::new(), Vec::new(), Vec::new());
+    let mut passed = Vec::new();
+    let mut unchecked = Vec::new();
+    let mut offenders = Vec::new();
     for result in results {
         match result {
             CheckResult::Passed(evidence) => passed.push(evidence),
@@ -97,9 +99,11 @@ fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
             CheckResult::Failed(offender) => offenders.push(*offender),
         }
     }
+
     if !offenders.is_empty() {
         return Gate::failed(name, condition, offenders, now());
     }
+
     let verdict = if unchecked.is_empty() { Verdict::Passed } else { Verdict::NotApplicable };
     unchecked.extend(passed);
     unchecked.dedup();
@@ -110,13 +114,15 @@ fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
 
 /// Checks whether the etcd members on `nodes` (all members if empty) can be defragmented. Read-only.
 ///
-/// A failed gate refuses the run. A gate that is not applicable could not be checked, and its evidence is a warning.
+/// A failed gate refuses the run. A gate that is not applicable could not be checked, and its evidence is a
+/// warning.
 pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate> {
     if backends.etcd.as_ref().is_some_and(pitstop_backend::etcd::Etcd::needs_discovery)
         && let Ok(rows) = backends.cluster.list_node_objects().await
     {
         crate::setup::locate::locate_etcd(backends, &rows).await;
     }
+
     let clusters = match super::read(backends).await.map_err(Failure::from) {
         Ok(clusters) => clusters,
         Err(mut failure) => {
@@ -131,6 +137,7 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
             return vec![gate(GateId::EtcdQuorum, [CheckResult::Failed(Box::new(offender.hint(hint)))])];
         }
     };
+
     let mut targets = DefragTarget::on(&clusters, nodes);
     let hosts_none =
         |node: &&NodeName| !targets.iter().any(|target| target.member.node.as_ref() == Some(node));
@@ -142,13 +149,16 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
         strangers.push(failed("etcd".to_owned(), "has no member on a known node", hint));
     }
     targets.retain(|target| target.skip_reason(!nodes.is_empty()).is_none());
+
     let (quotas, disks) = futures::join!(
         join_all(clusters.iter().map(|cluster| quota(cluster, nodes))),
         join_all(targets.iter().map(|target| disk(*target, false))),
     );
+
     // The step of each member reads the nodes again, and fails if it cannot.
     let rebooting = list_rebooting(backends).await.unwrap_or_default();
     strangers.extend(targets.iter().flat_map(|target| pending_reboots(*target, &rebooting)));
+
     vec![
         gate(GateId::EtcdQuorum, strangers.into_iter().chain(targets.iter().copied().map(quorum))),
         gate(GateId::EtcdQuota, quotas.into_iter().flatten()),
@@ -169,7 +179,8 @@ pub(super) async fn list_rebooting(backends: &Backends) -> Result<Vec<NodeName>,
     Ok(rows.into_iter().filter(|row| row.is_reboot_pending).map(|row| row.name).collect())
 }
 
-/// Reports the other members that still serve, but can go down at any moment. `quorum` counts those that are down.
+/// Reports the other members that still serve, but can go down at any moment. `quorum` counts those that are
+/// down.
 fn pending_reboots(target: DefragTarget<'_>, rebooting: &[NodeName]) -> Vec<CheckResult> {
     let others =
         target.cluster.view.members.iter().filter(|row| row.id != target.member.id && row.is_serving());
@@ -232,14 +243,18 @@ pub(super) fn not_selected_hint(member: &MemberRow) -> String {
 
 /// Checks the member with the smallest quota among those whose data in use exceeds it.
 ///
-/// The data in use includes history that a compaction drops, so only the live data proves that a run cannot succeed.
+/// The data in use includes history that a compaction drops, so only the live data proves that a run cannot
+/// succeed.
 async fn live_data_fits(cluster: &EtcdCluster) -> Option<CheckResult> {
     let exceeded = |status: &MemberStatus| status.quota.filter(|quota| status.db_in_use >= *quota);
     let members = cluster.view.members.iter().filter(|member| !member.learner);
     let members = members.filter_map(|member| Some((member, exceeded(member.current_status()?)?)));
     let (member, quota) = members.min_by_key(|(_, quota)| *quota)?;
-    let (name, live) = (member_name(&cluster.view, member), cluster.live_data(member, quota).await);
-    let (size, hint) = (format_bytes(quota), does_not_fit_hint());
+    let name = member_name(&cluster.view, member);
+    let live = cluster.live_data(member, quota).await;
+
+    let size = format_bytes(quota);
+    let hint = does_not_fit_hint();
     Some(if live.bytes >= quota {
         failed(
             name,
@@ -256,10 +271,12 @@ async fn live_data_fits(cluster: &EtcdCluster) -> Option<CheckResult> {
 }
 
 async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
-    let (DefragTarget { cluster, member }, name) = (target, target.name());
+    let DefragTarget { cluster, member } = target;
+    let name = target.name();
     let Some(mut needed) = member.current_status().map(MemberStatus::defragment_space) else {
         return CheckResult::Unchecked(format!("{name} is unreachable"));
     };
+
     let free = match cluster.free_disk_space(member).await {
         Ok(free) => free,
         Err(error) => {
@@ -270,6 +287,7 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
             ));
         }
     };
+
     if free < needed && cluster.view.is_full() {
         // The data in use includes history. Allow twice the live data for page overhead.
         let live = cluster.live_data(member, free).await;
@@ -281,10 +299,12 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
             return CheckResult::Unchecked(message);
         }
     }
+
     let sizes = format!("{} of free disk space and needs {}", format_bytes(free), format_bytes(needed));
     if free >= needed {
         return CheckResult::Passed(format!("{name} has {sizes}"));
     }
+
     let hint = format!(
         "free {} on the file system of {}, then retry",
         format_bytes(needed - free),
@@ -294,7 +314,8 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
 }
 
 fn pause(target: DefragTarget<'_>) -> Option<CheckResult> {
-    let (name, status) = (target.name(), target.member.current_status()?);
+    let name = target.name();
+    let status = target.member.current_status()?;
     let time = status.defragment_time();
     Some(if time < LONG_PAUSE {
         CheckResult::Passed(format!("less than {} per member", format_duration(LONG_PAUSE)))

@@ -1,8 +1,8 @@
 //! Waits for the Kubernetes control plane between two members.
 //!
 //! kubeadm connects each API server to its local etcd member only, so the server hangs while that member is
-//! defragmented. The run waits for the parts that were healthy when it started, and no others: a full etcd is itself
-//! a cause of unready API servers and stale leases.
+//! defragmented. The run waits for the parts that were healthy when it started, and no others: a full etcd is
+//! itself a cause of unready API servers and stale leases.
 
 use super::{blocks_api_writes, read};
 use crate::context::StepContext;
@@ -23,8 +23,10 @@ const TIMEOUT_WHILE_FULL: Duration = Duration::from_secs(30);
 async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
     let ((listed, probes), leaders, clock) =
         futures::join!(cluster.probe_api_servers(), cluster.fetch_leaders(), cluster.server_time());
-    let (probes, clock) = (probes.unwrap_or_default(), clock.unwrap_or_else(|_| now()));
+    let probes = probes.unwrap_or_default();
+    let clock = clock.unwrap_or_else(|_| now());
     let api = probes.iter().any(|(_, result)| result.is_ok()).then_some(ControlPlanePart::Api);
+
     // A server that cannot be probed from here counts while it is listed, because it renews its own entry.
     let has_failed =
         |address: &String| probes.iter().any(|(probed, result)| probed == address && result.is_err());
@@ -47,16 +49,18 @@ pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlaneP
     Ok(parts)
 }
 
-/// Waits until every part of the [`baseline`] is healthy. While etcd is full, it ignores leases and gives up with a
-/// warning instead of failing.
+/// Waits until every part of the [`baseline`] is healthy. While etcd is full, it ignores leases and gives up
+/// with a warning instead of failing.
 pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
-    let (baseline, started) = (baseline(ctx).await?, Instant::now());
+    let baseline = baseline(ctx).await?;
+    let started = Instant::now();
     loop {
         let healthy = healthy_parts(ctx.cluster()).await;
         let missing: Vec<&ControlPlanePart> = baseline.difference(&healthy).collect();
         let is_full =
             !missing.is_empty() && read(ctx.backends()).await.is_ok_and(|all| blocks_api_writes(&all));
         let gates = gates(&missing, is_full).map(|gate| ctx.shared.accepted.apply(gate, ctx.step.kind));
+
         let timeout = if is_full { TIMEOUT_WHILE_FULL } else { TIMEOUT };
         let failure = checks_failure(&gates);
         if failure.is_some() && started.elapsed() < timeout {
@@ -64,6 +68,7 @@ pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
             ctx.sleep_poll_interval().await;
             continue;
         }
+
         if let Some(Failure { message, .. }) = failure.filter(|_| is_full) {
             ctx.warn(format!("{message}; continuing, because it may not recover while etcd is full")).await;
             return Ok(());
@@ -81,6 +86,7 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
     };
     let offenders = missing.iter().map(|part| offender(part).hint(&hint));
     let (leases, servers) = offenders.partition(|offender| offender.kind == OffenderKind::Lease);
+
     let gate = |name, condition, offenders: Vec<Offender>| {
         if offenders.is_empty() {
             Gate::new(name, condition, Verdict::Passed, "no worse than before this run", now())
@@ -88,6 +94,7 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
             Gate::failed(name, condition, offenders, now())
         }
     };
+
     let condition = "leader leases that were current before this run are still renewed";
     let leaders = if is_full {
         let evidence = "leases cannot be renewed while etcd is full";

@@ -29,17 +29,22 @@ pub(super) async fn defragment_node(
     // A resumed run may have stopped while it was waiting after the previous member.
     control_plane::wait(ctx).boxed().await?;
     let clusters = refresh(ctx).await?;
-    let (mut results, mut blocked) = (Vec::new(), None);
+
+    let mut results = Vec::new();
+    let mut blocked = None;
     for target in DefragTarget::on(&clusters, std::slice::from_ref(node)) {
         if let Some(why) = skip(target) {
             results.push(why);
             continue;
         }
+
         let disruption = Disruption::Defragmentation { node, cluster: &target.cluster.view.name };
         let checked = clearance::check(ctx, disruption).await?;
         let before_send = async { Ok(checked.confirm().await?) };
         ctx.set_status(format!("defragmenting {}", target.name()));
-        let (change, started) = (Change::Defragment(format!("defragment etcd on {node}")), Instant::now());
+
+        let change = Change::Defragment(format!("defragment etcd on {node}"));
+        let started = Instant::now();
         let size = match ctx
             .apply_change(&change, target.cluster.client.defragment(node, ctx.permit(), before_send).boxed())
             .await
@@ -50,6 +55,7 @@ pub(super) async fn defragment_node(
             }
             Err(error) => return Err(diagnose(ctx, target, error.into()).boxed().await),
         };
+
         *blocked.get_or_insert(Duration::ZERO) += started.elapsed();
         results.push(format!(
             "{}: {} before, {} now",
@@ -58,10 +64,12 @@ pub(super) async fn defragment_node(
             format_bytes(size.after)
         ));
     }
+
     let Some(blocked) = blocked else {
         let none = || format!("{node} hosts no etcd member");
         return Ok(Outcome::not_needed(if results.is_empty() { none() } else { results.join("; ") }));
     };
+
     control_plane::wait(ctx).boxed().await?;
     tokio::time::sleep(blocked.min(BALANCER_DELAY)).await;
     Ok(Outcome::Done(results.join("; ")))
@@ -82,6 +90,7 @@ pub(crate) async fn ensure_expendable(
     } else {
         list_rebooting(ctx.backends()).await.unwrap_or_default()
     };
+
     let targets = DefragTarget::on(&clusters, std::slice::from_ref(node));
     let Some(target) = targets.into_iter().find(|target| target.cluster.view.name == cluster) else {
         bail!(NotFound, "{node} no longer hosts a voting etcd member");
@@ -89,15 +98,18 @@ pub(crate) async fn ensure_expendable(
     require(ctx, &before_member(target, &rebooting).boxed().await).await
 }
 
-/// Adds the member's current state and any temporary file on its disk to the report of a failed defragmentation.
+/// Adds the member's current state and any temporary file on its disk to the report of a failed
+/// defragmentation.
 async fn diagnose(ctx: &StepContext, target: DefragTarget<'_>, failure: Failure) -> Failure {
-    let (DefragTarget { cluster, member }, name) = (target, target.name());
+    let DefragTarget { cluster, member } = target;
+    let name = target.name();
     let (view, files) = futures::join!(cluster.client.fetch_status(), cluster.temp_files(member));
     let current = view.ok().and_then(|view| view.members.into_iter().find(|row| row.id == member.id));
     let failure = failure.with_cause(match current {
         Some(row) if row.is_serving() => format!("{name} is serving requests"),
         _ => format!("{name} is NOT serving requests now"),
     });
+
     let (verb, files) = match files {
         Ok(files) if files.is_empty() => {
             let hint =
@@ -107,6 +119,7 @@ async fn diagnose(ctx: &StepContext, target: DefragTarget<'_>, failure: Failure)
         Ok(files) => ("left", files.join(", ")),
         Err(_) => ("may have left", format!("{}/db.tmp.*", cluster.database_dir())),
     };
+
     ctx.mark_request_sent().await;
     failure.with_cause(format!("etcd {verb} {files} on {name}")).with_hint(format!(
         "once etcd's log on {name} shows that the defragmentation has stopped, delete that file and restart the member \

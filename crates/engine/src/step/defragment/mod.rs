@@ -1,7 +1,7 @@
 //! Defragments etcd one member at a time, and clears a NOSPACE alarm.
 //!
-//! The steps depend only on the request and the member list. Sizes, alarms and leadership change while a run is in
-//! progress or interrupted, so each step decides at run time whether it has anything to do.
+//! The steps depend only on the request and the member list. Sizes, alarms and leadership change while a run
+//! is in progress or interrupted, so each step decides at run time whether it has anything to do.
 
 mod alarm;
 mod checks;
@@ -38,6 +38,7 @@ pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         nodes.extend(&input.cluster.etcd_hosts);
     }
     nodes.retain(|node| request.nodes.is_empty() || request.nodes.contains(node));
+
     let what = "check quorum, and each member's quota and free disk space";
     let preflight = Step {
         gates: checks::NAMES.to_vec(),
@@ -45,11 +46,13 @@ pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         ..Step::new(StepKind::Preflight, what, "etcdctl endpoint status --cluster -w table")
     };
     let Some(first) = nodes.first() else { return vec![preflight] };
+
     let without_lock = (request.lock == LockChoice::Without).then(|| "running without the lock".to_owned());
     let lock = |step: Step| Step { not_applicable: without_lock.clone(), ..step };
     let what = "if etcd is full, compact its key history";
     let compact =
         Step { timeout: MEMBER_TIMEOUT, ..Step::new(StepKind::Compact, what, "etcdctl compact REVISION") };
+
     let disarm = Step {
         timeout: nodes.iter().map(|_| MEMBER_TIMEOUT).sum(),
         ..Step::new(
@@ -58,12 +61,14 @@ pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
             "etcdctl alarm disarm",
         )
     };
+
     let mut steps = vec![
         preflight,
         lock(super::lock::plan(first, &input.settings)),
         super::backup::plan(None, input, false),
         compact,
     ];
+
     steps.extend(nodes.iter().copied().map(member_step));
     steps.extend([disarm, lock(super::lock::plan_release(first, &input.settings))]);
     steps
@@ -91,7 +96,8 @@ pub(crate) async fn preflight(ctx: &StepContext) -> StepResult {
     Ok(Outcome::Done(summarize_passed(&gates, "")))
 }
 
-/// Fails if the plan lacks a requested member, because etcd could not be read at the time or has changed since.
+/// Fails if the plan lacks a requested member, because etcd could not be read at the time or has changed
+/// since.
 async fn ensure_all_planned(ctx: &StepContext) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
     let clusters = ctx.retry("querying etcd status", || read(ctx.backends())).await?;
@@ -104,6 +110,7 @@ async fn ensure_all_planned(ctx: &StepContext) -> Result<(), Failure> {
     if missing.is_empty() {
         return Ok(());
     }
+
     let nodes = pitstop_domain::base::text::join(missing, ", ");
     Err(failure!(Denied, "no etcd member was known on {nodes} when this run was planned")
         .with_hint("abort this run, and start a new one"))
@@ -143,8 +150,9 @@ async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
 
 /// Reads all etcd clusters before a change.
 ///
-/// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would block
-/// the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still releases it.
+/// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would
+/// block the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still
+/// releases it.
 async fn refresh(ctx: &StepContext) -> Result<Vec<EtcdCluster>, Failure> {
     let clusters = ctx.retry("querying etcd status", || read(ctx.backends())).await?;
     if blocks_api_writes(&clusters)

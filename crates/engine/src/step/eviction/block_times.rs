@@ -22,6 +22,7 @@ impl BlockTimes {
         for wait in waits {
             self.0.entry((wait.budget.clone(), wait.node.clone())).or_insert((now, now));
         }
+
         let mut due = Vec::new();
         self.0.retain(|(budget, node), (since, saved)| {
             let continues = waits.iter().any(|wait| (&wait.budget, &wait.node) == (budget, node));
@@ -31,9 +32,11 @@ impl BlockTimes {
             }
             continues
         });
+
         if due.is_empty() {
             return;
         }
+
         // A journal that cannot be written stops the drain at its next eviction.
         if let Err(failure) =
             ctx.save(|checkpoint| due.into_iter().for_each(|block| checkpoint.blocks.record(block)))

@@ -46,9 +46,11 @@ impl TimeLeft {
 /// Estimates the time that one node's drain still needs.
 pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instant) -> TimeLeft {
     let wall_now = wall();
-    let (mut stuck, mut longest) = (0, Duration::ZERO);
+    let mut stuck = 0;
+    let mut longest = Duration::ZERO;
     let mut is_known = drain.host.unknown_since.is_none();
     let median_stop = median(&drain.stop_times.all);
+
     let mut queues: BTreeMap<&BudgetKey, u32> = BTreeMap::new();
     for (_, entry) in drain.targets() {
         let grace = Duration::from_secs(u64::try_from(entry.row.grace_secs).unwrap_or(0));
@@ -68,12 +70,14 @@ pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instan
             }
         }
     }
+
     for (budget, count) in queues {
         match ledger.eviction_interval(budget) {
             Some(interval) => longest = longest.max(interval * count + median_stop.unwrap_or_default()),
             None => is_known = false,
         }
     }
+
     match (stuck, is_known) {
         (0, true) => TimeLeft::About(longest),
         (0, false) => TimeLeft::Unknown,

@@ -6,7 +6,8 @@ use pitstop_backend::kube::WatchStream;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::{BudgetRow, Delta, NodeName, NodeRow, PodRow};
 
-/// Above this many pods in the cluster, only pods on the drained nodes are watched, so replacements are not tracked.
+/// Above this many pods in the cluster, only pods on the drained nodes are watched, so replacements are not
+/// tracked.
 const MAX_WATCHED_PODS: usize = 5_000;
 const BATCH_SIZE: usize = 256;
 

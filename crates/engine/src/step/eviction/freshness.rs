@@ -1,6 +1,7 @@
 //! Verifies overdue pods with a direct list before a drain calls them stuck.
 //!
-//! A watch on a dead connection stays silent for most of a minute, and pods that are long gone look overdue meanwhile.
+//! A watch on a dead connection stays silent for most of a minute, and pods that are long gone look overdue
+//! meanwhile.
 
 use super::node_drain::NodeDrain;
 use futures::FutureExt;
@@ -38,10 +39,12 @@ pub(super) struct PodFreshness {
 impl PodFreshness {
     /// Records that the pod watch delivered data.
     pub(super) fn note_data(&mut self) {
-        (self.received_at, self.has_failed) = (now(), false);
+        self.received_at = now();
+        self.has_failed = false;
     }
 
-    /// Starts a list if an overdue pod needs one, and marks the nodes as unknown while the API server is unreachable.
+    /// Starts a list if an overdue pod needs one, and marks the nodes as unknown while the API server is
+    /// unreachable.
     pub(super) fn update(&mut self, cluster: &Cluster, drains: &mut [NodeDrain], is_watch_down: bool) {
         let at = now();
         let age = at.since(self.requested_at);
@@ -50,6 +53,7 @@ impl PodFreshness {
         if is_watch_down || self.has_failed {
             self.failed_at = at;
         }
+
         for drain in &mut *drains {
             drain.host.unknown_since = unknown_since;
             if at.since(self.failed_at) < CATCH_UP {
@@ -59,9 +63,11 @@ impl PodFreshness {
         if self.request.is_some() || age < INTERVAL {
             return;
         }
+
         let due = drains.iter().enumerate().filter(|(_, drain)| self.has_failed || needs_list(drain, at));
         if let Some((index, drain)) = due.min_by_key(|(_, drain)| drain.host.listed_at) {
-            let (cluster, node) = (cluster.clone(), drain.node.clone());
+            let cluster = cluster.clone();
+            let node = drain.node.clone();
             self.request = Some(async move { (index, cluster.list_pods_on_node(&node).await) }.boxed());
             self.requested_at = at;
         }
@@ -75,7 +81,8 @@ impl PodFreshness {
         list
     }
 
-    /// Applies a list. It confirms nothing if it lacks a pod that the watch still shows, because the watch is then behind.
+    /// Applies a list. It confirms nothing if it lacks a pod that the watch still shows, because the watch is
+    /// then behind.
     pub(super) fn apply(&mut self, drains: &mut [NodeDrain], (index, list): NodePodList) {
         self.has_failed = list.is_err();
         let (Ok(pods), Some(drain)) = (list, drains.get_mut(index)) else { return };
@@ -86,8 +93,8 @@ impl PodFreshness {
     }
 }
 
-/// Records the offset of the local clock from the API server's, which dates the end of each grace period. Assumes no
-/// offset if the server's time is unavailable.
+/// Records the offset of the local clock from the API server's, which dates the end of each grace period.
+/// Assumes no offset if the server's time is unavailable.
 pub(super) async fn measure_clock_offset(cluster: &Cluster, drains: &mut [NodeDrain]) {
     let Ok(Ok(server)) = tokio::time::timeout(SLOW, cluster.server_time().boxed()).await else { return };
     let offset = now().0.saturating_sub(server.0);

@@ -1,12 +1,12 @@
 //! Tracks PodDisruptionBudgets to decide when each eviction is worth sending.
 //!
-//! The API server has the final say on every eviction (`registry/core/pod/storage/eviction.go`). If a PDB allows no
-//! disruptions at the moment, the ledger waits for its status to change. If it can never allow one, the eviction is
-//! still sent at a slow rate, because webhooks run before the PDB is checked and the request itself may prompt an
-//! operator to move the pod.
+//! The API server has the final say on every eviction (`registry/core/pod/storage/eviction.go`). If a PDB
+//! allows no disruptions at the moment, the ledger waits for its status to change. If it can never allow one,
+//! the eviction is still sent at a slow rate, because webhooks run before the PDB is checked and the request
+//! itself may prompt an operator to move the pod.
 //!
-//! Accepted evictions are counted locally until the PDB's status reflects them. All nodes of a run share one ledger. It
-//! does no I/O, and callers pass in the current time.
+//! Accepted evictions are counted locally until the PDB's status reflects them. All nodes of a run share one
+//! ledger. It does no I/O, and callers pass in the current time.
 
 use crate::setup::reservations::{BudgetReservation, ReservationPurpose, Reservations};
 use pitstop_backend::Error;
@@ -91,8 +91,8 @@ struct SentEviction {
 impl SentEviction {
     /// Returns whether the PDB's status reflects this eviction.
     ///
-    /// The server adds the pod to `disruptedPods` and decrements the allowed disruptions in a single write, so an
-    /// earlier status shows neither.
+    /// The server adds the pod to `disruptedPods` and decrements the allowed disruptions in a single write,
+    /// so an earlier status shows neither.
     fn is_reflected_in(&self, row: &BudgetRow) -> bool {
         row.disrupted.contains(&self.pod) || row.allowed < self.allowed_before
     }
@@ -130,7 +130,8 @@ impl Ledger {
         self.cluster.was_listed(TableKind::Budgets)
     }
 
-    /// Applies a PDB change, dropping evictions that the new status reflects and any refusal that it supersedes.
+    /// Applies a PDB change, dropping evictions that the new status reflects and any refusal that it
+    /// supersedes.
     pub(super) fn apply(&mut self, delta: Delta<BudgetRow>) {
         match &delta {
             Delta::Reset(_) => {
@@ -153,6 +154,7 @@ impl Ledger {
         if pod.is_finished() || pod.phase == PodPhase::Pending || pod.deleting.is_some() {
             return EvictionDecision::Now(None);
         }
+
         let covering: Vec<&BudgetRow> = self.cluster.budgets_covering(pod).collect();
         let budget = match covering.as_slice() {
             [] => return EvictionDecision::Now(None),
@@ -163,10 +165,12 @@ impl Ledger {
                 return backoff.map_or(EvictionDecision::Now(None), EvictionDecision::Wait);
             }
         };
+
         let is_met = budget.desired > 0 && budget.healthy >= budget.desired;
         if !pod.ready && (budget.unhealthy == UnhealthyPolicy::AlwaysAllow || is_met) {
             return EvictionDecision::Now(None);
         }
+
         match self.budget_wait(pod, budget, now) {
             None => EvictionDecision::Now(Some(budget.key.clone())),
             Some(wait) => EvictionDecision::Wait(wait),
@@ -186,10 +190,12 @@ impl Ledger {
         {
             return Some(Wait { retry_at: Some(*until), ..wait.clone() });
         }
+
         let never_allows = budget.permanent_block_reason().is_some();
         if never_allows && let Some(wait) = self.active_backoff(pod, now) {
             return Some(wait);
         }
+
         let allowed = budget.allowed - usage.map_or(0, |usage| usage.unreflected_count(now));
         let reason = match self.reserved.purpose(name) {
             _ if !never_allows && !budget.is_current() => {
@@ -203,7 +209,8 @@ impl Ledger {
         Some(Wait::for_budget(name, reason))
     }
 
-    /// Reserves `budget` for evicting `pod`. Returns `false` if another drain or a resolution already holds it.
+    /// Reserves `budget` for evicting `pod`. Returns `false` if another drain or a resolution already holds
+    /// it.
     #[must_use]
     pub(super) fn try_reserve(&mut self, budget: &BudgetKey, pod: &str, now: Instant) -> bool {
         let Some(hold) = self.reserved.try_reserve(budget, ReservationPurpose::Eviction) else {
@@ -241,8 +248,8 @@ impl Ledger {
         wait
     }
 
-    /// Returns the wait for a pod whose PDB never allows an eviction. If an operator manages the pod, it waits for that
-    /// operator.
+    /// Returns the wait for a pod whose PDB never allows an eviction. If an operator manages the pod, it
+    /// waits for that operator.
     fn permanent_wait(&self, pod: &PodRow, budget: &BudgetKey) -> Option<Wait> {
         let reason = self.cluster.budgets().get(budget)?.permanent_block_reason()?;
         let pods = self.cluster.pods();
@@ -252,6 +259,7 @@ impl Ledger {
                 .filter(|_| pods.rows().contains_key(&pod.key));
         let is_alone = manager.is_some_and(|manager| manager.allows == operators::AllowsEviction::Never);
         let job = running_job(pod).map(|job| format!("waiting for {job} to finish"));
+
         Some(match job.or_else(|| operators::awaited_condition(pod).filter(|_| !is_alone)) {
             Some(description) => {
                 Wait::for_budget(budget, format!("refused by PDB {budget}: {description}")).uncertain()
@@ -260,8 +268,8 @@ impl Ledger {
         })
     }
 
-    /// Records a refusal by `budget`, delaying retries until its status changes or a delay expires. Returns the wait
-    /// for the PDB's pods.
+    /// Records a refusal by `budget`, delaying retries until its status changes or a delay expires. Returns
+    /// the wait for the PDB's pods.
     pub(super) fn record_refusal(
         &mut self,
         pod: &PodRow,
@@ -274,6 +282,7 @@ impl Ledger {
             self.release(budget);
             return self.back_off(&pod.key, wait, now);
         }
+
         let retry_after = error.retry_after.map(|wait| wait.min(MAX_RETRY_AFTER));
         let (delay, wait) = match &error.refusal {
             Some(RefusalClass::BudgetStale { .. }) => {
@@ -297,6 +306,7 @@ impl Ledger {
                 (retry_after.unwrap_or_else(|| jittered(REFUSED_RETRY)), Wait::for_budget(budget, reason))
             }
         };
+
         let usage = self.usage.entry(budget.clone()).or_default();
         usage.in_flight = None;
         usage.not_before = Some((now + delay, wait.clone()));
@@ -318,7 +328,8 @@ impl Ledger {
         self.refused.retain(|_, wait| wait.retry_at.is_some_and(|until| now < until));
     }
 
-    /// Returns the average interval between the PDB's recent evictions, or `None` if there were fewer than two.
+    /// Returns the average interval between the PDB's recent evictions, or `None` if there were fewer than
+    /// two.
     pub(super) fn eviction_interval(&self, budget: &BudgetKey) -> Option<Duration> {
         let accepted_at = &self.usage.get(budget)?.accepted_at;
         let intervals =
@@ -336,7 +347,8 @@ impl BudgetUsage {
         }
     }
 
-    /// Counts accepted evictions that the status does not reflect, ignoring those older than `STATUS_LAG_LIMIT`.
+    /// Counts accepted evictions that the status does not reflect, ignoring those older than
+    /// `STATUS_LAG_LIMIT`.
     fn unreflected_count(&self, now: Instant) -> i32 {
         let unreflected =
             self.spent.iter().filter(|spent| now.saturating_duration_since(spent.sent_at) < STATUS_LAG_LIMIT);

@@ -17,6 +17,7 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
     if file.exists() {
         return;
     }
+
     let saved = match ctx.cluster().fetch_manifest(key).await {
         Ok(manifest) => {
             write_private_file(&file, &manifest.text).map(|()| manifest.redacted).map_err(|error| {
@@ -25,6 +26,7 @@ pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
         }
         Err(error) => Err(error),
     };
+
     let create = cmd!("kubectl create -f {}", file.display());
     match saved {
         Ok(missing) if missing.is_empty() => {

@@ -1,14 +1,15 @@
 //! Drains nodes, evicting pods as fast as their PodDisruptionBudgets allow.
 //!
-//! The drain is event-driven, with one watch on pods, one on PDBs and one on each node. At most one eviction per PDB is
-//! in flight across all nodes and all runs of the process (see `Reservations`), and at most `MAX_IN_FLIGHT` in total.
-//! Each eviction targets a specific pod UID, and the pod is done once that UID is gone. Pods are evicted in waves:
-//! ordinary pods first, then by priority, and cluster DNS last. An API server outage does not stop the drain: the
-//! watches reconnect and evictions resume.
+//! The drain is event-driven, with one watch on pods, one on PDBs and one on each node. At most one eviction
+//! per PDB is in flight across all nodes and all runs of the process (see `Reservations`), and at most
+//! `MAX_IN_FLIGHT` in total. Each eviction targets a specific pod UID, and the pod is done once that UID is
+//! gone. Pods are evicted in waves: ordinary pods first, then by priority, and cluster DNS last. An API
+//! server outage does not stop the drain: the watches reconnect and evictions resume.
 //!
-//! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods, `ledger`
-//! tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace evicted ones.
-//! `safeguards` holds back harmful evictions, and `pacing` those of last replicas. `estimate` and `progress` report progress.
+//! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
+//! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
+//! evicted ones. `safeguards` holds back harmful evictions, and `pacing` those of last replicas. `estimate`
+//! and `progress` report progress.
 
 mod block_times;
 mod estimate;
@@ -52,7 +53,8 @@ fn is_last_drain(ctx: &StepContext) -> bool {
     !ctx.shared.plan.steps.iter().skip(ctx.index + 1).any(|step| step.kind == StepKind::Drain)
 }
 
-/// Drains the step's node, or all nodes of the plan if the step has none. The caller enforces the step's timeout.
+/// Drains the step's node, or all nodes of the plan if the step has none. The caller enforces the step's
+/// timeout.
 pub async fn run(ctx: &StepContext) -> StepResult {
     let mut nodes = match &ctx.step.node {
         Some(node) => vec![node.clone()],
@@ -63,10 +65,12 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         undrained.retain(|node| !nodes.contains(node) && ctx.shared.plan.nodes.contains(node));
         nodes.extend(undrained);
     }
+
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     if let Ok(ready) = &endpoints_before {
         services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
     }
+
     let result = nodes::Drain::new(ctx, nodes, ctx.shared.plan.drain.clone()).run().await;
     if result.is_ok() {
         services::warn_about_lost_endpoints(ctx, endpoints_before).await;

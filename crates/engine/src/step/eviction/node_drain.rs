@@ -1,5 +1,5 @@
-//! The state machine for draining one node: which pods must leave, what each is waiting for, and how responses affect
-//! them. It does no I/O.
+//! The state machine for draining one node: which pods must leave, what each is waiting for, and how
+//! responses affect them. It does no I/O.
 
 use super::ledger::{EvictionDecision, Ledger, Wait};
 use super::log_message::LogMessage;
@@ -52,12 +52,12 @@ pub(super) struct NodeDrain {
     /// Names of pods seen on the node, used with `owners` to recognize a pod that comes back.
     names: BTreeSet<(Text, Text)>,
     owners: BTreeSet<Text>,
-    /// Pods that arrived after the drain began and are left alone, each with the reason and whether its arrival is
-    /// expected.
+    /// Pods that arrived after the drain began and are left alone, each with the reason and whether its
+    /// arrival is expected.
     late_arrivals: BTreeMap<PodKey, (String, bool)>,
     skipped: BTreeSet<PodKey>,
-    /// In-flight evictions and the PDB that each counts against. The response settles the entry even if the pod has
-    /// already disappeared.
+    /// In-flight evictions and the PDB that each counts against. The response settles the entry even if the
+    /// pod has already disappeared.
     in_flight: BTreeMap<PodKey, BudgetKey>,
     /// UIDs of pods that an earlier attempt evicted and that are no longer on the node.
     previously_moved: BTreeSet<String>,
@@ -121,6 +121,7 @@ impl NodeDrain {
                 for key in &missing {
                     self.remove_pod(key, now);
                 }
+
                 for row in on_node.into_values() {
                     self.observe_pod(row, daemonsets, now);
                 }
@@ -139,6 +140,7 @@ impl NodeDrain {
         if self.only.as_ref().is_some_and(|only| *only != row.key) {
             return;
         }
+
         let row = &self.host.to_local_time(row);
         let class = if self.skipped.contains(&row.key) && row.deleting.is_none() {
             skipped_class()
@@ -155,9 +157,11 @@ impl NodeDrain {
             entry.class = class;
             return;
         }
+
         if self.late_arrivals.contains_key(&row.key) {
             return;
         }
+
         if self.is_listed && !matches!(class, PodClass::Skip(_)) {
             if let Some((reason, is_expected)) = self.late_arrival_reason(row, &class) {
                 let text = format!("{} {reason}", row.key);
@@ -170,18 +174,21 @@ impl NodeDrain {
                 row.key, self.node
             )));
         }
+
         if !matches!(class, PodClass::Skip(_)) {
             self.names.insert((row.key.namespace.clone(), row.key.name.clone()));
             self.owners.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
         }
+
         let wave = Wave::of(row, &self.admission);
         self.pods.insert(row.key.clone(), PodDrain::new(row.clone(), class, wave, now));
     }
 
-    /// Returns why a pod that arrived after the drain began is left alone, and whether its arrival is expected.
+    /// Returns why a pod that arrived after the drain began is left alone, and whether its arrival is
+    /// expected.
     ///
-    /// A pod that keeps coming back would be evicted forever, and one with a new UID is a different pod whose eviction
-    /// was never confirmed.
+    /// A pod that keeps coming back would be evicted forever, and one with a new UID is a different pod whose
+    /// eviction was never confirmed.
     fn late_arrival_reason(&self, row: &PodRow, class: &PodClass) -> Option<(String, bool)> {
         let node = &self.node;
         if row.tolerates_cordon && row.owner.as_ref().is_some_and(|owner| self.owners.contains(&owner.uid)) {
@@ -189,6 +196,7 @@ impl NodeDrain {
                 format!("was recreated on {node} because its owner's pods tolerate the cordon; ignoring it");
             return Some((reason, true));
         }
+
         if self.names.contains(&(row.key.namespace.clone(), row.key.name.clone())) {
             let reason = format!("was recreated on {node} with a new UID; ignoring it");
             return Some((reason, false));
@@ -205,20 +213,24 @@ impl NodeDrain {
         if !entry.is_target() {
             return;
         }
+
         if let EvictionState::Terminating(since) = entry.state {
             self.stop_times.record(&entry.row, now.saturating_duration_since(since));
         }
+
         let verb = if self.options.disable_eviction { "deleted" } else { "evicted" };
         self.log.push(LogMessage::info(format!("pod/{} {verb} (namespace {})", key.name, key.namespace)));
         self.reset_wave_timer(now);
         self.newly_moved.push(key.uid.clone().into());
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
+
         let is_permanent = entry.class == PodClass::Finished || entry.row.runs_once();
         let app = pitstop_domain::cluster::apps::Application::from_pod(&entry.row);
         self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, app, is_permanent });
     }
 
-    /// Returns the pods that the user has just chosen to skip, except those whose eviction is already in progress.
+    /// Returns the pods that the user has just chosen to skip, except those whose eviction is already in
+    /// progress.
     pub(super) fn pending_skips(&self, reserved: &Reservations) -> Vec<PodKey> {
         let waiting = self.targets().filter(|(_, entry)| entry.wait().is_some());
         waiting.map(|(key, _)| key).filter(|key| reserved.is_skip_requested(key)).cloned().collect()
@@ -240,8 +252,8 @@ impl NodeDrain {
         }
     }
 
-    /// Re-evaluates terminating pods as time passes. A pod that was deleted long ago may now be skipped, or reported as
-    /// stuck.
+    /// Re-evaluates terminating pods as time passes. A pod that was deleted long ago may now be skipped, or
+    /// reported as stuck.
     pub(super) fn reclassify(&mut self, daemonsets: &Daemonsets) {
         let now = wall();
         for (key, entry) in self.pods.iter_mut().filter(|(_, pod)| pod.is_target() && pod.is_terminating()) {
@@ -337,6 +349,7 @@ impl NodeDrain {
         self.refresh_waits(ledger, now);
         self.advance_wave(now);
         let current_wave = self.wave.map(|(wave, _)| wave);
+
         // Webhook and DNS pods that also run elsewhere need not wait for earlier waves to terminate.
         let unsent = self.targets().filter(|(_, entry)| !entry.is_bypassed && !entry.is_terminating());
         let first_unsent = unsent.map(|(_, entry)| entry.wave).min();
@@ -347,6 +360,7 @@ impl NodeDrain {
             {
                 continue;
             }
+
             let is_redundant = entry.wave.can_evict_early()
                 && first_unsent.is_none_or(|first| first >= entry.wave)
                 && replacements.has_ready_sibling(&ledger.cluster, &entry.row);
@@ -358,6 +372,7 @@ impl NodeDrain {
                 entry.state = EvictionState::Waiting(Wait::new("queued"));
                 continue;
             }
+
             let budget = match decide_eviction(&self.options, ledger, &entry.row, now) {
                 EvictionDecision::Now(budget) => budget,
                 EvictionDecision::Wait(wait) => {
@@ -365,6 +380,7 @@ impl NodeDrain {
                     continue;
                 }
             };
+
             if let Some(budget) = budget {
                 if !ledger.try_reserve(&budget, &key.name, now) {
                     entry.state = EvictionState::Waiting(Wait::new("queued"));
@@ -375,6 +391,7 @@ impl NodeDrain {
             entry.state = EvictionState::Sent;
             ready.push(key.clone());
         }
+
         let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
         // Refused pods are retried repeatedly, so log only the first attempt.
         let first = ready.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| entry.tries == 0));
@@ -382,7 +399,8 @@ impl NodeDrain {
         ready
     }
 
-    /// Re-evaluates every unsent pod against the ledger. A pod that could be evicted now gets an empty wait reason.
+    /// Re-evaluates every unsent pod against the ledger. A pod that could be evicted now gets an empty wait
+    /// reason.
     fn refresh_waits(&mut self, ledger: &Ledger, now: Instant) {
         for entry in self.pods.values_mut().filter(|entry| entry.is_evictable()) {
             match &entry.state {
@@ -402,12 +420,14 @@ impl NodeDrain {
 
     /// Advances to the first wave that still has a pod to wait for.
     ///
-    /// Pods that are blocked, stuck or waiting for too long stop delaying later waves, which is logged as a warning.
+    /// Pods that are blocked, stuck or waiting for too long stop delaying later waves, which is logged as a
+    /// warning.
     fn advance_wave(&mut self, now: Instant) {
         let began = self.wave.map_or(now, |(_, timestamp)| timestamp);
         let timed_out = now.saturating_duration_since(began) > WAVE_TIMEOUT;
         let last = self.targets().map(|(_, entry)| entry.wave).max();
         let current_wave = self.wave.map(|(wave, _)| wave);
+
         let timestamp = wall();
         let mut bypassed = Vec::new();
         for (key, entry) in self.pods.iter_mut().filter(|(_, pod)| pod.is_target() && !pod.is_bypassed) {
@@ -422,6 +442,7 @@ impl NodeDrain {
                 bypassed.push(format!("{key} ({reason})"));
             }
         }
+
         let next = self.targets().filter(|(_, entry)| !entry.is_bypassed).map(|(_, entry)| entry.wave).min();
         if next != current_wave {
             self.wave = next.map(|wave| (wave, now));
@@ -446,6 +467,7 @@ impl NodeDrain {
             settle_budget(ledger, budget.as_ref(), response, now);
             return DrainAction::Continue;
         };
+
         let Err(error) = response else {
             entry.state = EvictionState::Terminating(now);
             self.newly_moved.push(key.uid.clone().into());
@@ -454,28 +476,34 @@ impl NodeDrain {
             settle_budget(ledger, budget.as_ref(), response, now);
             return DrainAction::Continue;
         };
+
         // As in kubectl, a denied eviction holds only its own pod, but a denied deletion ends the drain.
         let is_forbidden = matches!(error.refusal, Some(RefusalClass::Forbidden(_)));
         if is_fatal(error) || (is_forbidden && self.options.disable_eviction) {
             return DrainAction::Stop(error.to_failure());
         }
+
         entry.denial = is_forbidden.then(|| Obstacle {
             failure: Failure { message: error.message.clone(), ..error.to_failure() },
             finding: None,
         });
+
         if entry.row.deleting.is_some() {
             // The pod is terminating, whatever happened to the request.
             entry.state = EvictionState::Terminating(now);
             release_budget(ledger, budget.as_ref());
             return DrainAction::Continue;
         }
+
         let tries = entry.tries;
         entry.tries += 1;
+
         let mut response = DrainAction::Continue;
         let action = refusal_action(error, tries, now);
         if action != RefusalAction::WaitForBudget {
             release_budget(ledger, budget.as_ref());
         }
+
         entry.state = match action {
             RefusalAction::WaitForBudget => {
                 handle_budget_refusal(&entry.row, error, budget.as_ref(), ledger, now)
@@ -487,6 +515,7 @@ impl NodeDrain {
                 EvictionState::Backoff(until, wait)
             }
         };
+
         if tries == 0 {
             let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
             self.log.push(LogMessage::refusal(key, format_refusal(verb, key, error, &entry.state, now)));

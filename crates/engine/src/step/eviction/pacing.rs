@@ -1,7 +1,7 @@
 //! Spaces out the evictions of an application that has no Ready replica outside the nodes being drained.
 //!
-//! The first replica is evicted alone. Each later one waits for a Ready replacement, except that a quarter of a large
-//! application may be down at a time, as in a Deployment's rolling update. It does no I/O.
+//! The first replica is evicted alone. Each later one waits for a Ready replacement, except that a quarter of
+//! a large application may be down at a time, as in a Deployment's rolling update. It does no I/O.
 
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::AppBefore;
@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long replacements may be unschedulable before the remaining replicas are evicted, as the forecast warned.
+/// How long replacements may be unschedulable before the remaining replicas are evicted, as the forecast
+/// warned.
 const UNSCHEDULABLE_GRACE: Duration = Duration::from_secs(15);
 /// How long to wait for a replacement that has failed or was not created.
 const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
@@ -114,12 +115,14 @@ impl Pace {
             self.waiting_since = now;
             return Allowance::All;
         }
+
         let limit = if replicas.safe == 0 { 1 } else { (self.expected / 4).max(1) };
         let available = limit.saturating_sub(self.expected - replicas.ready);
         if available > 0 || (replicas.is_stopping && (replicas.is_stateful || replicas.unschedulable == 0)) {
             self.waiting_since = now;
             return Allowance::Limited(available);
         }
+
         let is_unschedulable = replicas.starting == 0 && replicas.unschedulable > 0;
         let timeout = match replicas.starting {
             0 if is_unschedulable => UNSCHEDULABLE_GRACE,
@@ -133,6 +136,7 @@ impl Pace {
             self.is_released = true;
             return Allowance::All;
         }
+
         Allowance::Exhausted(replicas.failure.clone().unwrap_or_else(|| {
             let state = if replicas.starting > 0 { "became Ready" } else { "was created" };
             format!("no replacement {state} within {}", format_duration(timeout))

@@ -19,7 +19,8 @@ pub(super) struct PodHost {
     pub(super) is_not_ready: bool,
     /// Whether the node is deleted along with its pod, as on Fargate.
     pub(super) ends_with_pod: bool,
-    /// When a complete list last showed the node's terminating pods. A silent watch is no evidence that they still exist.
+    /// When a complete list last showed the node's terminating pods. A silent watch is no evidence that they
+    /// still exist.
     pub(super) listed_at: Stamp,
     /// The time of the last data from the API server, set while it is unreachable.
     pub(super) unknown_since: Option<Stamp>,
@@ -90,6 +91,7 @@ impl PodDrain {
         } else {
             EvictionState::Waiting(Wait::default())
         };
+
         Self {
             wave,
             row,
@@ -147,6 +149,7 @@ impl PodDrain {
         if !self.is_terminating() {
             return None;
         }
+
         let grace_end = self.row.deleting?;
         let overdue = now.since(grace_end);
         let is_stopped = self.row.is_finished() || now > grace_end;
@@ -160,6 +163,7 @@ impl PodDrain {
                 finalizers.join(", ")
             ));
         }
+
         if host.is_not_ready && now > grace_end {
             let since = host.not_ready_since.map_or_else(String::new, |at| {
                 format!(" for {}", format_duration(truncate_to_secs(now.since(at))))
@@ -169,6 +173,7 @@ impl PodDrain {
                 host.name
             ));
         }
+
         (overdue > STUCK_AFTER).then(|| {
             format!(
                 "grace period expired {} ago and {} has not removed the pod; it may be stuck",
@@ -186,6 +191,7 @@ impl PodDrain {
         if let Some(since) = host.unknown_since.filter(|_| self.is_terminating()) {
             return format!("unknown since {}Z; last seen terminating", since.time_of_day());
         }
+
         match &self.state {
             EvictionState::Waiting(wait) if wait.reason.is_empty() => "waiting".to_owned(),
             EvictionState::Waiting(wait) => describe_wait(wait, wait.retry_at, now),
@@ -208,7 +214,8 @@ impl PodDrain {
         }
     }
 
-    /// Returns a sort key that puts the most urgent pods first: stuck, blocked, waiting, in flight, terminating.
+    /// Returns a sort key that puts the most urgent pods first: stuck, blocked, waiting, in flight,
+    /// terminating.
     pub(super) fn rank(&self, host: &PodHost, now: Stamp) -> u8 {
         match &self.state {
             _ if self.stuck_reason(host, now).is_some() => 0,

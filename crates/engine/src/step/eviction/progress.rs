@@ -1,5 +1,5 @@
-//! Builds a drain's progress report: pod counts, a time estimate, one line per remaining pod, and the state of
-//! replacements.
+//! Builds a drain's progress report: pod counts, a time estimate, one line per remaining pod, and the state
+//! of replacements.
 
 use super::estimate::{TimeLeft, estimate_remaining};
 use super::ledger::Ledger;
@@ -38,8 +38,13 @@ pub(super) fn build_progress(
 ) -> Progress {
     let wall_now = wall();
     let is_multi_node = drains.len() > 1;
-    let (mut items, mut waits, mut pods) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut gone, mut terminating, mut waiting) = (0, 0, 0);
+    let mut items = Vec::new();
+    let mut waits = Vec::new();
+    let mut pods = Vec::new();
+    let mut gone = 0;
+    let mut terminating = 0;
+
+    let mut waiting = 0;
     let mut time_left = TimeLeft::About(std::time::Duration::ZERO);
     for drain in drains {
         gone += drain.removed_count();
@@ -56,10 +61,12 @@ pub(super) fn build_progress(
         }
         time_left = time_left.merge(estimate_remaining(drain, ledger, now));
     }
+
     items.sort();
     let removed = replacement_lines(drains, ledger, replacements);
     pods.extend(removed.iter().map(|line| line.progress.clone()));
     pods.sort_by_key(|pod| pod.status);
+
     let total = gone + terminating + waiting;
     let pod_count = pluralize(total, "pod");
     let mut text = format!("{gone} of {pod_count} removed, {terminating} terminating, {waiting} waiting");
@@ -69,6 +76,7 @@ pub(super) fn build_progress(
     if summary.is_listing {
         "listing pods and PDBs".clone_into(&mut text);
     }
+
     if let Some((ended, node_count)) = summary.nodes {
         text = format!("{ended} of {} finished; {text}", pluralize(node_count, "node"));
     }
@@ -79,6 +87,7 @@ pub(super) fn build_progress(
     if let Some(error) = summary.source_error {
         text.push_str(&format!("; API server unreachable, waiting to resume: {error}"));
     }
+
     Progress {
         text,
         done: u64::try_from(gone).ok(),
@@ -95,7 +104,8 @@ pub(super) fn build_progress(
 }
 
 fn pod_progress(drain: &NodeDrain, entry: &PodDrain, ledger: &Ledger, now: Instant) -> PodProgress {
-    let (host, budget) = (&drain.host, entry.wait().and_then(|wait| wait.budget.clone()));
+    let host = &drain.host;
+    let budget = entry.wait().and_then(|wait| wait.budget.clone());
     let stuck = entry.stuck_reason(host, wall());
     let status = match &entry.state {
         _ if stuck.is_some() => EvictionStatus::Stuck,
@@ -107,6 +117,7 @@ fn pod_progress(drain: &NodeDrain, entry: &PodDrain, ledger: &Ledger, now: Insta
         EvictionState::Terminating(_) if host.unknown_since.is_some() => EvictionStatus::Unknown,
         EvictionState::Terminating(_) => EvictionStatus::Terminating,
     };
+
     let row = budget.as_ref().and_then(|key| ledger.cluster.budgets().get(key));
     let exhausted =
         row.filter(|row| row.has_valid_status() && row.allowed <= 0 && row.healthy <= row.desired);

@@ -62,8 +62,8 @@ impl Replacements {
         pods.filter(move |row| !row.is_daemon() && !is_drained(row))
     }
 
-    /// Returns whether a Ready pod with the same owner runs on another node, so that the workload stays available
-    /// without `pod`.
+    /// Returns whether a Ready pod with the same owner runs on another node, so that the workload stays
+    /// available without `pod`.
     pub(super) fn has_ready_sibling(&self, cluster: &ClusterState, pod: &PodRow) -> bool {
         let Some(owner) = &pod.owner else { return false };
         self.pods_elsewhere(cluster, &pod.key.namespace).any(|other| {
@@ -75,7 +75,8 @@ impl Replacements {
 
     /// Returns one line per removed pod, in the given order.
     ///
-    /// Pods of the same workload are paired in order of removal and creation. StatefulSet pods are paired by name.
+    /// Pods of the same workload are paired in order of removal and creation. StatefulSet pods are paired by
+    /// name.
     pub(super) fn lines(&self, cluster: &ClusterState, removed: &[&RemovedPod]) -> Vec<ReplacementLine> {
         let namespaces: BTreeSet<&Text> = removed.iter().map(|removed| &removed.key.namespace).collect();
         let is_new =
@@ -97,6 +98,7 @@ impl Replacements {
                 reason: detail.trim_start_matches("; ").to_owned(),
             },
         };
+
         let Some(owner) = &removed.owner else {
             return make_line("; will not be recreated".to_owned(), true);
         };
@@ -154,10 +156,12 @@ mod tests {
 
     #[test]
     fn pairs_removed_pods_with_replacements() {
-        let (mut replacements, mut cluster) = (Replacements::new(vec!["w1".into()]), ClusterState::default());
+        let mut replacements = Replacements::new(vec!["w1".into()]);
+        let mut cluster = ClusterState::default();
         let old = [pod_on("w1", "a"), pod_on("w1", "b"), pod_on("w2", "c")];
         replacements.apply(&mut cluster, Delta::Reset(old.to_vec()));
         assert!(replacements.has_ready_sibling(&cluster, &old[0]));
+
         let removed = [&removed_pod(&old[0]), &removed_pod(&old[1])];
         let texts = |replacements: &Replacements, cluster: &ClusterState| -> Vec<String> {
             replacements.lines(cluster, &removed).into_iter().map(|line| line.text).collect()
@@ -167,6 +171,7 @@ mod tests {
             "shop/a: removed; no replacement yet",
             "c was there before"
         );
+
         replacements.apply(&mut cluster, Delta::Upsert(pod_on("w2", "d")));
         let pending = PodRow {
             node: None,
@@ -175,6 +180,7 @@ mod tests {
             waiting: Some("Unschedulable: 0/2 nodes are available".into()),
             ..sample("shop", "e")
         };
+
         replacements.apply(&mut cluster, Delta::Upsert(pending));
         assert_eq!(
             texts(&replacements, &cluster),
@@ -195,7 +201,8 @@ mod tests {
             pod.labels = [("pod-template-hash", hash)].into_iter().collect::<pitstop_domain::Labels>().into();
             pod
         };
-        let (mut replacements, mut cluster) = (Replacements::new(vec!["w1".into()]), ClusterState::default());
+        let mut replacements = Replacements::new(vec!["w1".into()]);
+        let mut cluster = ClusterState::default();
         let old = of_revision("w1", "aaa");
         replacements.apply(&mut cluster, Delta::Reset(vec![old.clone()]));
         replacements.apply(&mut cluster, Delta::Upsert(of_revision("w2", "bbb")));

@@ -37,6 +37,7 @@ pub(super) fn refusal_action(error: &Error, tries: u32, now: Instant) -> Refusal
     };
     let later =
         |min_delay: u64, wait: Wait| RefusalAction::RetryAt(retry_time(Duration::from_secs(min_delay)), wait);
+
     match &error.refusal {
         Some(
             RefusalClass::BudgetExhausted { .. }
@@ -103,8 +104,8 @@ pub(super) fn decide_eviction(
 
 /// Returns the state of a pod whose eviction a PDB refused.
 ///
-/// If the eviction was counted against the PDB, the pod waits for a status change. Otherwise it is retried after a
-/// delay.
+/// If the eviction was counted against the PDB, the pod waits for a status change. Otherwise it is retried
+/// after a delay.
 pub(super) fn handle_budget_refusal(
     pod: &PodRow,
     error: &Error,
@@ -113,6 +114,7 @@ pub(super) fn handle_budget_refusal(
     now: Instant,
 ) -> EvictionState {
     use RefusalClass::{BudgetBroken, BudgetExhausted, BudgetStale, MultipleBudgets};
+
     if error.refusal == Some(MultipleBudgets) {
         release_budget(ledger, sent);
         let names: Vec<String> =
@@ -124,15 +126,18 @@ pub(super) fn handle_budget_refusal(
         let reason = format!("blocked: {subject}, which the API server does not support");
         return EvictionState::Waiting(ledger.back_off(&pod.key, Wait::new(reason).blocked(), now));
     }
+
     if let Some(budget) = sent {
         return EvictionState::Waiting(ledger.record_refusal(pod, budget, error, now));
     }
+
     let named = match &error.refusal {
         Some(BudgetExhausted { budget, .. } | BudgetStale { budget } | BudgetBroken { budget, .. }) => {
             budget.clone()
         }
         _ => None,
     };
+
     let wait = match named {
         Some(budget) => ledger.record_refusal(pod, &budget, error, now),
         None => Wait::new(error.message.clone()),
@@ -178,14 +183,17 @@ mod tests {
             RefusalAction::WaitForBudget
         );
         assert_eq!(refusal_action(&refused(RefusalClass::Replaced), 0, now), RefusalAction::AwaitRemoval);
+
         let later = |error: &Error, tries| match refusal_action(error, tries, now) {
             RefusalAction::RetryAt(at, wait) => (at - now, wait),
             other => panic!("{other:?}"),
         };
+
         assert_eq!(
             refusal_action(&refused(RefusalClass::MultipleBudgets), 0, now),
             RefusalAction::WaitForBudget
         );
+
         let webhook =
             refused(RefusalClass::Webhook { name: "deny.example".into(), message: "will be rolled".into() });
         for tries in [0, 9] {
@@ -196,6 +204,7 @@ mod tests {
                 "{wait:?}"
             );
         }
+
         let policy = refused(RefusalClass::Policy { name: "policy keep".into(), message: "ask us".into() });
         let (pause, wait) = later(&policy, 0);
         assert!(
@@ -205,6 +214,7 @@ mod tests {
         assert!(!is_fatal(&policy), "it is about this pod alone");
         assert!(later(&refused(RefusalClass::NamespaceTerminating), 0).0 >= Duration::from_secs(5));
         assert!(later(&refused(RefusalClass::Conflict), 0).0 <= Duration::from_secs(2));
+
         let unreachable = Error::new(FailureKind::Unreachable, "evict", "shop/a", "connection refused");
         assert!(later(&unreachable, 0).1.reason.contains("connection refused"));
         assert!(!is_fatal(&unreachable) && !is_fatal(&full));

@@ -63,7 +63,8 @@ pub(super) struct Safeguards<'a> {
     is_baseline_current: bool,
     /// `None` for an application that is known to keep Ready pods elsewhere.
     paces: BTreeMap<Application, Option<Pace>>,
-    /// Keeps the roll's other drains from evicting an application's pods until they have seen this one's eviction.
+    /// Keeps the roll's other drains from evicting an application's pods until they have seen this one's
+    /// eviction.
     turns: BTreeMap<Application, (BudgetReservation, Instant)>,
     polled: BTreeMap<Text, PolledPods>,
     /// When each application's desired size was last requested.
@@ -108,11 +109,12 @@ impl<'a> Safeguards<'a> {
                 return Err(error.into());
             }
             Fetched::Inspection(_, Err(error)) => {
-                (self.inspection_due, self.inspection_error) =
-                    (Some(now + POLL_INTERVAL), Some(error.to_string()));
+                self.inspection_due = Some(now + POLL_INTERVAL);
+                self.inspection_error = Some(error.to_string());
             }
             Fetched::Inspection(pods, Ok(mut inspection)) => {
-                (self.inspection_due, self.inspection_error) = (Some(now), None);
+                self.inspection_due = Some(now);
+                self.inspection_error = None;
                 for pod in pods {
                     let hazard = inspection.hazards.remove(&pod);
                     self.inspected.insert(pod, (now, hazard));
@@ -149,6 +151,7 @@ impl<'a> Safeguards<'a> {
                 self.unstartable.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
             }
             holds.extend(self.hazard_hold(entry, now).map(|hold| (row.key.clone(), hold)));
+
             if let Some(app) = replicated_app(row)
                 && is_paced
                 && row.ready
@@ -160,6 +163,7 @@ impl<'a> Safeguards<'a> {
                 apps.entry(app).or_default().push(entry);
             }
         }
+
         self.turns.retain(|_, (_, until)| now < *until);
         for (app, mut pods) in apps {
             let (allowed, hold) = match self.allowance(&app, pods.len(), drains, ledger, now) {
@@ -173,6 +177,7 @@ impl<'a> Safeguards<'a> {
             pods.sort_by_key(|entry| (entry.tries, entry.wave));
             holds.extend(pods.iter().skip(allowed).map(|entry| (entry.row.key.clone(), hold.clone())));
         }
+
         for drain in drains {
             for (key, entry) in &mut drain.pods {
                 entry.hold = holds.remove(key);
@@ -180,11 +185,13 @@ impl<'a> Safeguards<'a> {
         }
     }
 
-    /// Starts an inspection of the pods that wait for nothing else, and of those whose hazard may have cleared.
+    /// Starts an inspection of the pods that wait for nothing else, and of those whose hazard may have
+    /// cleared.
     pub(super) fn inspect_due_pods(&mut self, drains: &[NodeDrain], now: Instant) {
         if self.inspection_due.is_none_or(|due| now < due) {
             return;
         }
+
         let is_due = |entry: &&PodDrain| {
             let is_held =
                 entry.hold.as_ref().zip(entry.wait()).is_some_and(|(hold, wait)| hold.wait == *wait);
@@ -194,11 +201,13 @@ impl<'a> Safeguards<'a> {
                 && (self.has_hazard(&entry.row)
                     || entry.hold.as_ref().is_some_and(|hold| hold.awaits_inspection))
         };
+
         let due = drains.iter().flat_map(|drain| drain.pods.values()).filter(is_due);
         let rows: Vec<PodRow> = due.take(MAX_INSPECTED_OWNERS).map(|entry| entry.row.clone()).collect();
         if rows.is_empty() {
             return;
         }
+
         self.inspection_due = None;
         let cluster = self.ctx.cluster().clone();
         let request = async move {
@@ -224,6 +233,7 @@ impl<'a> Safeguards<'a> {
         if !needs_inspection(&entry.row, &entry.class) {
             return None;
         }
+
         let last = self.inspected.get(&entry.row.key);
         let is_accepted = self.is_accepted(&GateId::CannotStart) || self.is_unstartable(&entry.row);
         match last.and_then(|(_, hazard)| hazard.as_ref()) {
@@ -259,19 +269,23 @@ impl<'a> Safeguards<'a> {
             let pace = self.initial_pace(app, local, drains, ledger, now);
             self.paces.insert(app.clone(), pace);
         }
+
         let is_paced = matches!(self.paces.get(app), Some(Some(pace)) if !pace.is_released);
         if !is_paced {
             return Allowance::All;
         }
+
         // Nothing is evicted while the number of replicas is unknown.
         let Some(replicas) = self.count_replicas(app, drains, ledger, now) else {
             return Allowance::Limited(0);
         };
         let Some(Some(pace)) = self.paces.get_mut(app) else { return Allowance::All };
+
         let allowance = pace.allowance(&replicas, now);
         if allowance == Allowance::Limited(0) && replicas.is_settled() {
             self.poll_size(app, now);
         }
+
         match allowance {
             Allowance::Limited(1..) if !siblings.is_empty() && !self.take_turn(app, now) => {
                 Allowance::Limited(0)
@@ -296,6 +310,7 @@ impl<'a> Safeguards<'a> {
             Some(roll) => roll.displaced_pods(&nodes, app),
             None => 0,
         };
+
         // Either a replica stays Ready on another node, or there is no second one to protect.
         let is_safe = before.is_some_and(|before| before.ready > local + displaced || before.ready < 2);
         // The exemption only saves polling. With a watch, current counts cost nothing.
@@ -306,7 +321,8 @@ impl<'a> Safeguards<'a> {
         Some(Pace::new(before, now))
     }
 
-    /// Counts the replicas of `app` from the watch or, without one, from a poll. Returns `None` until a poll has a result.
+    /// Counts the replicas of `app` from the watch or, without one, from a poll. Returns `None` until a poll
+    /// has a result.
     fn count_replicas(
         &mut self,
         app: &Application,
@@ -320,9 +336,11 @@ impl<'a> Safeguards<'a> {
             self.poll(&app.namespace, now);
             self.polled.get(&app.namespace)?.rows.as_ref()?.iter().collect()
         };
+
         pods.retain(|pod| {
             pod.workload() == Some(app.name.as_str()) && replicated_app(pod).as_ref() == Some(app)
         });
+
         let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
         let drained =
             drains.iter().map(|drain| drain.node.clone()).chain(self.ctx.shared.siblings()).collect();
@@ -347,7 +365,8 @@ impl<'a> Safeguards<'a> {
             return;
         }
         self.sized_at.insert(app.clone(), now);
-        let (cluster, app) = (self.ctx.cluster().clone(), app.clone());
+        let cluster = self.ctx.cluster().clone();
+        let app = app.clone();
         let request = async move {
             let size = cluster.fetch_app_size(&app, None).await;
             Fetched::Size(app, size.ok().flatten().map(|size| size.desired))
@@ -361,7 +380,8 @@ impl<'a> Safeguards<'a> {
             return;
         }
         self.polled.entry(namespace.clone()).or_default().due = None;
-        let (cluster, namespace) = (self.ctx.cluster().clone(), namespace.clone());
+        let cluster = self.ctx.cluster().clone();
+        let namespace = namespace.clone();
         let request = async move {
             let rows = cluster.list_pods_in_namespace(&namespace).await;
             Fetched::Pods(namespace, rows)

@@ -1,4 +1,5 @@
-//! Warns about Services that lose their last ready endpoint in a drain, which would go unnoticed without a probe.
+//! Warns about Services that lose their last ready endpoint in a drain, which would go unnoticed without a
+//! probe.
 
 use crate::context::StepContext;
 use futures::{StreamExt, TryStreamExt};
@@ -13,8 +14,8 @@ const MAX_CONCURRENT_REQUESTS: usize = 8;
 /// The ready endpoints of each Service, keyed by `namespace/name`.
 type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
 
-/// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`, except for those of the pods on
-/// `nodes` that run to completion.
+/// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`, except for those of
+/// the pods on `nodes` that run to completion.
 pub(super) async fn fetch_affected_endpoints(
     cluster: &Cluster,
     nodes: &[NodeName],
@@ -53,8 +54,8 @@ async fn fetch_endpoints(cluster: &Cluster, namespaces: BTreeSet<String>) -> Res
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Saves the ready endpoint count of each Service that has an endpoint on `nodes`, if the run waits for it to recover.
-/// Pods that no workload keeps running do not count. Counts from an earlier attempt are kept.
+/// Saves the ready endpoint count of each Service that has an endpoint on `nodes`, if the run waits for it to
+/// recover. Pods that no workload keeps running do not count. Counts from an earlier attempt are kept.
 pub(super) async fn save_endpoint_counts(
     ctx: &StepContext,
     nodes: &[NodeName],
@@ -63,8 +64,10 @@ pub(super) async fn save_endpoint_counts(
     if !ctx.shared.plan.steps.iter().any(|step| step.kind == StepKind::WorkloadRecovery) {
         return Ok(());
     }
+
     let is_affected = |endpoints: &[ReadyEndpoint]| endpoints.iter().any(|one| nodes.contains(&one.node));
     ready.retain(|_, endpoints| is_affected(endpoints));
+
     let namespaces: BTreeSet<String> = ready.keys().map(|service| namespace_of(service).to_owned()).collect();
     let list = |namespace: String| async move { ctx.cluster().list_pods_in_namespace(&namespace).await };
     let lists: Vec<_> =
@@ -72,6 +75,7 @@ pub(super) async fn save_endpoint_counts(
     // If the pods cannot be listed, all endpoints count.
     let pods = lists.iter().flatten().flatten();
     remove_endpoints(&mut ready, pods.filter(|pod| Application::from_pod(pod).is_none()));
+
     ctx.save(|checkpoint| {
         for (name, endpoints) in ready.iter().filter(|(_, endpoints)| is_affected(endpoints)) {
             checkpoint.endpoints.entry(name.clone()).or_insert(endpoints.len());

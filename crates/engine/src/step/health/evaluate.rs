@@ -85,7 +85,8 @@ pub async fn sample_alerts(backends: &Backends) -> Option<Gate> {
     read_alerts(backends, Coverage::AnyReplica).await.map(|reading| reading.gate)
 }
 
-/// Evaluates the checks that `plan` waits for before it changes anything. Also describes those that do not pass.
+/// Evaluates the checks that `plan` waits for before it changes anything. Also describes those that do not
+/// pass.
 pub(crate) async fn preview(
     backends: &Backends,
     plan: &Plan,
@@ -98,6 +99,7 @@ pub(crate) async fn preview(
     let readings = read(backends, &backends.settings.service.health.checks, &targets).await;
     let apply = |reading: Reading| apply_overrides(reading.gate, accepted, StepKind::Health, is_down);
     let gates: Vec<Gate> = readings.into_iter().map(apply).collect();
+
     let describe = |gate: &Gate| {
         let hint = if is_down {
             format!("if the node that is down is the cause, add {}", accept_flag(&GateId::AlreadyDisrupted))
@@ -133,7 +135,10 @@ async fn read_check(backends: &Backends, check: &HealthCheck, targets: &[Target]
             used.iter().map(|target| run_command(backends, check, target).boxed()).collect();
         futures::stream::iter(attempts).buffered(CONCURRENCY).collect().boxed().await
     };
-    let (mut problems, mut evidence, mut unknown) = (Vec::new(), None, None);
+
+    let mut problems = Vec::new();
+    let mut evidence = None;
+    let mut unknown = None;
     for (target, result) in used.iter().zip(results) {
         match result {
             Ok(Ok(text)) => evidence = Some(text),
@@ -142,11 +147,13 @@ async fn read_check(backends: &Backends, check: &HealthCheck, targets: &[Target]
             Err(failure) => unknown = unknown.or(Some(failure)),
         }
     }
+
     let id = check.id();
     if !problems.is_empty() {
         let offender = Offender::new("Check", id.as_str(), abbreviate(problems, MAX_LISTED));
         return Ok(id.failed(vec![offender], now()));
     }
+
     let evidence = match (unknown, evidence) {
         (Some(failure), _) => return Err(failure),
         (None, None) => bail!(NotFound, "there is no node to run it for"),
@@ -242,6 +249,7 @@ fn alert_offenders(alerts: &[Alert]) -> Vec<Offender> {
     for alert in alerts {
         by_name.entry(alert.name()).or_insert((alert, 0)).1 += 1;
     }
+
     let offender = |(name, (first, count)): (&str, (&Alert, usize))| {
         let others = if count > 1 {
             format!(" and {}", pluralize(count - 1, "other instance"))

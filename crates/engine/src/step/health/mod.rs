@@ -1,7 +1,7 @@
 //! User-defined health checks, blocking alerts, silences and per-node hooks.
 //!
-//! Checks run before a node is disrupted and after it is back, but not in between, because maintenance itself degrades
-//! replicated data. They add steps to a plan only if they are configured.
+//! Checks run before a node is disrupted and after it is back, but not in between, because maintenance itself
+//! degrades replicated data. They add steps to a plan only if they are configured.
 
 mod evaluate;
 mod hooks;

@@ -1,4 +1,5 @@
-//! Detects operators whose data replication a Ready pod does not prove, and which therefore need a health check.
+//! Detects operators whose data replication a Ready pod does not prove, and which therefore need a health
+//! check.
 
 use crate::setup::settings::Backends;
 use pitstop_domain::base::text::join;
@@ -15,8 +16,8 @@ const PRODUCTS: [(&str, &str, &str); 3] = [
 ];
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a warning if no health check is configured, although the cluster serves the API of such an operator or
-/// `cluster` has its pods on `nodes`.
+/// Returns a warning if no health check is configured, although the cluster serves the API of such an
+/// operator or `cluster` has its pods on `nodes`.
 pub async fn unverified_replication(
     backends: &Backends,
     cluster: &ClusterState,
@@ -25,6 +26,7 @@ pub async fn unverified_replication(
     if !backends.settings.service.health.checks.is_empty() {
         return None;
     }
+
     let groups = tokio::time::timeout(DISCOVERY_TIMEOUT, backends.cluster.list_api_groups()).await;
     let groups = groups.ok().and_then(Result::ok).unwrap_or_default();
     let pods = nodes.iter().flat_map(|node| cluster.pods().on_node(node));

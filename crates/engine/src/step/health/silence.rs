@@ -1,7 +1,8 @@
 //! Silences the alerts of the node under maintenance.
 //!
-//! A silence is short and is renewed in the background, so it expires soon after pitstop is killed. Its comment holds
-//! the run ID, by which a resumed run finds it. A failure to silence is reported but never stops a run.
+//! A silence is short and is renewed in the background, so it expires soon after pitstop is killed. Its
+//! comment holds the run ID, by which a resumed run finds it. A failure to silence is reported but never
+//! stops a run.
 
 use crate::context::{Direction, RunContext, StepContext};
 use pitstop_backend::Error;
@@ -30,8 +31,8 @@ fn lifetime(run: &RunContext) -> Duration {
     run.backends.settings.timing.lease * 2
 }
 
-/// Returns the node whose alerts are silenced during step `index`: from the cordon of a reboot to its end, and
-/// otherwise during the drain or the power action.
+/// Returns the node whose alerts are silenced during step `index`: from the cordon of a reboot to its end,
+/// and otherwise during the drain or the power action.
 fn silenced_node(plan: &Plan, index: usize) -> Option<&NodeName> {
     let step = plan.steps.get(index)?;
     let cordon = plan.steps[..=index].iter().find(|step| step.kind == StepKind::Cordon);
@@ -46,14 +47,17 @@ pub(crate) async fn update(ctx: &StepContext) {
     if alertmanager(&ctx.shared).is_none() {
         return;
     }
+
     let wanted = silenced_node(&ctx.shared.plan, ctx.index);
     let active = ctx.shared.silencer.0.lock().as_ref().map(|(node, _)| node.clone());
     if active.as_ref() == wanted {
         return;
     }
+
     if active.is_some() {
         end_silences(ctx).await;
     }
+
     let Some(node) = wanted else { return };
     let mut renewal = Renewal { node: node.clone(), row: None, ends: BTreeMap::new(), is_failing: false };
     let change = Change::Silence(node.clone());
@@ -62,6 +66,7 @@ pub(crate) async fn update(ctx: &StepContext) {
         // The step reports why the run cannot make changes.
         return;
     }
+
     let result = request.await;
     ctx.record_result(&change, &result);
     renewal.report(&ctx.shared, ctx.index, result).await;
@@ -69,7 +74,8 @@ pub(crate) async fn update(ctx: &StepContext) {
     *ctx.shared.silencer.0.lock() = Some((node.clone(), AbortOnDropHandle::new(task)));
 }
 
-/// Ends the run's silences, including those of an earlier process. Those of a run that was taken over are only released.
+/// Ends the run's silences, including those of an earlier process. Those of a run that was taken over are
+/// only released.
 pub(crate) async fn end_silences(ctx: &StepContext) {
     let run = &*ctx.shared;
     let active = run.silencer.0.lock().take().map(|(node, _)| node);
@@ -79,14 +85,17 @@ pub(crate) async fn end_silences(ctx: &StepContext) {
     };
     let Some(client) = alertmanager(run).filter(|_| !is_taken_over(run)) else { return };
     let Some(node) = active.or_else(|| run.events.with_view(last_silenced).flatten()) else { return };
+
     let work = async {
         let mut silences = client.list_silences_of(&run.run).await?;
         silences.retain(|silence| !silence.is_expired());
         if silences.is_empty() {
             return Ok(false);
         }
+
         let change = Change::Unsilence(node.clone());
         ctx.begin_changes(std::slice::from_ref(&change), Direction::Revert).await?;
+
         let mut result = Ok(());
         for silence in &silences {
             result = result.and(client.expire_silence(&run.permit, &node, silence).await);
@@ -94,6 +103,7 @@ pub(crate) async fn end_silences(ctx: &StepContext) {
         ctx.record_result(&change, &result);
         result.map(|()| true)
     };
+
     match within_limit(Box::pin(work)).await {
         Ok(false) => {}
         Ok(true) => ctx.note(format!("ended the silences of {node}")).await,
@@ -152,7 +162,9 @@ impl Renewal {
             Some(row) => row,
             None => self.row.insert(run.backends.cluster.fetch_node_object(&self.node).await?).clone(),
         };
-        let (stored, mut added) = (client.list_silences_of(&run.run).await?, Vec::new());
+        let stored = client.list_silences_of(&run.run).await?;
+
+        let mut added = Vec::new();
         let wanted = wanted_silences(run, &row);
         for new in wanted.iter().flatten() {
             let same: Vec<&Silence> =
@@ -162,6 +174,7 @@ impl Renewal {
             if active.is_empty() && same.iter().any(|silence| self.has_ended_early(silence)) {
                 continue;
             }
+
             let end = now().plus(lifetime(run));
             // Duplicates, which a lost response can leave behind, are not renewed.
             let known = active.iter().find(|silence| self.ends.contains_key(&silence.id));
@@ -174,6 +187,7 @@ impl Renewal {
                 added.push(id);
             }
         }
+
         if wanted.iter().any(Option::is_none) {
             return Err(Error::local("create a silence for", &self.node, "it has no address for {address}"));
         }

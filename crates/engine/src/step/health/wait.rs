@@ -21,8 +21,9 @@ const SHORT_WAIT: Duration = Duration::from_mins(1);
 const MAX_RESULT_AGE: Duration = Duration::from_mins(1);
 /// A cordon can itself disturb a check, for example by causing a switchover, so only a long delay repeats it.
 const MAX_RESULT_AGE_AFTER_CORDON: Duration = Duration::from_mins(5);
-/// The number of passes in a row that a query or the alerts need after any other result. Otherwise a run could retry
-/// until one reading misses the replica that has the problem, or falls into a gap of a flapping alert.
+/// The number of passes in a row that a query or the alerts need after any other result. Otherwise a run
+/// could retry until one reading misses the replica that has the problem, or falls into a gap of a flapping
+/// alert.
 const REQUIRED_PASSES: usize = 3;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const NODE_READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,15 +43,18 @@ pub(crate) async fn run_checks(ctx: &StepContext) -> StepResult {
     Ok(Outcome::Done(format!("{}: {}", summarize_passed(&gates, ""), GateId::join(&names))))
 }
 
-/// Repeats the checks before a node is cordoned or disrupted if they passed long ago, for example before a prompt.
+/// Repeats the checks before a node is cordoned or disrupted if they passed long ago, for example before a
+/// prompt.
 pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     use StepKind as S;
+
     let max_age = match ctx.step.kind {
         S::Cordon | S::Power | S::RemoveMember | S::DeleteNode => MAX_RESULT_AGE,
         S::BeforeNode | S::Drain => MAX_RESULT_AGE_AFTER_CORDON,
         _ => return Ok(()),
     };
     let Some(mut passed) = *ctx.shared.health_passed.lock() else { return Ok(()) };
+
     let age = now().since(passed);
     if age > max_age {
         ctx.note(format!("the health checks last ran {} ago; running them now", format_duration(age))).await;
@@ -61,6 +65,7 @@ pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
         *ctx.extension.lock() = started.elapsed();
         passed = now();
     }
+
     *ctx.shared.health_passed.lock() = Some(passed).filter(|_| ctx.step.kind == S::Cordon);
     Ok(())
 }
@@ -87,10 +92,12 @@ struct Scope {
 
 impl Scope {
     async fn new(ctx: &StepContext) -> Self {
-        let (plan, is_after) = (&ctx.shared.plan, ctx.step.kind == StepKind::HealthAfter);
+        let plan = &ctx.shared.plan;
+        let is_after = ctx.step.kind == StepKind::HealthAfter;
         let mut checks = ctx.settings().service.health.checks.clone();
         let stays_out = plan.kind.rules().leaves_cordoned || plan.kind == Kind::PowerOff;
         checks.retain(|check| check.after_drain || !(is_after && stays_out));
+
         let nodes: Vec<NodeName> =
             ctx.step.node.clone().map_or_else(|| plan.nodes.clone(), |node| vec![node]);
         // The checks must also run while the API server is down, as it may be before a power cycle.
@@ -99,6 +106,7 @@ impl Scope {
         let row = |node: &NodeName| rows.iter().find(|row| row.name == *node);
         let target =
             |node: &NodeName| row(node).map_or(Target { node: node.clone(), address: None }, Target::from);
+
         let is_down = nodes.iter().all(|node| row(node).is_some_and(|row| !row.is_ready()))
             || rows.is_empty() && plan.kind.rules().cuts_power;
         let has_begun = |kind| {
@@ -145,12 +153,15 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
     ctx.set_status("running the health checks");
     let scope = Scope::new(ctx).await;
     wait_for_fresh_samples(ctx, &scope).await;
-    let (started, granted) = (Instant::now(), ctx.extra_time());
+    let started = Instant::now();
+    let granted = ctx.extra_time();
+
     let mut setbacks: BTreeMap<GateId, Setback> = BTreeMap::new();
     let mut reported: BTreeMap<GateId, (Verdict, String)> = BTreeMap::new();
     loop {
         let round = Instant::now();
-        let (mut gates, mut remaining) = (Vec::new(), None::<Duration>);
+        let mut gates = Vec::new();
+        let mut remaining = None::<Duration>;
         for reading in read(ctx.backends(), &scope.checks, &scope.targets).await {
             // The user can extend the step.
             let patience = scope.patience(ctx, &reading) + ctx.extra_time().saturating_sub(granted);
@@ -160,6 +171,7 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
                 ctx.step.kind,
                 scope.disruption.is_some(),
             );
+
             if gate.verdict.allows_progress() {
                 let needs_more = gate.verdict == Verdict::Passed && scope.is_monitored(&gate.name);
                 match setbacks.get_mut(&gate.name) {
@@ -179,12 +191,14 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
                         .await;
                 }
             }
+
             let result = (gate.verdict.clone(), gate.evidence.clone());
             if reported.insert(gate.name.clone(), result.clone()) != Some(result) {
                 ctx.emit_gate(gate.clone()).await;
             }
             gates.push(gate);
         }
+
         if setbacks.is_empty() {
             return Ok(gates);
         }
@@ -194,10 +208,12 @@ async fn wait_until_passing(ctx: &StepContext) -> Result<Vec<Gate>, Failure> {
             tokio::time::sleep((ctx.settings().timing.poll * 2).max(MIN_INTERVAL)).await;
             continue;
         };
+
         let failing = failed_gates(&gates);
         if remaining.is_zero() {
             return Err(timeout_failure(ctx, &scope, &failing, started.elapsed()));
         }
+
         ctx.mark_held("a health check failed");
         report_progress(ctx, &failing, now().plus(remaining));
         tokio::time::sleep(remaining.min((ctx.settings().timing.poll * 5).max(MIN_INTERVAL))).await;
@@ -210,6 +226,7 @@ async fn wait_for_fresh_samples(ctx: &StepContext, scope: &Scope) {
     if ctx.step.kind != StepKind::HealthAfter || !has_queries {
         return;
     }
+
     let since_change = |view: &RunView| -> Duration {
         let is_change = |kind: StepKind| kind.is_action() && kind != StepKind::Uncordon;
         let earlier = view.steps.iter().take(ctx.index).rev();
@@ -217,6 +234,7 @@ async fn wait_for_fresh_samples(ctx: &StepContext, scope: &Scope) {
     };
     let elapsed = ctx.shared.events.with_view(since_change).unwrap_or_default();
     let delay = (ctx.settings().timing.verify_interval * 3).saturating_sub(elapsed);
+
     if !delay.is_zero() {
         ctx.extend(delay);
         let text = "waiting for Prometheus to collect new samples".to_owned();
@@ -245,6 +263,7 @@ fn timeout_failure(ctx: &StepContext, scope: &Scope, failing: &[&Gate], waited: 
     } else {
         format!(" within {}", format_duration(Duration::from_secs(waited.as_secs())))
     };
+
     let hint = match &scope.disruption {
         Some(disruption) => format!(
             "{disruption}; if that is the cause, resume with {}, which does not affect other nodes",
@@ -255,6 +274,7 @@ fn timeout_failure(ctx: &StepContext, scope: &Scope, failing: &[&Gate], waited: 
             format!("fix the problem and resume the run, or resume it with {}", flags.join(" "))
         }
     };
+
     failure!(Denied, "{} did not pass{waited} {when} {node}", names(failing))
         .with_causes(failing.iter().map(|gate| gate.evidence.clone()))
         .with_hint(hint)

@@ -1,7 +1,7 @@
 //! Steps for migrating to another cluster.
 //!
-//! pitstop runs the checks that can be automated. The user performs and confirms the other steps, and each confirmation
-//! is journaled.
+//! pitstop runs the checks that can be automated. The user performs and confirms the other steps, and each
+//! confirmation is journaled.
 
 mod probes;
 
@@ -29,6 +29,7 @@ pub(crate) fn plan(settings: &Settings, request: &Request) -> Vec<Step> {
         undo: Some(undo),
         ..step(StepKind::ByHand, what, command.to_owned())
     };
+
     let no_undo_needed = || "nothing to undo; users are not affected yet".to_owned();
     let until =
         request.keep_until.map(|timestamp| format!(" until {}", timestamp.format_date())).unwrap_or_default();
@@ -85,6 +86,7 @@ pub(crate) async fn record_manual_step(ctx: &StepContext) -> StepResult {
     if let Err(failure) = follow_traffic(&ctx.shared, ctx.index + 1).await {
         ctx.warn(failure.to_line()).await;
     }
+
     let is_last = ctx.index + 1 == ctx.shared.plan.steps.len();
     let mut message = format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder);
     if let Some(check) = ctx.settings().service.move_check.as_ref().filter(|_| is_last) {
@@ -99,6 +101,7 @@ pub(crate) async fn record_manual_step(ctx: &StepContext) -> StepResult {
         }
         message = format!("{message}; verified by {command}{output}");
     }
+
     ctx.mark_request_sent().await;
     Ok(Outcome::Done(message))
 }

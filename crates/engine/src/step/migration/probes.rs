@@ -1,7 +1,7 @@
 //! Probes both clusters of a migration.
 //!
-//! A `service://` probe goes through one cluster's API server, so it can measure the new cluster before that has
-//! traffic. Any other probe reaches whichever cluster its address currently leads to.
+//! A `service://` probe goes through one cluster's API server, so it can measure the new cluster before that
+//! has traffic. Any other probe reaches whichever cluster its address currently leads to.
 
 use super::run_pitstop;
 use crate::context::{RunContext, StepContext, StepResult};
@@ -16,7 +16,8 @@ fn is_after_switch(plan: &Plan, index: usize) -> bool {
     plan.steps.iter().rposition(|step| step.kind == StepKind::Measure).is_some_and(|last| index >= last)
 }
 
-/// Sends the run's `service://` probes through the new cluster if the step at `index` follows the traffic switch.
+/// Sends the run's `service://` probes through the new cluster if the step at `index` follows the traffic
+/// switch.
 pub(crate) async fn follow_traffic(run: &RunContext, index: usize) -> Result<(), Failure> {
     match run.plan.destination().filter(|_| is_after_switch(&run.plan, index)) {
         Some(context) => run.backends.probes.redirect(&context).await,
@@ -52,13 +53,15 @@ async fn compare_clusters(
     to: &str,
     is_switched: bool,
 ) -> Result<Vec<Comparison>, Failure> {
-    let (probes, from) = (&ctx.backends().probes, ctx.settings().context.as_str());
+    let probes = &ctx.backends().probes;
+    let from = ctx.settings().context.as_str();
     let target = probes.through(to).await?;
     // After the switch the old cluster may already be scaled down, so compare with the start of the run.
     let (current, new) = futures::join!(
         async { if is_switched { Vec::new() } else { probes.measure().await } },
         target.measure()
     );
+
     let baselines = probes.readings().into_iter().map(|reading| reading.baseline.unwrap_or_default());
     let compare = |(index, ((spec, baseline), new)): (usize, ((&ProbeSpec, Digest), &Digest))| {
         let sides = if spec.target.is_service() {
@@ -75,11 +78,13 @@ async fn compare_clusters(
 ///
 /// Fails if a probe that worked on the old cluster does not work on the new one.
 pub(crate) async fn measure_probes(ctx: &StepContext) -> StepResult {
-    let (plan, from) = (&ctx.shared.plan, &ctx.settings().context);
+    let plan = &ctx.shared.plan;
+    let from = &ctx.settings().context;
     let to = plan.destination().ok_or_else(|| failure!(Unexpected, "this plan has no destination"))?;
     let is_switched = is_after_switch(plan, ctx.index);
     follow_traffic(&ctx.shared, ctx.index).await?;
     ctx.set_status("probing applications");
+
     let comparisons = compare_clusters(ctx, &to, is_switched).await?;
     let mut lines: Vec<String> = comparisons.iter().map(|comparison| comparison.line.clone()).collect();
     if comparisons.iter().any(Comparison::is_failing) {
@@ -92,6 +97,7 @@ pub(crate) async fn measure_probes(ctx: &StepContext) -> StepResult {
         };
         return Err(failure.with_causes(lines));
     }
+
     let mut is_healthy = comparisons.iter().all(|comparison| comparison.verdict == ProbeVerdict::AsBaseline);
     let check = plan.steps.iter().find(|step| step.kind == StepKind::Inspect).filter(|_| is_switched);
     match (check, lines.is_empty()) {
@@ -102,11 +108,13 @@ pub(crate) async fn measure_probes(ctx: &StepContext) -> StepResult {
         }
         _ => {}
     }
+
     if let Some(check) = check {
         let (has_passed, last_line) = run_pitstop(ctx, &check.command).await?;
         is_healthy &= has_passed;
         lines.push(format!("check of {to}: {last_line}"));
     }
+
     let message = lines.join("; ");
     Ok(if is_healthy { Outcome::Done(message) } else { Outcome::Warned(message) })
 }

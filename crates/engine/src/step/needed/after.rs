@@ -1,7 +1,7 @@
 //! Checks whether a reboot has cleared a node's need for one.
 //!
-//! A need that remains, such as a kernel that the boot loader does not choose, is recorded on the Node. Every later roll
-//! reads it there, even from a Job without local state.
+//! A need that remains, such as a kernel that the boot loader does not choose, is recorded on the Node. Every
+//! later roll reads it there, even from a Job without local state.
 
 use super::steps::{HOST_TIMEOUT, query_node};
 use crate::context::{StepContext, StepResult};
@@ -32,6 +32,7 @@ pub(crate) async fn query_after(ctx: &StepContext) -> StepResult {
     // One reboot too many is better than a node that is never patched.
     let is_new = need.is_due() && is_soon_after_reboot(ctx);
     need.is_persistent |= is_new;
+
     let message = need.describe(node);
     if !matches!(need.need, RebootRequirement::Unknown(_)) && !need.is_due() {
         let recorded = tokio::time::timeout(SHORT_TIMEOUT, record(ctx, node, &need).boxed()).await;
@@ -45,6 +46,7 @@ pub(crate) async fn query_after(ctx: &StepContext) -> StepResult {
             Err(failure) => tracing::warn!("{failure}"),
         }
     }
+
     ctx.shared.events.emit(RunChange::Queried { step: ctx.index, node: node.clone(), need }).await;
     Ok(Outcome::Done(message))
 }
@@ -57,7 +59,8 @@ fn is_soon_after_reboot(ctx: &StepContext) -> bool {
 
 /// Makes the node's annotation match `need`.
 async fn record(ctx: &StepContext, node: &NodeName, need: &RebootNeed) -> Result<(), Failure> {
-    let (cluster, value) = (ctx.cluster(), need.to_annotation());
+    let cluster = ctx.cluster();
+    let value = need.to_annotation();
     if ctx.retry("reading the node", || cluster.fetch_persistent_need(node)).await? == value {
         return Ok(());
     }

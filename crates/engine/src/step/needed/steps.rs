@@ -51,6 +51,7 @@ pub(crate) async fn query(ctx: &StepContext) -> StepResult {
     release_inherited(ctx, RELEASE_TIMEOUT).await;
     let mut rows = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
     rows.retain(|row| ctx.shared.plan.nodes.contains(&row.name));
+
     let queries: Vec<_> = rows
         .iter()
         .map(|row| async move { (row.name.clone(), query_node(ctx, row).await) }.boxed())
@@ -64,17 +65,21 @@ pub(crate) async fn query(ctx: &StepContext) -> StepResult {
         results.insert(node.clone(), need.clone());
         ctx.shared.events.emit(RunChange::Queried { step: ctx.index, node, need }).await;
         let text = format!("checked {} of {}", results.len(), pluralize(rows.len(), "host"));
-        let (done, total) = (u64::try_from(results.len()).ok(), u64::try_from(rows.len()).ok());
+        let done = u64::try_from(results.len()).ok();
+        let total = u64::try_from(rows.len()).ok();
         ctx.progress(Progress { text, done, total, ..Progress::default() });
     }
+
     // The roll that follows has a new journal, which would not record these pods.
     release_all(ctx, RELEASE_TIMEOUT).await;
+
     let left = ctx.checkpoint().pending_reverts;
     if !left.is_empty() {
         return Err(failure!(Unreachable, "could not delete {}", pluralize(left.len(), "host pod"))
             .with_causes(left.iter().map(TemporaryChange::describe_with_command))
             .with_hint("retry, or abort the run"));
     }
+
     let selection = Selection::new(&results);
     let excluded = ctx.shared.plan.roll.iter().flat_map(|roll| &roll.left_alone).map(|entry| &entry.node);
     let excluded = Some(abbreviate(excluded, MAX_LISTED_NODES)).filter(|nodes| !nodes.is_empty());

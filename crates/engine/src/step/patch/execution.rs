@@ -1,4 +1,5 @@
-//! One execution of the patch command: started at most once, and followed to its end by whichever process drives the run.
+//! One execution of the patch command: started at most once, and followed to its end by whichever process
+//! drives the run.
 
 use crate::context::StepContext;
 use crate::context::output::excerpt;
@@ -54,7 +55,8 @@ impl<'a> PatchExecution<'a> {
 
     /// Starts the command, unless the host or the journal shows that it was started before.
     pub(super) async fn ensure_started(&self) -> Result<(), Failure> {
-        let (ctx, node) = (self.ctx, &self.row.name);
+        let ctx = self.ctx;
+        let node = &self.row.name;
         let recorded = history(ctx).state().filter(|state| state.is_in_flight());
         let status = self.poll(0).await?;
         if status.process == PatchProcess::Absent && recorded != Some(PatchState::Running) {
@@ -64,6 +66,7 @@ impl<'a> PatchExecution<'a> {
             }
             return self.start().boxed().await;
         }
+
         // any user of the host can create a directory in /var/tmp
         if recorded.is_none() && !status.is_own {
             let directory = patch_directory(&self.name);
@@ -72,6 +75,7 @@ impl<'a> PatchExecution<'a> {
             return Err(Failure::new(FailureKind::Denied, message)
                 .with_hint("if it holds a finished patch, skip this step; otherwise remove it and retry"));
         }
+
         ctx.mark_request_sent().await;
         self.record(PatchState::Running).await;
         ctx.note(format!("the patch command was already started on {node}; reattaching")).await;
@@ -79,11 +83,13 @@ impl<'a> PatchExecution<'a> {
     }
 
     async fn start(&self) -> Result<(), Failure> {
-        let (ctx, node) = (self.ctx, &self.row.name);
+        let ctx = self.ctx;
+        let node = &self.row.name;
         let Some(patch) = &ctx.settings().service.patch else {
             return Err(failure!(Local, "the patch command is no longer configured")
                 .with_hint("stop the run and resume it to approve its patch command, or skip this step"));
         };
+
         let filled = ctx.backends().subject(node, self.row.address.as_deref()).fill(&patch.argv)?;
         let argv: Vec<&str> = filled.iter().map(String::as_str).collect();
         let change = Change::Patch { node: node.clone(), command: redact(&argv.join(" ")) };
@@ -100,6 +106,7 @@ impl<'a> PatchExecution<'a> {
             Ok(cleared?)
         }
         .boxed();
+
         let launch = match self.hosts.start_patch(self.row, &self.name, &argv, ctx.permit(), go).await {
             Ok(launch) => Some(launch),
             Err(error) if !history(ctx).is_in_flight() => return Err(error.into()),
@@ -114,8 +121,10 @@ impl<'a> PatchExecution<'a> {
                 _ => return Err(error.into()),
             },
         };
+
         self.record(PatchState::Running).await;
         ctx.spawn_journal_sync();
+
         let how = match launch {
             Some(PatchLaunch::Unit) => format!(" in systemd unit {}", self.name),
             Some(PatchLaunch::Detached) => {
@@ -129,11 +138,16 @@ impl<'a> PatchExecution<'a> {
         Ok(())
     }
 
-    /// Logs the command's output until it ends, then journals the outcome. After an error it may still be running.
+    /// Logs the command's output until it ends, then journals the outcome. After an error it may still be
+    /// running.
     pub(super) async fn follow(&self) -> Result<PatchEnd, Failure> {
-        let (ctx, began) = (self.ctx, Instant::now());
-        let (mut splitter, mut tail, mut lines) = (PolledOutput::default(), Vec::new(), 0);
-        let (mut offset, mut was_missing) = (0, false);
+        let ctx = self.ctx;
+        let began = Instant::now();
+        let mut splitter = PolledOutput::default();
+        let mut tail = Vec::new();
+        let mut lines = 0;
+        let mut offset = 0;
+        let mut was_missing = false;
         let mut log = ctx.output_log("");
         let process = loop {
             let status = self.poll(offset).await?;
@@ -146,6 +160,7 @@ impl<'a> PatchExecution<'a> {
                 lines += 1;
             }
             tail.drain(..tail.len().saturating_sub(QUOTED_LINES));
+
             // one missing result may be a start that is still in progress
             let is_missing = matches!(status.process, PatchProcess::Absent | PatchProcess::Lost);
             if matches!(status.process, PatchProcess::Exited(_))
@@ -154,6 +169,7 @@ impl<'a> PatchExecution<'a> {
                 log.finish().await;
                 break status.process;
             }
+
             was_missing = is_missing;
             // the step's own deadline is later, so that this error is the one reported
             if began.elapsed() >= ctx.step.timeout.saturating_sub(SHORT_TIMEOUT) + ctx.extra_time() {
@@ -162,6 +178,7 @@ impl<'a> PatchExecution<'a> {
             }
             ctx.sleep_poll_interval().await;
         };
+
         let (state, failure) = self.outcome(process);
         let failure = failure.map(|failure| self.with_output(failure, &tail));
         self.finish(state, failure.as_ref()).await;
@@ -199,7 +216,8 @@ impl<'a> PatchExecution<'a> {
     }
 
     fn timed_out(&self, began: Instant) -> Failure {
-        let (node, waited) = (&self.row.name, format_duration(began.elapsed()));
+        let node = &self.row.name;
+        let waited = format_duration(began.elapsed());
         failure!(Timeout, "the patch command is still running on {node} after {waited}").with_hint(
             "pitstop does not kill it, because that can break packages; retry or resume to keep waiting",
         )
@@ -224,7 +242,8 @@ impl<'a> PatchExecution<'a> {
     }
 
     async fn record(&self, state: PatchState) {
-        let (step, what) = (self.ctx.index, self.change());
+        let step = self.ctx.index;
+        let what = self.change();
         let event = RunChange::Recorded { step, what, is_made: false, patch: Some(state) };
         self.ctx.shared.events.emit(event).await;
     }

@@ -44,7 +44,8 @@ pub(crate) async fn run_logged(
 ) -> Result<(i32, String), Error> {
     let (sender, mut receiver) = mpsc::channel::<String>(64);
     let log_output = async {
-        let (mut log, mut last_line) = (ctx.output_log(""), String::new());
+        let mut log = ctx.output_log("");
+        let mut last_line = String::new();
         while let Some(line) = receiver.recv().await {
             log.push(&line).await;
             last_line = line;
@@ -55,45 +56,55 @@ pub(crate) async fn run_logged(
     let (status, last_line) = futures::join!(Box::pin(local::run(command, timeout, sender)), log_output);
     Ok((status?, last_line))
 }
-/// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs it again.
+/// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs
+/// it again.
 pub(crate) async fn run_patch(ctx: &StepContext) -> StepResult {
     if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {
         return wait_before_abort(ctx).await;
     }
+
     let history = execution::history(ctx);
     if history.is_in_flight() {
         ctx.mark_request_sent().await;
     }
+
     let row = fetch_node(ctx).await?;
     let summary = if history.state() == Some(PatchState::Succeeded) {
         "succeeded before the run was interrupted".to_owned()
     } else {
-        let (execution, started) = (PatchExecution::current(ctx, &row)?, Instant::now());
+        let execution = PatchExecution::current(ctx, &row)?;
+        let started = Instant::now();
         execution.ensure_started().await?;
         let end = execution.follow().await?;
         if let Some(failure) = end.failure {
             return Err(failure);
         }
         let when = if history.is_in_flight() { "waiting" } else { "running" };
-        let (elapsed, line_count) = (format_duration(started.elapsed()), pluralize(end.lines, "line"));
+        let elapsed = format_duration(started.elapsed());
+        let line_count = pluralize(end.lines, "line");
         format!("succeeded after {when} for {elapsed}, {line_count} of output")
     };
+
     let is_continued = history.is_in_flight() || history.state() == Some(PatchState::Succeeded);
     record_boot(ctx, &row, is_continued).await?;
     Ok(Outcome::Done(summary))
 }
 
-/// Makes the current boot the one that the run's reboot ends, because a reboot before the command finished does not count.
+/// Makes the current boot the one that the run's reboot ends, because a reboot before the command finished
+/// does not count.
 ///
-/// If an earlier process started the command (`is_continued`), the journal may be outdated, and the new boot can instead be the run's own reboot.
+/// If an earlier process started the command (`is_continued`), the journal may be outdated, and the new boot
+/// can instead be the run's own reboot.
 async fn record_boot(ctx: &StepContext, row: &NodeRow, is_continued: bool) -> Result<(), Failure> {
     let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, row)).await?;
     if let Some(start) = ctx.checkpoint().boot_at_start.filter(|start| *start != boot) {
-        // pitstop requests a reboot only after the command has finished, so an earlier process made this request.
+        // pitstop requests a reboot only after the command has finished, so an earlier process made this
+        // request.
         if super::reboot_record::was_requested_in(ctx, row, &start).await? {
             return Ok(());
         }
-        // An uncordon removes the record of the request, so its absence is evidence only under this run's cordon.
+        // An uncordon removes the record of the request, so its absence is evidence only under this run's
+        // cordon.
         if is_continued && !super::cordon::owns_cordon(ctx, &fetch_node(ctx).await?) {
             return Err(super::reboot_check::serviced_elsewhere_failure(&row.name));
         }
@@ -101,7 +112,8 @@ async fn record_boot(ctx: &StepContext, row: &NodeRow, is_continued: bool) -> Re
     ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))
 }
 
-/// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort continues.
+/// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort
+/// continues.
 async fn wait_before_abort(ctx: &StepContext) -> StepResult {
     let row = fetch_node(ctx).await?;
     let end = PatchExecution::current(ctx, &row)?.follow().await.map_err(|failure| {

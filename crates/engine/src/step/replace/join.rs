@@ -1,5 +1,5 @@
-//! Waits for the replacement machine to join: a new Node object that is Ready and, if the old node had an etcd member,
-//! a new healthy voting member.
+//! Waits for the replacement machine to join: a new Node object that is Ready and, if the old node had an
+//! etcd member, a new healthy voting member.
 
 use super::{current_node, lost_node};
 use crate::context::{StepContext, StepResult};
@@ -16,7 +16,8 @@ use std::time::Duration;
 
 /// Plans the step that waits for the replacement of `node`.
 pub(crate) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> Step {
-    let (timing, replace) = (&settings.timing, &settings.service.replace);
+    let timing = &settings.timing;
+    let replace = &settings.service.replace;
     let manual_timeout = if replace.command.is_none() { replace.manual_timeout } else { Duration::ZERO };
     let timeout = timing.boot_timeout + timing.ready_timeout + manual_timeout;
     let member = if has_member { ", with a responsive voting etcd member" } else { "" };
@@ -30,8 +31,10 @@ pub(crate) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> St
 
 /// Waits for the new node and its etcd members, and records them as the run's node.
 pub(crate) async fn wait_for_join(ctx: &StepContext) -> StepResult {
-    let (node, lost) = (ctx.node()?, lost_node(ctx)?);
+    let node = ctx.node()?;
+    let lost = lost_node(ctx)?;
     let timing = &ctx.settings().timing;
+
     // Time out before the driver does, in order to report more detail.
     let timeout = ctx.step.timeout.saturating_sub(Duration::from_mins(1));
     let started = now();
@@ -49,6 +52,7 @@ pub(crate) async fn wait_for_join(ctx: &StepContext) -> StepResult {
                  keep waiting",
             ));
         }
+
         let text = format!("{text}, {}", format_timer(now().since(started)));
         ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
         tokio::time::sleep(timing.poll).await;
@@ -58,13 +62,14 @@ pub(crate) async fn wait_for_join(ctx: &StepContext) -> StepResult {
 /// The new node and its etcd members.
 type JoinedNode = (NodeRow, Vec<MemberBefore>);
 
-/// Returns the joined node, or an inner error that describes what is still pending. Fails if the old machine has
-/// registered again.
+/// Returns the joined node, or an inner error that describes what is still pending. Fails if the old machine
+/// has registered again.
 async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<JoinedNode, String>, Failure> {
     let node = ctx.node()?;
     let Some(row) = current_node(ctx).await?.filter(|row| row.uid != lost.row.uid) else {
         return Ok(Err(format!("waiting for the new {node} to register")));
     };
+
     if !row.boot_id.is_empty() && row.boot_id == lost.row.boot_id {
         let boot = short_boot_id(&row.boot_id);
         let message = format!("the old machine is running and has re-registered {node} (boot ID {boot})");
@@ -73,13 +78,15 @@ async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<Joine
             cmd!("kubectl delete node {}", node)
         )));
     }
+
     if !row.is_ready() {
         return Ok(Err(format!("{node} has registered but is not Ready yet")));
     }
     Ok(new_members(ctx, lost).await.map(|members| (row, members)))
 }
 
-/// Returns the node's new member in each etcd cluster that needs one, or a description of what is still pending.
+/// Returns the node's new member in each etcd cluster that needs one, or a description of what is still
+/// pending.
 async fn new_members(ctx: &StepContext, lost: &LostNode) -> Result<Vec<MemberBefore>, String> {
     let needs_member = lost.row.is_control_plane() || !lost.members.is_empty();
     let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| needs_member) else { return Ok(Vec::new()) };
@@ -113,8 +120,8 @@ fn new_member(name: &NodeName, cluster: &EtcdView, lost: &LostNode) -> Result<Me
     member_baseline(cluster, name).ok_or_else(|| format!("{name} has no etcd member"))
 }
 
-/// Records the new node in the checkpoint. Warns if it has the old machine ID, which indicates the same hardware,
-/// possibly not reinstalled.
+/// Records the new node in the checkpoint. Warns if it has the old machine ID, which indicates the same
+/// hardware, possibly not reinstalled.
 fn adopt_node(ctx: &StepContext, lost: &LostNode, row: &NodeRow, members: Vec<MemberBefore>) -> StepResult {
     let ids: Vec<String> = members.iter().map(|member| format!("{:x}", member.id)).collect();
     ctx.save(|checkpoint| {
@@ -124,6 +131,7 @@ fn adopt_node(ctx: &StepContext, lost: &LostNode, row: &NodeRow, members: Vec<Me
         checkpoint.other_members = members.collect();
         checkpoint.returned = row.ready_since;
     })?;
+
     let mut message = format!("the new {} is Ready (UID {})", row.name, row.uid);
     if !ids.is_empty() {
         message.push_str(&format!("; its new etcd member is {}", ids.join(", ")));
@@ -131,6 +139,7 @@ fn adopt_node(ctx: &StepContext, lost: &LostNode, row: &NodeRow, members: Vec<Me
     if row.machine_id.is_empty() || row.machine_id != lost.row.machine_id {
         return Ok(Outcome::Done(message));
     }
+
     Ok(Outcome::Warned(format!(
         "{message}; it has the same machine ID as the lost node, so verify that it was reinstalled and that no \
          duplicate is running"

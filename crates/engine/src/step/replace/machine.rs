@@ -23,6 +23,7 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
         let command = manual_join_command(node, input);
         return Step { undo, ..Step::for_node(StepKind::Provision, node, description, command) };
     };
+
     let program = command.argv.first().map_or("", String::as_str);
     let timeout = format_duration(command.timeout);
     let what = format!("provision a new machine named {node} using {program} (timeout {timeout})");
@@ -34,7 +35,8 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
     }
 }
 
-/// Returns the commands that join the new machine. For distributions other than kubeadm, returns only a generic hint.
+/// Returns the commands that join the new machine. For distributions other than kubeadm, returns only a
+/// generic hint.
 fn manual_join_command(node: &NodeName, input: &PlanInput) -> String {
     let is_source = |row: &&NodeRow| row.is_control_plane() && row.name != *node && row.is_ready();
     let source_node = input.cluster.nodes.values().find(is_source).map(|row| row.name.as_str());
@@ -53,12 +55,14 @@ fn manual_join_command(node: &NodeName, input: &PlanInput) -> String {
 /// Runs the provisioning command once, unless the new node already exists. If no command is configured, logs
 /// instructions instead.
 pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
-    let (node, lost) = (ctx.node()?, lost_node(ctx)?);
+    let node = ctx.node()?;
+    let lost = lost_node(ctx)?;
     if let Some(row) = current_node(ctx).await? {
         if row.uid == lost.row.uid {
             return Err(failure!(Conflict, "the old Node object for {node} still exists")
                 .with_hint("abort, then start a new run"));
         }
+
         let is_same_id = |current: &str, previous: &str| !current.is_empty() && current == previous;
         if !lost.is_requested
             && (is_same_id(&row.machine_id, &lost.row.machine_id)
@@ -70,9 +74,11 @@ pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
         }
         return Ok(Outcome::Done(format!("a new Node {node} already exists (UID {})", row.uid)));
     }
+
     if lost.is_made {
         return Ok(Outcome::Done("the new machine is already provisioned but has not joined yet".to_owned()));
     }
+
     let Some(command) = ctx.settings().service.replace.command.clone() else {
         ctx.mark_request_sent().await;
         let message = manual_instructions(node, &lost);
@@ -81,16 +87,19 @@ pub(crate) async fn provision(ctx: &StepContext) -> StepResult {
         ctx.shared.events.note_about(ctx.index, NoteTopic::Instruction, text).await;
         return Ok(Outcome::Done(message));
     };
+
     ensure_no_interrupted_command(ctx, "the provisioning command")?;
     if !lost.is_requested {
         // Once a command may have created the new machine, a response could come from that machine.
         verify_still_lost(ctx.backends(), &lost.row).await?;
     }
+
     let provision = ctx.backends().command(&command.argv, node, lost.row.address.as_deref())?;
     let program = provision.program();
     let started = Instant::now();
     let change = Change::Provision { node: node.clone(), program: program.clone() };
     ctx.permit().check(&change)?;
+
     let on_exit = |checkpoint: &mut Checkpoint, status| {
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_made = status == 0);
     };

@@ -19,14 +19,17 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Step {
     }
 }
 
-/// Removes the members by the IDs recorded at the start of the run. Fails if the node now has a different member.
+/// Removes the members by the IDs recorded at the start of the run. Fails if the node now has a different
+/// member.
 pub(crate) async fn remove_members(ctx: &StepContext) -> StepResult {
-    let (node, lost) = (ctx.node()?, lost_node(ctx)?);
+    let node = ctx.node()?;
+    let lost = lost_node(ctx)?;
     let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
         failure!(Local, "etcd is not configured").with_hint("set [cluster.CONTEXT.etcd] in the configuration")
     })?;
     let rows = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
     crate::setup::locate::locate_etcd(ctx.backends(), &rows).await;
+
     let view = ctx.retry("querying etcd", || etcd.fetch_status()).await?;
     let is_known = |cluster: &EtcdView| {
         let id = cluster.member_on(node).map(|member| member.id);
@@ -34,6 +37,7 @@ pub(crate) async fn remove_members(ctx: &StepContext) -> StepResult {
             lost.members.iter().any(|recorded| recorded.cluster == cluster.name && recorded.id == id)
         })
     };
+
     if let Some(cluster) = view.clusters().find(|cluster| !is_known(cluster)) {
         let messages = format!("the {} member on {node} has changed since this run started", cluster.label());
         let hint = "another user or tool is already working on it; check etcdctl member list, then abort";
@@ -42,6 +46,7 @@ pub(crate) async fn remove_members(ctx: &StepContext) -> StepResult {
     if lost.members.is_empty() {
         return Ok(Outcome::not_needed(format!("{node} had no etcd member")));
     }
+
     let mut messages = Vec::new();
     for member in &lost.members {
         messages.push(remove_one_member(ctx, member).await?);
@@ -51,7 +56,8 @@ pub(crate) async fn remove_members(ctx: &StepContext) -> StepResult {
 
 /// Removes one member unless it is already gone, and returns a log message.
 async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<String, Failure> {
-    let (node, id) = (ctx.node()?, member.id);
+    let node = ctx.node()?;
+    let id = member.id;
     let client = ctx.backends().etcd.as_ref().and_then(|etcd| etcd.cluster_by_name(&member.cluster));
     let etcd = client.ok_or_else(|| failure!(NotFound, "etcd {} is no longer monitored", member.cluster))?;
     let already_removed = format!("member {id:x} was already removed");
@@ -59,9 +65,11 @@ async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<S
     if view.unseen.is_none() && !view.members.iter().any(|row| row.id == id) {
         return Ok(already_removed);
     }
+
     let checked = clearance::check(ctx, Disruption::Removal).await?;
     let change = Change::RemoveMember { node: node.clone(), member: id };
     ctx.set_status(format!("removing member {id:x}"));
+
     let before_send = async { Ok(checked.confirm_after(ctx.begin_irreversible(&change, |_| {})).await?) };
     let result = etcd.remove_member(node, id, ctx.permit(), Box::pin(before_send)).await;
     ctx.record_result(&change, &result);

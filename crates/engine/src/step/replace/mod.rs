@@ -1,5 +1,5 @@
-//! Steps that replace a lost node: remove its etcd member, delete its Node object, provision a new machine and wait for
-//! it to join.
+//! Steps that replace a lost node: remove its etcd member, delete its Node object, provision a new machine
+//! and wait for it to join.
 //!
 //! Each step first checks whether its work is already done, so a resumed run does not repeat a removal.
 
@@ -29,6 +29,7 @@ pub(crate) fn plan_preflight(node: &NodeName, is_control_plane: bool, settings: 
             "whether {node} is powered off (no BMC is configured); make sure that it stays off"
         ));
     }
+
     let what = format!("verify that {node} is lost and that the cluster can tolerate its removal");
     let command =
         cmd!("kubectl get node {}; ssh {} true; etcdctl endpoint status --cluster -w table", node, node);

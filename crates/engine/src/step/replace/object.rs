@@ -29,7 +29,8 @@ fn ensure_not_ready(row: &pitstop_domain::NodeRow) -> Result<(), pitstop_domain:
 
 /// Deletes the Node object unless it is already gone or has been replaced. Fails if the node is Ready again.
 pub(crate) async fn delete_node_object(ctx: &StepContext) -> StepResult {
-    let (node, lost) = (ctx.node()?, lost_node(ctx)?.row);
+    let node = ctx.node()?;
+    let lost = lost_node(ctx)?.row;
     let is_lost_uid = |uid: &str| uid == lost.uid;
     let current = current_node(ctx).await?;
     let Some(row) = current.filter(|row| is_lost_uid(&row.uid)) else {
@@ -56,6 +57,7 @@ pub(crate) async fn delete_node_object(ctx: &StepContext) -> StepResult {
             Err(error) => Err::<(), Error>(error),
         }
     };
+
     ctx.retry("deleting the Node object", attempt).await?;
     while current_node(ctx).await?.is_some_and(|row| is_lost_uid(&row.uid)) {
         ctx.set_status(format!("{node} is terminating; waiting for its finalizers to be removed"));

@@ -17,7 +17,8 @@ struct Write {
 
 /// Diagnoses the PDB, and marks each remedy that is otherwise available but that the user may not apply.
 ///
-/// A review that fails marks nothing. The remedy's write is its first change, so a denial then leaves nothing behind.
+/// A review that fails marks nothing. The remedy's write is its first change, so a denial then leaves nothing
+/// behind.
 pub(super) async fn analyze_for_user(cluster: &Cluster, facts: &BudgetFacts) -> Analysis {
     let mut analysis = analyze(facts);
     let runnable = analysis.offers.iter_mut().filter(|offer| offer.is_runnable());
@@ -43,6 +44,7 @@ async fn required_write(cluster: &Cluster, remedy: Remedy, facts: &BudgetFacts) 
         namespace: budget.namespace.to_string(),
         name: name.to_owned(),
     };
+
     Some(match remedy {
         Remedy::Surge => {
             let workload = target_workload(facts).ok()?;

@@ -1,4 +1,5 @@
-//! Resolves a PDB before a rolling update reaches it, with a surge that lasts until the update has passed its pods.
+//! Resolves a PDB before a rolling update reaches it, with a surge that lasts until the update has passed its
+//! pods.
 
 use super::access::analyze_for_user;
 use super::temporary::ensure_intact;
@@ -16,7 +17,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// A surge ends if the update has finished no node for this long. kured, the slowest tool, waits an hour by default.
+/// A surge ends if the update has finished no node for this long. kured, the slowest tool, waits an hour by
+/// default.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(90);
 const MAX_LISTED_NODES: usize = 4;
 
@@ -60,21 +62,25 @@ pub(super) async fn keep_surge(ctx: &StepContext, surge: &TemporaryChange) -> St
             Err(failure) if failure.kind.is_transient() => ctx.set_status(failure.to_line()),
             Err(failure) => return Err(failure),
         }
+
         if last_count.1.elapsed() >= IDLE_TIMEOUT {
             let count = update.count_unchanged(ctx).await?;
             if count == last_count.0 {
-                let (idle, budget) = (format_duration(IDLE_TIMEOUT), &resolution.budget);
+                let idle = format_duration(IDLE_TIMEOUT);
+                let budget = &resolution.budget;
                 return Ok(Outcome::Warned(format!(
                     "no node was updated for {idle}; {budget} blocks again without the surge"
                 )));
             }
             last_count = (count, Instant::now());
         }
+
         tokio::select! {
             biased;
             () = ctx.cancel.cancelled() => bail!(Cancelled, "stopped while waiting for the update"),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
+
         // The step's timeout does not apply to the pace of another tool.
         ctx.extend(round.elapsed());
     }
@@ -83,7 +89,8 @@ pub(super) async fn keep_surge(ctx: &StepContext, surge: &TemporaryChange) -> St
 /// Follows the nodes that run the PDB's pods.
 struct UpdateProgress<'a> {
     pending: &'a PendingNodes,
-    /// The nodes that were seen cordoned. One that is schedulable again is done, even if nothing about it has changed.
+    /// The nodes that were seen cordoned. One that is schedulable again is done, even if nothing about it has
+    /// changed.
     cordoned: BTreeSet<NodeName>,
 }
 
@@ -106,6 +113,7 @@ impl UpdateProgress<'_> {
             .iter()
             .filter(|pod| budget.covers(pod) && pod.is_active())
             .filter_map(|pod| pod.node.as_ref());
+
         let mut remaining = Vec::new();
         for node in hosts.filter(|node| self.pending.contains(node)).collect::<BTreeSet<_>>() {
             match cluster.fetch_node_object(node).await {

@@ -43,6 +43,7 @@ pub(super) async fn remove(
                     Outcome::Aborted => bail!(Cancelled, "stopped before the eviction"),
                     Outcome::Skipped(reason) => reason,
                 };
+
                 if Instant::now() >= deadline {
                     return Err(failure!(Timeout, "could not remove {}", target.pod)
                         .with_cause(reason.message())

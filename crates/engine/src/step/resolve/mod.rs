@@ -1,9 +1,9 @@
 //! Applies a remedy to evictions that a PDB blocks.
 //!
-//! A remedy re-reads the cluster and changes as little as possible. Temporary changes (a relaxed PDB, a surge) are
-//! journaled before they are made and reverted within the same step, even if the remedy fails. If the process is killed
-//! first, an abort, `runs abort` and the leftover list shown at startup find them in the journal and revert them
-//! through the same code.
+//! A remedy re-reads the cluster and changes as little as possible. Temporary changes (a relaxed PDB, a
+//! surge) are journaled before they are made and reverted within the same step, even if the remedy fails. If
+//! the process is killed first, an abort, `runs abort` and the leftover list shown at startup find them in
+//! the journal and revert them through the same code.
 
 mod access;
 mod ahead;
@@ -42,8 +42,8 @@ use tokio::time::Instant;
 
 /// Timeout for each wait within a remedy, such as for a pod to terminate.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
-/// Timeout for one round of a remedy, including all waits. The step's timeout is two minutes longer, which leaves time
-/// to revert temporary changes.
+/// Timeout for one round of a remedy, including all waits. The step's timeout is two minutes longer, which
+/// leaves time to revert temporary changes.
 const REMEDY_TIMEOUT: Duration = Duration::from_mins(13);
 
 /// Determines why a PDB blocks evictions and which remedies apply. Read-only.
@@ -90,6 +90,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     let remedy = resolution.remedy;
     ctx.set_status("reading the PDB, its pods and their owners");
+
     let facts = recheck::inspect(ctx, &resolution.targets).await?;
     let analysis = analyze_for_user(ctx.cluster(), &facts).boxed().await;
     let items: Vec<String> =
@@ -98,6 +99,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     if !analysis.is_blocked {
         return Ok(Outcome::Done(analysis.summary));
     }
+
     let outcome = check_preconditions(&analysis, remedy)?;
     recheck::ensure_consent(ctx, &analysis).await?;
     match analysis.offer(remedy) {
@@ -111,18 +113,21 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
 
 /// Checks the preconditions of `remedy`, with a warning for any that cannot be determined.
 fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
-    let (budget, summary) = (&analysis.budget, &analysis.summary);
+    let budget = &analysis.budget;
+    let summary = &analysis.summary;
     let command = cmd!("pitstop plan resolve {}", budget);
     let Some(offer) = analysis.offer(remedy) else {
         let failure = failure!(Denied, "{remedy} does not apply to {budget}: {summary}");
         return Err(failure.with_hint(format!("to list applicable remedies, run {command}")));
     };
+
     if let Some(missing) = offer.first_unmet() {
         let reason = if missing.why.is_empty() { String::new() } else { format!(" ({})", missing.why) };
         let failure = failure!(Denied, "{remedy} has an unmet precondition: {}{reason}", missing.what);
         let hint = format!("to list available remedies, run {command}");
         return Err(failure.with_cause(summary).with_hint(hint));
     }
+
     let unknown =
         offer.conditions.iter().filter(|condition| condition.met == pitstop_domain::remedy::Met::Unknown);
     let unknown: Vec<&str> = unknown.map(|condition| condition.what.as_str()).collect();
@@ -144,10 +149,12 @@ pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
         let result = with_remedy_timeout(ctx, restart::finish(ctx, &change).boxed()).await;
         return temporary::revert_all(ctx, result).await;
     }
-    // Revert the changes of an earlier attempt first. Each change records the original value, so a second one stacked
-    // on top could not be reverted.
+
+    // Revert the changes of an earlier attempt first. Each change records the original value, so a second one
+    // stacked on top could not be reverted.
     temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
     crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
+
     // Reserve the PDB so that no drain in this process uses the disruption that the remedy frees up.
     let changes_budget = matches!(resolution.remedy, Remedy::Relax | Remedy::AllowUnhealthy);
     let _hold =
@@ -161,11 +168,13 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
     if let Some(outcome) = finish_if_unblocked(ctx).boxed().await? {
         return Ok(outcome);
     }
+
     let resolution = planned_resolution(ctx)?;
     // `relax` does this before each of its rounds.
     if remedy.moves_pods() && remedy != Remedy::Relax {
         recheck::before_change(ctx, &resolution.targets).boxed().await?;
     }
+
     let future = match remedy {
         Remedy::Wait => wait::until_unblocked(ctx).boxed(),
         Remedy::Surge => surge::surge(ctx).boxed(),
@@ -190,8 +199,8 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
     future.await
 }
 
-/// Runs `work` with a timeout that leaves time to revert temporary changes. The driver's own deadline would drop the
-/// step before it could do so.
+/// Runs `work` with a timeout that leaves time to revert temporary changes. The driver's own deadline would
+/// drop the step before it could do so.
 async fn with_remedy_timeout(ctx: &StepContext, mut work: BoxFuture<'_, StepResult>) -> StepResult {
     let started = Instant::now();
     let limit = REMEDY_TIMEOUT * u32::try_from(planned_resolution(ctx)?.rounds()).unwrap_or(1);
@@ -210,8 +219,8 @@ async fn with_remedy_timeout(ctx: &StepContext, mut work: BoxFuture<'_, StepResu
     }
 }
 
-/// Handles a PDB that has stopped blocking since the remedy was chosen, evicting the targets normally if the remedy
-/// would have removed them.
+/// Handles a PDB that has stopped blocking since the remedy was chosen, evicting the targets normally if the
+/// remedy would have removed them.
 ///
 /// Returns `None` if the remedy should still run.
 async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failure> {
@@ -221,6 +230,7 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
         Remedy::Restart => false,
         _ => return Ok(None),
     };
+
     let facts = fetch_facts(ctx).await?;
     let is_gone = !resolution.targets.is_empty() && facts.targets().next().is_none();
     if is_blocking(&facts) || is_gone {
@@ -231,6 +241,7 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
             format!("{} is no longer blocking; a drain can evict its pods normally", resolution.budget);
         return Ok(Some(Outcome::not_needed(message)));
     }
+
     ctx.note(format!("{} now allows disruptions", resolution.budget)).await;
     eviction::remove_all(ctx, Removal::Evict).await.map(Some)
 }

@@ -29,12 +29,14 @@ pub async fn fetch_budget_facts(
         Err(error) if error.kind == FailureKind::NotFound => permissive_budget(key),
         detail => detail?,
     };
+
     let (state, has_all_pods) = fetch_state(cluster, key).await?;
     let (version, controller, terminating) = futures::join!(
         cluster.version(),
         cluster.controller_lease_age(),
         cluster.is_namespace_terminating(&key.namespace)
     );
+
     let mut facts = BudgetFacts {
         spec: detail.spec,
         ownership: detail.keepers,
@@ -43,11 +45,13 @@ pub async fn fetch_budget_facts(
         server_minor: version.map_err(error_message).and_then(|text| parse_minor_version(&text)),
         ..BudgetFacts::from_state(&detail.row, &state, now())
     };
+
     if facts.is_unprotected() {
         let covering =
             facts.other_budgets.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
         ensure_unprotected(key, covering, facts.pods.is_empty())?;
     }
+
     match (targets, &facts.nodes) {
         (Targets::Named(names), _) => ensure_pods_covered(key, names, &facts.pods)?,
         (Targets::OnNode(node), Ok(nodes)) if !nodes.contains_key(node) => {
@@ -55,6 +59,7 @@ pub async fn fetch_budget_facts(
         }
         _ => {}
     }
+
     facts.select(targets);
     for pod in &mut facts.pods {
         pod.pins = pinning_volumes(&pod.row, &state);
@@ -112,6 +117,7 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
     state.store_result(TableKind::Volumes, volumes, |state, rows| state.volumes = rows.into_iter().collect());
     state.store_result(TableKind::Slots, slots, |state, rows| state.slots = rows.into_iter().collect());
     state.set_budgets(budgets?);
+
     let has_all_pods = pods.as_ref().map(drop).map_err(ToString::to_string);
     state.set_pods(match pods {
         Ok(pods) => pods,
@@ -189,12 +195,14 @@ async fn fetch_workloads(
         if workloads.iter().any(|workload| workload.uids.contains(&owner.uid)) {
             continue;
         }
+
         let workload = match cluster.fetch_workload(&key.namespace, owner).await {
             Ok(workload) => workload,
             // The owner was deleted, so its pods are orphans until they are garbage-collected.
             Err(error) if error.kind == FailureKind::NotFound => continue,
             Err(error) => return Err(error),
         };
+
         match workloads.iter_mut().find(|existing| existing.key == workload.key) {
             Some(existing) => existing.uids.extend(workload.uids),
             None => workloads.push(workload),

@@ -18,7 +18,8 @@ use tokio::time::Instant;
 const CREATE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the pods have to become Ready again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long a replacement must be unschedulable before it counts as needing the cordoned node, if the forecast said so.
+/// How long a replacement must be unschedulable before it counts as needing the cordoned node, if the
+/// forecast said so.
 const EXPECTED_UNSCHEDULABLE: Duration = Duration::from_secs(3);
 /// The same if the forecast found a node for it.
 const UNEXPECTED_UNSCHEDULABLE: Duration = Duration::from_secs(25);
@@ -46,8 +47,10 @@ async fn wait_until_created(ctx: &StepContext) -> StepResult {
     loop {
         let facts = fetch_facts(ctx).await?;
         let Some(why) = missing_pods(&facts) else {
-            let (key, healthy) = (&facts.budget.key, facts.healthy());
-            let (expected, spec) = (facts.budget.expected, facts.spec);
+            let key = &facts.budget.key;
+            let healthy = facts.healthy();
+            let expected = facts.budget.expected;
+            let spec = facts.spec;
             return Ok(Outcome::Done(format!(
                 "{healthy} of {expected} pods of {key} are Ready; the PDB specifies {spec}"
             )));
@@ -55,6 +58,7 @@ async fn wait_until_created(ctx: &StepContext) -> StepResult {
         if Instant::now() >= deadline {
             return Ok(Outcome::Warned(why));
         }
+
         ctx.set_status(why);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -146,7 +150,8 @@ impl Census {
     fn has_recovered(&self, remedy: Remedy) -> bool {
         let budget = &self.budget;
         let is_counted = budget.is_current() && budget.disrupted.is_empty() && budget.healthy >= self.needed;
-        // These remedies also apply to overlapping PDBs, of which Kubernetes updates only one when a pod changes.
+        // These remedies also apply to overlapping PDBs, of which Kubernetes updates only one when a pod
+        // changes.
         let evicts_nothing =
             matches!(remedy, Remedy::DeleteHealthy | Remedy::DisableEviction | Remedy::Restart);
         self.ready >= self.needed
@@ -159,30 +164,37 @@ impl Census {
     }
 }
 
-/// Waits for the PDB's pods to become Ready, except for those that need the cordoned node. Warns if they do not.
+/// Waits for the PDB's pods to become Ready, except for those that need the cordoned node. Warns if they do
+/// not.
 pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     let key = &resolution.budget;
     if matches!(fetch_facts(ctx).await, Ok(facts) if facts.is_unprotected()) {
         return wait_for_unprotected_app(ctx).await;
     }
-    let (started, stall) = (Instant::now(), Stall::new(ctx));
-    let (mut had_pods, mut had_prospects) = (started, started);
+
+    let started = Instant::now();
+    let stall = Stall::new(ctx);
+    let mut had_pods = started;
+    let mut had_prospects = started;
     loop {
         let census = Census::take(ctx, resolution).await?;
         let ready = census.ready;
         if census.has_recovered(resolution.remedy) {
-            let (desired, demand) = (count_desired(ctx).await.unwrap_or(0).max(ready), census.budget.demand);
+            let desired = count_desired(ctx).await.unwrap_or(0).max(ready);
+            let demand = census.budget.demand;
             return Ok(Outcome::Done(format!(
                 "{ready} of {desired} pods of {key} are Ready; the PDB specifies {demand}"
             )));
         }
+
         if census.total > 0 {
             had_pods = Instant::now();
         }
         if !census.lacks_only_a_node() || resolution.remedy == Remedy::OutOfService {
             had_prospects = Instant::now();
         }
+
         let status = format!("{ready} of {} pods of {key} are Ready", census.needed);
         let cause = prefixed("; ", stall.cause());
         let is_expected = resolution.ready_while_cordoned.is_some_and(|expected| ready >= expected);
@@ -195,6 +207,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             );
             return Ok(if is_expected { Outcome::Done(message) } else { Outcome::Warned(message + &cause) });
         }
+
         if had_pods.elapsed() >= CREATE_TIMEOUT {
             return Ok(Outcome::Warned(format!(
                 "{key} no longer covers any pods; no replacement was created{cause}"
@@ -203,6 +216,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         if started.elapsed() >= RECOVERY_TIMEOUT + ctx.extra_time() {
             return Ok(Outcome::Warned(status + &cause));
         }
+
         stall.report(status).await;
         if ctx.cancel.run_until_cancelled(ctx.sleep_poll_interval()).await.is_none() {
             bail!(Cancelled, "stopped while waiting");
@@ -210,7 +224,8 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     }
 }
 
-/// Returns the replicas of the PDB's workloads. The PDB's own count lags behind them and includes terminating pods.
+/// Returns the replicas of the PDB's workloads. The PDB's own count lags behind them and includes terminating
+/// pods.
 async fn count_desired(ctx: &StepContext) -> Option<i32> {
     let facts = fetch_facts(ctx).await.ok()?;
     let existing = facts.pods.iter().filter(|pod| pod.row.is_active()).count();
@@ -221,14 +236,16 @@ fn count_replicas(facts: &BudgetFacts) -> Option<i32> {
     facts.workloads.as_ref().ok()?.iter().map(|workload| workload.replicas).sum()
 }
 
-/// How many pods were healthy when the remedy was chosen. The pods of a dead node were not, but must become so.
+/// How many pods were healthy when the remedy was chosen. The pods of a dead node were not, but must become
+/// so.
 fn healthy_before(resolution: &Resolution) -> Option<i32> {
     resolution.healthy.filter(|_| resolution.remedy != Remedy::OutOfService)
 }
 
 /// Waits for an application without a PDB to have its desired number of Ready pods.
 async fn wait_for_unprotected_app(ctx: &StepContext) -> StepResult {
-    let (key, deadline) = (&planned_resolution(ctx)?.budget, Instant::now() + RECOVERY_TIMEOUT);
+    let key = &planned_resolution(ctx)?.budget;
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         let pods = fetch_facts(ctx).await.map(|facts| facts.pods).unwrap_or_default();
         let ready = pods.iter().filter(|pod| pod.row.ready).count();
@@ -242,6 +259,7 @@ async fn wait_for_unprotected_app(ctx: &StepContext) -> StepResult {
         if Instant::now() >= deadline {
             return Ok(Outcome::Warned(message));
         }
+
         ctx.set_status(message);
         ctx.sleep_poll_interval().await;
     }

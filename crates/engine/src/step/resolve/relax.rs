@@ -1,5 +1,5 @@
-//! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The original
-//! spec is restored right afterwards.
+//! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The
+//! original spec is restored right afterwards.
 
 use super::{eviction, fetch_facts, planned_resolution, recheck, temporary};
 use crate::context::{StepContext, StepResult};
@@ -27,6 +27,7 @@ pub(super) async fn relax_and_evict(ctx: &StepContext) -> StepResult {
     if targets.is_empty() {
         bail!(Denied, "no pod specified for eviction");
     }
+
     let mut messages: Vec<String> = Vec::new();
     for (index, target) in targets.iter().enumerate() {
         if index > 0 {
@@ -66,14 +67,18 @@ pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
         |pod: &PodKey| facts.pod(pod).is_some_and(|pod| !pod.row.ready && pod.row.deleting.is_none());
     let mut unready = planned_resolution(ctx)?.targets.clone();
     unready.retain(|target| is_unready(&target.pod));
+
     if unready.is_empty() {
         return Ok(Outcome::Done("no unready pods remain".to_owned()));
     }
+
     let relaxed_spec = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..original.spec };
     temporary::change_budget(ctx, &original, relaxed_spec, "pods that are not Ready").await?;
+
     let mut messages = Vec::new();
     for target in &unready {
-        // Skip a pod that has become Ready: the policy no longer applies, so evicting it would count against the PDB.
+        // Skip a pod that has become Ready: the policy no longer applies, so evicting it would count against
+        // the PDB.
         let current = ctx.cluster().fetch_pod_by_uid(&target.pod).await.map_err(Failure::from)?;
         if current.is_some_and(|(row, _)| row.ready) {
             messages.push(format!("{} is now Ready and was not evicted", target.pod));

@@ -1,7 +1,7 @@
 //! Coordinates a remedy on this machine with the detached run that it unblocks.
 //!
-//! The remedy runs here, with the user's permissions. The runner only has to cordon the node, so that evicted pods do
-//! not return to it, and to record who intervened.
+//! The remedy runs here, with the user's permissions. The runner only has to cordon the node, so that evicted
+//! pods do not return to it, and to record who intervened.
 
 use crate::context::StepContext;
 use crate::setup::settings::Backends;
@@ -47,7 +47,8 @@ async fn blocked_run(ctx: &StepContext) -> Result<Option<RunView>, Failure> {
 /// yet.
 pub async fn node_awaiting_drain(backends: &Backends, budget: &BudgetKey) -> Option<NodeName> {
     let find = async {
-        let (view, cluster) = (live_view(backends).await.ok()??, &backends.cluster);
+        let view = live_view(backends).await.ok()??;
+        let cluster = &backends.cluster;
         let row = cluster.fetch_budget(budget).await.ok()?.row;
         let mut pods: Vec<PodRow> = cluster.list_pods_in_namespace(&budget.namespace).await.ok()?;
         pods.retain(|pod| row.covers(pod) && pod.needs_eviction() && pod.deleting.is_none());
@@ -57,8 +58,8 @@ pub async fn node_awaiting_drain(backends: &Backends, budget: &BudgetKey) -> Opt
     Box::pin(find).await
 }
 
-/// Announces the planned remedy to the detached run that it unblocks, if any, and waits until that run has cordoned the
-/// nodes of its pods.
+/// Announces the planned remedy to the detached run that it unblocks, if any, and waits until that run has
+/// cordoned the nodes of its pods.
 pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
     let Some(resolution) = plan.resolve.as_ref().filter(|it| it.remedy != Remedy::Wait) else {
@@ -70,6 +71,7 @@ pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
         }
         return Ok(());
     };
+
     for node in view.nodes_awaiting_drain().into_iter().filter(|node| plan.nodes.contains(node)) {
         ctx.set_status(format!("notifying run {}", view.id));
         ctx.extend(LIFETIME);
@@ -82,10 +84,12 @@ pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
 }
 
 async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
-    let (started, mut last_running) = (Instant::now(), Instant::now());
+    let started = Instant::now();
+    let mut last_running = Instant::now();
     while !ctx.fetch_node(node).await?.cordoned {
         let round = Instant::now();
         ctx.set_status(format!("waiting for the run to cordon {node}"));
+
         // There is no view while the run changes its runner.
         match blocked_run(ctx).await?.filter(|view| view.state != RunState::Running) {
             Some(view) if last_running.elapsed() > STOP_GRACE => {
@@ -101,6 +105,7 @@ async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failu
             Some(_) => {}
             None => last_running = Instant::now(),
         }
+
         if started.elapsed() > CORDON_TIMEOUT {
             bail!(Timeout, "the run did not cordon {node} within {}", format_duration(CORDON_TIMEOUT));
         }

@@ -1,4 +1,5 @@
-//! The restart remedy, which has a Deployment replace all of its pods. A rollout that does not complete is rolled back.
+//! The restart remedy, which has a Deployment replace all of its pods. A rollout that does not complete is
+//! rolled back.
 
 use super::surge::target_workload;
 use super::temporary::RevertOutcome;
@@ -26,11 +27,13 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
     if facts.targets().next().is_none() && !planned_resolution(ctx)?.targets.is_empty() {
         return Ok(Outcome::Done("the pods were already deleted".to_owned()));
     }
+
     let workload = target_workload(&facts)?;
     if !workload.is_rolled_out() {
         // Someone else's rollout replaces the pods too.
         return wait_for_rollout(ctx, &workload.key).await;
     }
+
     let stamp = rfc3339(now());
     let temporary = TemporaryChange::Restarting {
         owner: workload.key.clone(),
@@ -74,6 +77,7 @@ async fn wait_for_rollout(ctx: &StepContext, key: &ObjectKey) -> StepResult {
         if current.is_rolled_out() {
             break;
         }
+
         let rollout = &current.rollout;
         if rollout.updated != updated {
             // A large Deployment may take any time, as long as it makes progress.
@@ -83,8 +87,10 @@ async fn wait_for_rollout(ctx: &StepContext, key: &ObjectKey) -> StepResult {
         if let Some((false, reason)) = &rollout.progressing {
             return Err(wait.explain(failure!(Refused, "{key} is stuck: {reason}")));
         }
+
         wait.pause(describe_progress(&current)).await?;
     }
+
     for target in &planned_resolution(ctx)?.targets {
         wait::until_gone(ctx, target).await?;
     }
@@ -92,7 +98,8 @@ async fn wait_for_rollout(ctx: &StepContext, key: &ObjectKey) -> StepResult {
 }
 
 fn describe_progress(workload: &Workload) -> String {
-    let (rollout, desired) = (&workload.rollout, workload.replicas.unwrap_or(1));
+    let rollout = &workload.rollout;
+    let desired = workload.replicas.unwrap_or(1);
     format!(
         "{}: {} of {desired} new pods created, {} old left",
         workload.key,
@@ -101,11 +108,13 @@ fn describe_progress(workload: &Workload) -> String {
     )
 }
 
-/// Restores the template unless the rollout is complete. Fails if the Deployment is still between two revisions afterward.
+/// Restores the template unless the rollout is complete. Fails if the Deployment is still between two
+/// revisions afterward.
 pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
     let TemporaryChange::Restarting { owner, before, ours } = change else {
         return Ok(RevertOutcome::Reverted(String::new()));
     };
+
     let has_one_revision = |it: &Workload| {
         it.rollout.observed >= it.rollout.generation && it.rollout.updated == it.rollout.replicas
     };
@@ -125,6 +134,7 @@ pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Re
     } else if has_one_revision(&current) {
         return Ok(RevertOutcome::Unchanged(format!("{owner} has its original template")));
     }
+
     let deadline = Instant::now() + ROLLBACK_TIMEOUT;
     while !has_one_revision(&fetch(ctx, owner).await?) {
         if Instant::now() >= deadline {

@@ -1,4 +1,5 @@
-//! The `skip-node` remedy, which uncordons a node only if this user's pitstop cordoned it and nothing is draining it.
+//! The `skip-node` remedy, which uncordons a node only if this user's pitstop cordoned it and nothing is
+//! draining it.
 
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
@@ -28,7 +29,8 @@ pub fn restrict_skips(analysis: &mut Analysis, cluster: &ClusterState, settings:
 
 /// Checks the owner of the cordon once more, then uncordons the node.
 pub(crate) async fn skip_node(ctx: &StepContext) -> StepResult {
-    let (name, backends) = (ctx.node()?, ctx.backends());
+    let name = ctx.node()?;
+    let backends = ctx.backends();
     let node = ctx.retry("reading the node", || backends.cluster.fetch_node_object(name)).await?;
     let obstacle =
         foreign_cordon(&node, &backends.settings.holder).or_else(|| active_run(&node, &backends.settings));

@@ -41,6 +41,7 @@ impl<'a> Stall<'a> {
                 self.ctx.warn(format!("still waiting: {cause}")).await;
             }
         }
+
         self.ctx.progress(Progress {
             text: status,
             items: self.cause().into_iter().collect(),
@@ -57,13 +58,15 @@ impl<'a> Stall<'a> {
     }
 
     async fn find_cause(&self) -> Option<String> {
-        let (cluster, key) = (self.ctx.cluster(), &planned_resolution(self.ctx).ok()?.budget);
+        let cluster = self.ctx.cluster();
+        let key = &planned_resolution(self.ctx).ok()?.budget;
         let budget = cluster.fetch_budget(key).await.ok()?.row;
         let pods = cluster.list_pods_in_namespace(&key.namespace).await.ok()?;
         let newest = pods
             .iter()
             .filter(|pod| budget.covers(pod) && pod.is_active() && !pod.ready)
             .max_by_key(|pod| pod.created);
+
         let Some(pod) = newest else {
             let mut apps: Vec<&str> =
                 pods.iter().filter(|pod| budget.covers(pod)).map(|pod| pod.application()).collect();
@@ -77,6 +80,7 @@ impl<'a> Stall<'a> {
             );
             return cluster.fetch_creation_failure(&key.namespace, &apps).await.ok()?;
         };
+
         let event = cluster.fetch_last_event("Pod", &key.namespace, &pod.key.name).await.ok().flatten();
         Some(
             event

@@ -1,4 +1,5 @@
-//! The surge remedy, which scales the owner up or raises its autoscaler's minimum, evicts the targets and scales back down.
+//! The surge remedy, which scales the owner up or raises its autoscaler's minimum, evicts the targets and
+//! scales back down.
 
 use super::temporary::{ensure_intact, overwritten};
 use super::wait::{self, Wait};
@@ -42,7 +43,8 @@ pub(super) async fn find_active(ctx: &StepContext) -> Option<TemporaryChange> {
     (is_surge && ensure_intact(ctx, &change).await.is_ok()).then_some(change)
 }
 
-/// Continues a surge that is still in effect. It is not sized again, because its own pods would distort the analysis.
+/// Continues a surge that is still in effect. It is not sized again, because its own pods would distort the
+/// analysis.
 pub(super) async fn resume(ctx: &StepContext, temporary: &TemporaryChange) -> StepResult {
     ctx.emit_temporary_changes().await;
     move_targets(ctx, &fetch_facts(ctx).await?, temporary).await
@@ -59,11 +61,13 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
         ctx.note(message).await;
         wait::until_gone(ctx, target).await?;
     }
+
     let outcome = if pending.is_empty() {
         Outcome::Done(format!("{} evicted; replacements are Ready", pluralize(targets.len(), "pod")))
     } else {
         Box::pin(ahead::keep_surge(ctx, temporary)).await?
     };
+
     // The last replacement may not fit, and scaling down removes pods that are not Ready first.
     let needed = healthy.unwrap_or(facts.budget.desired);
     let mut wait = Wait::new(ctx, WAIT_TIMEOUT);
@@ -88,6 +92,7 @@ async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<
         ours: original.replicas + delta,
     };
     let TemporaryChange::OwnerScaled { before, ours: surged, .. } = &change else { return Ok(change) };
+
     let mutation = Change::Borrow(change.clone());
     ctx.retry("scaling up", || async {
         let current = cluster.fetch_scale(owner).await?;

@@ -14,7 +14,8 @@ pub(super) enum RevertOutcome {
     Reverted(String),
     /// The object has its original value.
     Unchanged(String),
-    /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the explanation.
+    /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the
+    /// explanation.
     Superseded(String),
 }
 
@@ -35,6 +36,7 @@ pub(super) async fn change_budget(
         ours,
         why: reason.to_owned(),
     };
+
     let change = Change::Borrow(temporary);
     let cluster = ctx.cluster();
     ctx.retry("updating the PDB", || async {
@@ -51,6 +53,7 @@ pub(super) async fn change_budget(
                 format!("another user or tool changed PDB {} to {}", original.row.key, current.spec);
             return Err(conflicting_change_error(&message));
         }
+
         let request = cluster.patch_budget(&current, &ours, &change, ctx.permit());
         ctx.apply_change(&change, request).await.map(drop)
     })
@@ -111,9 +114,11 @@ pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepRes
             Err(_) => return Err(revert_failure(result, &change, "no response within 1m")),
         }
     }
+
     if messages.is_empty() {
         return result;
     }
+
     let messages = messages.join("; ");
     match result {
         Ok(Outcome::Done(text)) => Ok(Outcome::Done(format!("{text}; {messages}"))),
@@ -137,13 +142,15 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
     let outcome = loop {
         let may_take_effect = ctx.shared.doubts.may_take_effect(change);
         let outcome = ctx.retry("reverting", || try_revert(ctx, change)).await;
-        // Writing the same value would not change the object's version, so nothing can stop a delayed request.
+        // Writing the same value would not change the object's version, so nothing can stop a delayed
+        // request.
         if !may_take_effect || !matches!(outcome, Ok(RevertOutcome::Unchanged(_))) {
             break outcome;
         }
         ctx.set_status("waiting for a request that has had no response".to_owned());
         tokio::time::sleep(ctx.settings().timing.poll).await;
     };
+
     let message = match outcome {
         Ok(RevertOutcome::Reverted(message) | RevertOutcome::Unchanged(message)) => message,
         Ok(RevertOutcome::Superseded(message)) => {
@@ -155,6 +162,7 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
         }
         Err(failure) => return Err(failure.with_hint(change.revert_command())),
     };
+
     ctx.mark_reverted(change).await?;
     Ok(message)
 }
@@ -174,6 +182,7 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
     let TemporaryChange::BudgetChanged { budget: key, uid, before, ours, .. } = change else {
         return Ok(nothing_to_revert());
     };
+
     let cluster = ctx.cluster();
     let current = cluster.fetch_budget(key).await?;
     if current.row.uid != *uid {
@@ -182,12 +191,14 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
     if current.spec == *before {
         return Ok(RevertOutcome::Unchanged(format!("PDB {key} is already at {before}")));
     }
+
     if current.spec != *ours {
         return Ok(RevertOutcome::Superseded(format!(
             "PDB {key} was changed externally to {} (pitstop set {ours}, originally {before}); not reverted",
             current.spec
         )));
     }
+
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.patch_budget(&current, before, &undo, ctx.permit())).await?;
     Ok(RevertOutcome::Reverted(format!("PDB {key} reverted to {before}")))
@@ -203,12 +214,14 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
     if current.replicas == *before {
         return Ok(RevertOutcome::Unchanged(format!("{owner} is already scaled to {before}")));
     }
+
     if current.replicas != *ours {
         return Ok(RevertOutcome::Superseded(format!(
             "{owner} was scaled externally to {} (pitstop set {ours}, originally {before}); not reverted",
             current.replicas
         )));
     }
+
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.set_scale(owner, &current, *before, &undo, ctx.permit())).await?;
     Ok(RevertOutcome::Reverted(format!("{owner} scaled back to {before}")))
@@ -218,6 +231,7 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
     let TemporaryChange::HpaRaised { autoscaler: key, before, ours } = change else {
         return Ok(nothing_to_revert());
     };
+
     let cluster = ctx.cluster();
     let current = cluster.fetch_min_replicas(key).await?;
     let original_min = before.map_or_else(|| "the default".to_owned(), |count| count.to_string());
@@ -227,6 +241,7 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
     if current.min == *before {
         return Ok(RevertOutcome::Unchanged(format!("{key} minReplicas is already {original_min}")));
     }
+
     if current.min != Some(*ours) {
         return Ok(RevertOutcome::Superseded(format!(
             "{key} minReplicas was changed externally to {} (pitstop set {ours}, originally {original_min}); not \
@@ -234,6 +249,7 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
             current.min.unwrap_or(1)
         )));
     }
+
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, *before, &undo, ctx.permit())).await?;
     Ok(RevertOutcome::Reverted(format!("{key} minReplicas reverted to {original_min}")))

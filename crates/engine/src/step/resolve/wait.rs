@@ -122,6 +122,7 @@ pub(super) async fn until_gone(ctx: &StepContext, target: &PodToMove) -> Result<
 /// Runs the wait remedy, which ends once each target is gone or evictable.
 pub(super) async fn until_unblocked(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
+
     // Time out before the driver does, whose failure message would lack the details.
     let mut wait = Wait::new(ctx, WAIT_TIMEOUT.saturating_sub(DIAGNOSIS_INTERVAL * 2));
     let mut was_evictable = false;
@@ -138,11 +139,13 @@ pub(super) async fn until_unblocked(ctx: &StepContext) -> StepResult {
             Err(failure) if failure.kind != FailureKind::NotFound => return Err(failure),
             _ => return Ok(Outcome::Done(format!("{} is unblocked", resolution.budget))),
         };
+
         let findings = detect(&facts);
         if let Some(finding) = findings.iter().find(|finding| finding.waiting == Waiting::Never) {
             let failure = failure!(Denied, "waiting will not unblock the PDB: {}", finding.summary());
             return Err(failure.with_hint(resolution.review_hint()));
         }
+
         was_evictable = false;
         wait.pause(summary(&facts, &findings)).await?;
     }

@@ -21,6 +21,7 @@ pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
         "install kubeadm {target} from its minor version's repository and pull its images on {}",
         pluralize(nodes.len(), "host")
     );
+
     let command = format!(
         "apt-get install kubeadm={}-*; kubeadm config images pull --kubernetes-version {target}",
         target.without_prefix()
@@ -33,8 +34,8 @@ pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
     }
 }
 
-/// Installs the target version of kubeadm on a host unless it is already there. Returns the host's software as found
-/// beforehand.
+/// Installs the target version of kubeadm on a host unless it is already there. Returns the host's software
+/// as found beforehand.
 pub(super) async fn install_kubeadm(
     ctx: &StepContext,
     row: &NodeRow,
@@ -49,8 +50,8 @@ pub(super) async fn install_kubeadm(
     Ok(software)
 }
 
-/// Runs `task`, retrying while another package manager holds a lock. apt waits for the dpkg lock, but not for the lock
-/// on its package lists.
+/// Runs `task`, retrying while another package manager holds a lock. apt waits for the dpkg lock, but not for
+/// the lock on its package lists.
 async fn run_with_lock_retry(
     ctx: &StepContext,
     row: &NodeRow,
@@ -97,19 +98,23 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
     };
     let work: Vec<_> = hosts.map(|row| prepare_host(ctx, row, target, &images)).collect();
     let total = work.len();
+
     let mut work = futures::stream::iter(work).buffer_unordered(HOST_CONCURRENCY);
-    let (mut done, mut failed) = (0, Vec::new());
+    let mut done = 0;
+    let mut failed = Vec::new();
     while let Some(result) = work.next().await {
         done += usize::from(result.is_ok());
         failed.extend(result.err());
         let text = format!("{done} of {} prepared", pluralize(total, "host"));
         ctx.progress(Progress { text, ..Progress::default() });
     }
+
     // Each failure names its host. The step uses the hint of the first one.
     let mut failed = failed.into_iter();
     if let Some(first) = failed.next() {
         return Err(first.with_causes(failed.map(|more| more.to_line())));
     }
+
     let done = format!("kubeadm {target} is installed on {}", pluralize(total, "host"));
     let bundled =
         super::versions::fetch_bundled_images(ctx.backends(), &rows, target).await.unwrap_or_default();
@@ -118,6 +123,7 @@ pub(crate) async fn prefetch(ctx: &StepContext) -> StepResult {
         let failure = failure!(Denied, "{done}, but {}", etcd.describe());
         return Err(Failure { hint: etcd.hint, ..failure });
     }
+
     let includes = (!bundled.is_empty()).then(|| format!("; it includes {}", Image::describe_all(&bundled)));
     Ok(Outcome::Done(done + &includes.unwrap_or_default()))
 }

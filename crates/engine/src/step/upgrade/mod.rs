@@ -1,8 +1,8 @@
-//! Upgrades kubeadm clusters: checks the version rules and the hosts, fetches the new version and then upgrades each
-//! node.
+//! Upgrades kubeadm clusters: checks the version rules and the hosts, fetches the new version and then
+//! upgrades each node.
 //!
-//! Each step inspects the current state to find out what is already done, so it can be retried by this or another
-//! process.
+//! Each step inspects the current state to find out what is already done, so it can be retried by this or
+//! another process.
 
 mod fetch;
 mod node;

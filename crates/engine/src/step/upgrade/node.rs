@@ -14,8 +14,8 @@ use pitstop_domain::{
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Timeout for the kubeadm step. kubeadm waits up to 10 minutes for each of four components and must not be interrupted
-/// before it can roll them back.
+/// Timeout for the kubeadm step. kubeadm waits up to 10 minutes for each of four components and must not be
+/// interrupted before it can roll them back.
 const KUBEADM_TIMEOUT: Duration = Duration::from_hours(1);
 const KUBEADM: &str = "kubeadm";
 /// How long to wait for a new kubelet to recreate its static pods.
@@ -56,22 +56,27 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {
         return await_running_kubeadm(ctx, &row).await;
     }
+
     let target = super::planned_upgrade(ctx)?.to;
-    // If an earlier process started kubeadm, follow it regardless of the checks, which may fail while it runs.
+    // If an earlier process started kubeadm, follow it regardless of the checks, which may fail while it
+    // runs.
     let is_running = unit::exists(ctx, &row, KUBEADM).await?;
     if !is_running {
         ensure_checks_pass(ctx).await?;
         node_check::recheck_node(ctx).await?;
     }
+
     // kubeadm replaces this node's static pods, so drop their recorded manifests.
     let pod_suffix = format!("-{}", row.name);
     ctx.save(|checkpoint| {
         checkpoint.node.get_or_insert_with(|| row.clone());
         checkpoint.manifests.retain(|pod, _| !pod.ends_with(&pod_suffix));
     })?;
+
     if !is_running {
         fetch::install_kubeadm(ctx, &row, target).await?;
     }
+
     let cluster = ctx.cluster();
     let node_components = check_upgrade_order(ctx, &row, target).await?;
     let configured =
@@ -82,15 +87,18 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
         return Err(failure!(Denied, "kubeadm would upgrade {} to {configured}, not {target}", row.name)
             .with_hint("upgrade the control plane first; it determines the version for all other nodes"));
     }
+
     let version = target.to_string();
     let argv: &[&str] = if is_first {
         &["kubeadm", "upgrade", "apply", &version, "--yes"]
     } else {
         &["kubeadm", "upgrade", "node"]
     };
+
     let started = Instant::now();
     let flags = ctx.settings().service.kubeadm_flags.iter().map(String::as_str);
     let task = Task::new(KUBEADM, argv.iter().copied().chain(flags));
+
     // The impact of a failure depends on which node this is.
     let impact = match (is_first, node_components.is_empty()) {
         (true, _) => "the cluster runs the old version; no other node was changed",
@@ -101,6 +109,7 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     };
     let result = unit::run_disruptive(ctx, &row, &task, Disruption::Service).await;
     result.map_err(|failure| failure.with_cause(impact))?;
+
     let elapsed = format_duration(started.elapsed());
     // It is not known which of the two subcommands the earlier process started.
     let command = if is_running { "kubeadm upgrade" } else { &argv[..3].join(" ") };
@@ -108,6 +117,7 @@ pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
     if node_components.is_empty() {
         return Ok(Outcome::Done(message));
     }
+
     wait_for_control_plane(ctx, &row, target).await?;
     Ok(Outcome::Done(format!("{message}; its control plane runs {target}")))
 }
@@ -121,7 +131,8 @@ async fn await_running_kubeadm(ctx: &StepContext, row: &NodeRow) -> StepResult {
     Ok(Outcome::Done(format!("kubeadm has exited on {}", row.name)))
 }
 
-/// Requires the checks to pass just before kubeadm runs. On a retry, waits for the node's own pods to recover.
+/// Requires the checks to pass just before kubeadm runs. On a retry, waits for the node's own pods to
+/// recover.
 async fn ensure_checks_pass(ctx: &StepContext) -> Result<(), Failure> {
     let timing = &ctx.settings().timing;
     let is_retry = ctx.shared.events.with_step(ctx.index, |step| step.attempts > 1);
@@ -140,8 +151,8 @@ async fn ensure_checks_pass(ctx: &StepContext) -> Result<(), Failure> {
 
 /// Returns the control-plane components on the node.
 ///
-/// For a worker, which has none, fails unless every API server runs the target minor version. A kubelet must not be
-/// newer than an API server.
+/// For a worker, which has none, fails unless every API server runs the target minor version. A kubelet must
+/// not be newer than an API server.
 async fn check_upgrade_order(
     ctx: &StepContext,
     row: &NodeRow,
@@ -183,6 +194,7 @@ async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Versio
         let is_old =
             |component: &&Component| component.kubernetes_version() != Some(target) || !component.is_running;
         let Some(old) = on_node.iter().find(is_old) else { return Ok(()) };
+
         let text = if old.kubernetes_version() == Some(target) {
             format!("{} {target} on {} is not Ready yet", old.name, row.name)
         } else {
@@ -192,6 +204,7 @@ async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Versio
             return Err(Failure::new(FailureKind::Timeout, text)
                 .with_hint("inspect its pod in kube-system; a retry safely reruns kubeadm"));
         }
+
         ctx.set_status(text);
         tokio::time::sleep(timing.poll).await;
     }
@@ -203,6 +216,7 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
     let hosts = reboot::require_hosts(ctx)?;
     let row = reboot::fetch_node(ctx).await?;
     check_upgrade_order(ctx, &row, target).await?;
+
     let software = ctx.retry("querying installed software", || hosts.fetch_software(&row)).await?;
     let mut since = None;
     for task in software.kubelet_tasks(target) {
@@ -216,6 +230,7 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
         }
     }
     ctx.save(|checkpoint| checkpoint.serviced = Some(format!("an upgrade to {target}")))?;
+
     let is_new_minor =
         Version::parse_lenient(&row.version).is_none_or(|previous| previous.minor != target.minor);
     let row = wait_for_kubelet(ctx, target, since).await?;
@@ -223,16 +238,19 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
         wait_for_static_pods(ctx, &row, since).await?;
     }
     wait_for_control_plane(ctx, &row, target).await?;
+
     let changed = command::record_node_changes(ctx, &row)?.unwrap_or_default();
     Ok(Outcome::Done(format!("{} is Ready with kubelet {target}; {changed}", row.name)))
 }
 
 /// Waits for the node's static pods to be recreated.
 ///
-/// A kubelet of a new minor version restarts all static pods, including etcd, and this shows in the API within 90s. The
-/// next node must wait for it. A timeout is not an error, because the kubelet may have no reason to restart them.
+/// A kubelet of a new minor version restarts all static pods, including etcd, and this shows in the API
+/// within 90s. The next node must wait for it. A timeout is not an error, because the kubelet may have no
+/// reason to restart them.
 async fn wait_for_static_pods(ctx: &StepContext, row: &NodeRow, since: Option<Stamp>) -> Result<(), Failure> {
-    let (cluster, deadline) = (ctx.cluster(), Instant::now() + STATIC_POD_RESTART_TIMEOUT);
+    let cluster = ctx.cluster();
+    let deadline = Instant::now() + STATIC_POD_RESTART_TIMEOUT;
     loop {
         let pods = ctx.retry("listing static pods", || cluster.list_pods_on_node(&row.name)).await?;
         let old = pods.iter().filter(|pod| pod.mirror && pod.created < since).count();
@@ -260,6 +278,7 @@ async fn wait_for_kubelet(
         if Version::parse_lenient(&row.version) == Some(target) && row.is_ready() && has_reported {
             return Ok(row);
         }
+
         let state = if row.is_ready() { "Ready" } else { "NotReady" };
         let text = format!(
             "kubelet {target} is not running on {} yet: the node is {state} and reports {}",
@@ -271,6 +290,7 @@ async fn wait_for_kubelet(
             return Err(Failure::new(FailureKind::Timeout, text)
                 .with_hint("read the kubelet log on the node, fix the cause, then retry"));
         }
+
         ctx.set_status(text);
         tokio::time::sleep(timing.poll).await;
     }

@@ -1,5 +1,5 @@
-//! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a resumed run can
-//! reattach to it.
+//! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a
+//! resumed run can reattach to it.
 
 use crate::context::StepContext;
 use crate::context::output::excerpt;
@@ -17,7 +17,8 @@ const MAX_ERROR_LINES: usize = 5;
 
 /// Returns whether this run's unit for `task` exists on the host.
 pub(super) async fn exists(ctx: &StepContext, row: &NodeRow, task: &str) -> Result<bool, Failure> {
-    let (hosts, name) = (require_hosts(ctx)?, unit_name(&ctx.shared.run, task));
+    let hosts = require_hosts(ctx)?;
+    let name = unit_name(&ctx.shared.run, task);
     Ok(ctx.retry("querying the host", || hosts.fetch_unit(row, &name)).await?.is_some())
 }
 
@@ -36,8 +37,8 @@ pub(super) async fn run_disruptive(
     Box::pin(start_and_follow(ctx, row, task, Some(disruption), &mut Vec::new())).await
 }
 
-/// Runs `task` until it exits and appends its lines to `output`. Lines already there, from earlier tasks, may help to
-/// explain a failure.
+/// Runs `task` until it exits and appends its lines to `output`. Lines already there, from earlier tasks, may
+/// help to explain a failure.
 pub(super) async fn run_with_output(
     ctx: &StepContext,
     row: &NodeRow,
@@ -53,7 +54,8 @@ async fn start(
     task: &Task,
     disruption: Option<Disruption<'_>>,
 ) -> Result<(), Error> {
-    let (hosts, name) = (require_hosts(ctx)?, unit_name(&ctx.shared.run, task.name));
+    let hosts = require_hosts(ctx)?;
+    let name = unit_name(&ctx.shared.run, task.name);
     let change = Change::Patch { node: row.name.clone(), command: redact(&task.argv.join(" ")) };
     let Some(disruption) = disruption else {
         return ctx.apply_change(&change, hosts.start_unit(row, &name, &task.argv, ctx.permit())).await;
@@ -77,6 +79,7 @@ async fn start_and_follow(
     let name = unit_name(&ctx.shared.run, task.name);
     let command = redact(&task.argv.join(" "));
     let fetch_unit = || hosts.fetch_unit(row, &name);
+
     if ctx.retry("querying the host", fetch_unit).await?.is_some() {
         let text = format!("{}: {} was already started; waiting for it to finish", row.name, task.name);
         ctx.note(text).await;
@@ -91,9 +94,11 @@ async fn start_and_follow(
             ctx.retry("starting the command", start_once).await?;
         }
     }
+
     // In a step that covers several hosts, prefix each line with its host.
     let prefix = if ctx.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
-    let (mut log, mut logged) = (ctx.output_log(&prefix), 0);
+    let mut log = ctx.output_log(&prefix);
+    let mut logged = 0;
     loop {
         let unit =
             ctx.retry("querying the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
@@ -102,6 +107,7 @@ async fn start_and_follow(
             log.push(line).await;
         }
         logged = logged.max(lines.len());
+
         if let Some(status) = unit.exit_code {
             log.finish().await;
             let removed = ctx.retry("cleaning up", || hosts.remove_unit(row, &unit, &name)).await;
@@ -112,6 +118,7 @@ async fn start_and_follow(
             output.extend(lines);
             return check_exit_status(ctx, row, task, status, output);
         }
+
         ctx.sleep_poll_interval().await;
     }
 }
@@ -127,16 +134,19 @@ fn check_exit_status(
     if status == 0 || task.extra_success_codes.contains(&status) {
         return Ok(());
     }
+
     let is_script = task.argv.first().is_some_and(|arg| arg == "sh");
     let command_line = task.argv[if is_script { 2 } else { 0 }..].join(" ");
     let program = match task.name {
         "images" => "image pull".to_owned(),
         _ => command_line.split_whitespace().take(3).collect::<Vec<_>>().join(" "),
     };
+
     let exit = if status < 0 { "was killed".to_owned() } else { format!("exited with status {status}") };
     let diagnosis = diagnose_failure(lines);
     let cause = diagnosis.map(|(cause, ..)| format!("{cause}: ")).unwrap_or_default();
     let failure = failure!(Refused, "{cause}{program} {exit} on {}", row.name);
+
     let mut relevant = error_lines(lines);
     // kubeadm's individual checks state the problem, whereas its last line only reports that there is one.
     if relevant.iter().any(|line| line.contains("[ERROR ")) {
@@ -144,6 +154,7 @@ fn check_exit_status(
     } else if relevant.is_empty() {
         relevant = lines.iter().map(String::as_str).collect();
     }
+
     let start = relevant.len().saturating_sub(MAX_ERROR_LINES);
     let failure = failure
         .with_causes(relevant[start..].iter().map(|line| format!("output: {}", excerpt(&[line.trim()], ""))));

@@ -1,5 +1,5 @@
-//! Pre-upgrade checks: the version of each component, whether the target version is compatible, and whether each host
-//! can be upgraded.
+//! Pre-upgrade checks: the version of each component, whether the target version is compatible, and whether
+//! each host can be upgraded.
 
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Backends;
@@ -60,7 +60,8 @@ pub(super) async fn fetch_bundled_images(
     Ok(images)
 }
 
-/// Reports the extra flags that the target's etcd rejects. kubeadm writes the manifest anew, with these flags.
+/// Reports the extra flags that the target's etcd rejects. kubeadm writes the manifest anew, with these
+/// flags.
 async fn removed_etcd_flags(backends: &Backends, target: Version) -> Result<Vec<Offender>, Error> {
     let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await?;
     let config = config.and_then(|mut map| map.remove("ClusterConfiguration")).unwrap_or_default();
@@ -107,6 +108,7 @@ pub async fn plan_upgrade(
         Ok(images) => versions.images = images,
         Err(warning) => warnings.push(warning),
     }
+
     let mut gates = evaluate_rules(&versions, nodes, target, now());
     let mut removed = removed_etcd_flags(backends, target).await?;
     if let Some(gate) = gates.iter_mut().find(|gate| gate.name == GateId::EtcdUpgrade && !removed.is_empty())
@@ -114,6 +116,7 @@ pub async fn plan_upgrade(
         removed.append(&mut gate.offenders);
         *gate = GateId::EtcdUpgrade.failed(removed, gate.at);
     }
+
     let skipped =
         gates.iter().find(|gate| gate.name == GateId::RemovedApis && versions.are_metrics_forbidden);
     warnings.extend(skipped.map(|gate| format!("check {} {}", gate.name, gate.evidence)));
@@ -143,18 +146,21 @@ pub(crate) async fn check_upgrade(
 /// Checks the version skew between components, and that all control planes have the same versions and flags.
 pub async fn check_version_skew(backends: &Backends) -> [Gate; 2] {
     const CONSISTENCY_CHECK: GateId = GateId::ControlPlanesAlike;
+
     let cluster = &backends.cluster;
     let read = async {
         let rows = cluster.list_node_objects().await?;
         let components = cluster.list_components(&rows).await?;
         Ok::<_, Error>((rows, components))
     };
+
     let unknown = |id: GateId, error: &Error| id.gate(Verdict::Unknown, error.to_failure().to_line(), now());
     let (rows, components) = match read.await {
         Ok(found) => found,
         // Without read access to everything, report both checks as unknown.
         Err(error) => return [GateId::VersionSkew, CONSISTENCY_CHECK].map(|id| unknown(id, &error)),
     };
+
     let consistency = match cluster.list_control_plane_pods().await {
         Err(error) => unknown(CONSISTENCY_CHECK, &error),
         Ok(pods) => {
@@ -178,8 +184,8 @@ async fn fetch_versions(backends: &Backends, rows: &[NodeRow], target: Version) 
     Ok(versions)
 }
 
-/// Returns the etcd members. For an upgrade to etcd 3.6, which trusts the member list in its database, also compares
-/// that list with the live one.
+/// Returns the etcd members. For an upgrade to etcd 3.6, which trusts the member list in its database, also
+/// compares that list with the live one.
 async fn etcd_members(etcd: &Etcd, view: &EtcdView, target: Version) -> Vec<EtcdMember> {
     let version = |row: &MemberRow| row.status.as_ref().map(|status| status.version.clone());
     let is_old =
@@ -190,6 +196,7 @@ async fn etcd_members(etcd: &Etcd, view: &EtcdView, target: Version) -> Vec<Etcd
     } else {
         Vec::new()
     };
+
     let mut stored = stored.into_iter();
     let member = |row: &MemberRow| EtcdMember {
         name: row.label(),
@@ -224,6 +231,7 @@ pub(crate) fn plan(nodes: &[NodeName], target: Version) -> Step {
 pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     let target = super::planned_upgrade(ctx)?.to;
     ctx.set_status("checking component versions, etcd databases and hosts");
+
     let check = || check_upgrade(ctx.backends(), &ctx.shared.plan, target);
     let UpgradePlan { versions, gates, warnings } = ctx.retry("reading component versions", check).await?;
     for line in summarize_changes(&versions) {
@@ -232,6 +240,7 @@ pub(crate) async fn check_versions(ctx: &StepContext) -> StepResult {
     for warning in warnings {
         ctx.warn(warning).await;
     }
+
     let apply_overrides = |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind);
     let gates: Vec<Gate> = gates.into_iter().map(apply_overrides).collect();
     ctx.emit_gates(&gates).await;
@@ -286,6 +295,7 @@ mod tests {
         ] {
             assert!(allows_cgroup_v1(config), "{config}");
         }
+
         for config in [
             "# failCgroupV1: false\nkind: X\n",
             "failCgroupV1: true # not failCgroupV1: false",

@@ -1,8 +1,8 @@
 //! The form of commands and replies in the status ConfigMap, and how a client sends a command.
 //!
-//! A client adds `command.ID`. The runner first adds `reply.ID` to claim it, then applies it, and finally records the
-//! result and removes the command. The claim is a conditional write, so no command is applied twice, even by a
-//! successor, and a client that gives up can withdraw an unclaimed one.
+//! A client adds `command.ID`. The runner first adds `reply.ID` to claim it, then applies it, and finally
+//! records the result and removes the command. The claim is a conditional write, so no command is applied
+//! twice, even by a successor, and a client that gives up can withdraw an unclaimed one.
 
 use super::status::Status;
 use crate::setup::settings::Backends;
@@ -137,9 +137,11 @@ impl Sender<'_> {
     /// Posts the command, or withdraws it if `is_late` is set. Returns whether it has been accepted.
     async fn advance(&mut self, is_late: bool) -> Result<bool, Failure> {
         let object = self.backends.cluster.fetch_run_status().await?;
-        let (run, waited) = (self.command.run.clone(), format_duration(LIFETIME));
+        let run = self.command.run.clone();
+        let waited = format_duration(LIFETIME);
         let is_pending = object.entries.contains_key(&format!("{COMMAND_PREFIX}{}", self.id));
         self.is_posted |= is_pending;
+
         match Reply::find(&object, &self.id).map(|reply| reply.answer) {
             Some(Answer::Accepted) => return Ok(true),
             Some(Answer::Refused(reason)) => bail!(Denied, "the run refused the command: {reason}"),

@@ -30,14 +30,15 @@ const UNKNOWN_JOB_LIMIT: Duration = Duration::from_mins(5);
 /// How long [`reach`] waits for a runner that seems silent, in case that is only a difference between clocks.
 const REACH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the ID of the run in the cluster that starts with `prefix`. Without one, returns the run that holds the
-/// lock, or else the last detached run.
+/// Returns the ID of the run in the cluster that starts with `prefix`. Without one, returns the run that
+/// holds the lock, or else the last detached run.
 pub async fn find_run(backends: &Backends, prefix: Option<&str>) -> Result<RunId, Failure> {
     if let Some(prefix) = prefix
         && let Some(record) = remote_runs::find(backends, prefix).await?
     {
         return Ok(record.header.run);
     }
+
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let status = backends.cluster.fetch_run_status().await.unwrap_or_default();
     let published = status.entries.get(RUN_KEY).map(|id| RunId(pitstop_domain::base::text::sanitize(id)));
@@ -50,6 +51,7 @@ pub async fn find_run(backends: &Backends, prefix: Option<&str>) -> Result<RunId
         };
         failure.with_hint(format!("list runs with {}", crate::cmd!("pitstop runs list")))
     })?;
+
     // A process that holds the lock replaces an invalid status. Otherwise only the journal is left to show.
     if let Err(failure) = Status::of_run(&status, &run)
         && locked.as_ref() != Some(&run)
@@ -70,6 +72,7 @@ pub async fn reach(backends: &Backends, prefix: &str, notify: impl Fn(String)) -
     if id.as_str() != prefix && find_run(backends, Some(prefix)).await.ok()? != id {
         return None;
     }
+
     // A runner that has lost its roles cannot withdraw its status, which therefore looks live for a while.
     if lock.failure_note.is_none()
         && matches!(backends.cluster.is_job_finished(namespace, job).await, Ok(None | Some(true)))
@@ -77,13 +80,17 @@ pub async fn reach(backends: &Backends, prefix: &str, notify: impl Fn(String)) -
         notify(format!(
             "Job {job} has ended or was deleted; checking whether its runner still renews the lock"
         ));
-        let (settings, cancel) = (&backends.settings, CancellationToken::new());
-        let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+        let settings = &backends.settings;
+        let cancel = CancellationToken::new();
+        let namespace = &settings.lease_namespace;
+        let poll = settings.timing.poll;
         if watch_idle(&backends.cluster, &lock, namespace, poll, &cancel).await.is_ok() {
             return None;
         }
     }
-    let (mut events, mut view) = (follow(backends.clone(), id, OpId(1), Duration::ZERO), None::<RunView>);
+
+    let mut events = follow(backends.clone(), id, OpId(1), Duration::ZERO);
+    let mut view = None::<RunView>;
     let mut deadline = Instant::now() + REACH_TIMEOUT;
     loop {
         let event = timeout_at(deadline, events.recv()).await.ok()??;
@@ -91,6 +98,7 @@ pub async fn reach(backends: &Backends, prefix: &str, notify: impl Fn(String)) -
             Some(view) => view.apply(&event),
             None => view = RunView::from_first_event(&event),
         }
+
         match view.as_ref().filter(|view| view.ended.is_none())?.contact.clone()? {
             Contact::Live => return view,
             _ if !matches!(event.change, RunChange::Contact { .. }) => {}
@@ -107,7 +115,8 @@ pub async fn reach(backends: &Backends, prefix: &str, notify: impl Fn(String)) -
 
 /// Follows a run that another process drives, through changes of its runner and outages of the API server.
 ///
-/// The events start with `Attached` and end with `Finished`. Dropping the receiver detaches without affecting the run.
+/// The events start with `Attached` and end with `Finished`. Dropping the receiver detaches without affecting
+/// the run.
 pub fn connect(backends: Backends, run: RunId, op: OpId) -> mpsc::Receiver<RunEvent> {
     follow(backends, run, op, UNKNOWN_JOB_LIMIT)
 }
@@ -133,6 +142,7 @@ fn follow(backends: Backends, run: RunId, op: OpId, unknown_job_limit: Duration)
         next_check: Instant::now(),
         read_at: now(),
     };
+
     tokio::spawn(target.scope(async move {
         tokio::select! {
             () = tx.closed() => {}
@@ -192,7 +202,8 @@ struct Follower {
     published: Vec<u8>,
     /// Why that view could not be used.
     rejection: Option<String>,
-    /// The publisher's session and its next sequence number, while the receiver has all of its earlier events.
+    /// The publisher's session and its next sequence number, while the receiver has all of its earlier
+    /// events.
     cursor: Option<(String, u64)>,
     status: Option<Pulse>,
     /// The pulse of the journal copy and its lock, and the time of its last event.
@@ -238,6 +249,7 @@ impl Follower {
             }
             Err(error) => return Err(error.into()),
         };
+
         let is_live = self.cursor.is_some() && self.status.as_ref().is_some_and(Pulse::is_fresh);
         let reading = match &self.latest {
             Some(view) if is_settled(view) => Reading::Ended,
@@ -248,6 +260,7 @@ impl Follower {
                 self.read_journal(&reason).await?
             }
         };
+
         self.read_at = now();
         Ok(reading)
     }
@@ -257,13 +270,16 @@ impl Follower {
         if object.view == self.published {
             return;
         }
+
         let status = Status::of_run(&object, &self.run);
         self.rejection = status.as_ref().err().map(|failure| failure.message.clone());
         let session = object.entries.get(SESSION_KEY).cloned().unwrap_or_default();
         self.published = object.view;
+
         let Ok(Some(status)) = status else { return };
         let limit = status.period.saturating_mul(2).saturating_add(OUTAGE_GRACE);
         self.status = Some(Pulse::observe(self.status.take(), status.holder, status.at, limit));
+
         match self.cursor.take().filter(|(known, next)| *known == session && *next >= status.first) {
             Some((_, next)) => {
                 let new = status.events.into_iter().filter(|(number, _)| *number >= next);
@@ -271,7 +287,8 @@ impl Follower {
             }
             None => self.needs_snapshot = true,
         }
-        (self.cursor, self.latest) = (Some((session, status.next)), Some(status.view));
+        self.cursor = Some((session, status.next));
+        self.latest = Some(status.view);
     }
 
     /// Determines what has become of a run whose status is missing, old or final.
@@ -283,6 +300,7 @@ impl Follower {
         let journal = record.filter(|record| self.is_ahead_of_status(record));
         let pulse = journal.and_then(|record| self.absorb_journal(record));
         let is_journal = pulse.is_some();
+
         let (Some(pulse), Some(view)) = (pulse.or_else(|| self.status.clone()), &self.latest) else {
             // A run that has just taken the lock has not stored anything yet.
             let lock = self.backends.cluster.fetch_lease(&self.backends.settings.lease_namespace).await?;
@@ -296,6 +314,7 @@ impl Follower {
         if is_settled(view) || !self.may_continue(view, &pulse).await? {
             return Ok(Reading::Ended);
         }
+
         Ok(Reading::Continues(if view.ended.is_some() && pulse.age() < HANDOVER_LIMIT {
             Contact::HandingOver
         } else {
@@ -303,8 +322,8 @@ impl Follower {
         }))
     }
 
-    /// Returns whether the journal copy knows more than the status: it has the result, another holder has taken over,
-    /// or the lock is renewed although the status is not.
+    /// Returns whether the journal copy knows more than the status: it has the result, another holder has
+    /// taken over, or the lock is renewed although the status is not.
     fn is_ahead_of_status(&self, record: &Record) -> bool {
         let Some(status) = self.status.as_ref().filter(|_| self.cursor.is_some()) else { return true };
         // A successor takes the lock shortly before it publishes.
@@ -321,7 +340,8 @@ impl Follower {
     }
 
     fn absorb_journal(&mut self, record: Record) -> Option<Pulse> {
-        let (holder, last_event) = (record.last_header().holder.clone(), record.last_activity());
+        let holder = record.last_header().holder.clone();
+        let last_event = record.last_activity();
         let lock = record.lock.as_deref();
         let stamp = lock.and_then(|lock| lock.renewed).map_or(last_event, |renewed| renewed.max(last_event));
         let limit = lock.map_or(MIN_SILENCE, |lock| lock.lasts);
@@ -331,8 +351,11 @@ impl Follower {
             self.backlog.extend(record.events.into_iter().filter(|event| event.at > seen));
         }
         self.needs_snapshot |= self.latest.as_ref() != Some(&view);
+
         let pulse = Pulse::observe(earlier, holder, stamp, limit);
-        (self.cursor, self.latest, self.journal) = (None, Some(view), Some((pulse.clone(), last_event)));
+        self.cursor = None;
+        self.latest = Some(view);
+        self.journal = Some((pulse.clone(), last_event));
         Some(pulse)
     }
 
@@ -346,6 +369,7 @@ impl Follower {
             None if view.ended.is_some() => Some(true),
             None => None,
         };
+
         // Until the pulse has been watched for a while, its age may only be a difference between clocks.
         let is_unproven =
             view.ended.is_none() && pulse.observed.elapsed() < pulse.limit.min(self.unknown_job_limit);
@@ -382,6 +406,7 @@ impl Follower {
                 leftovers.map(|leftover| (leftover.description, leftover.change)).unzip();
             view.state = RunState::Interrupted;
         }
+
         let ended = *view.ended.get_or_insert_with(now);
         let result =
             RunChange::Finished { state: view.state, left: view.left.clone(), open: view.open.clone() };
@@ -412,8 +437,8 @@ impl Follower {
         }
     }
 
-    /// Sends an event, unless it would corrupt the receiver's view. It is never dated in the future, because the
-    /// console's clock follows it.
+    /// Sends an event, unless it would corrupt the receiver's view. It is never dated in the future, because
+    /// the console's clock follows it.
     async fn emit(&mut self, at: Stamp, change: RunChange) {
         let event = RunEvent { op: self.op, run: self.run.clone(), at: at.min(now()), change };
         match &mut self.shown {

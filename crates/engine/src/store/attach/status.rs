@@ -66,7 +66,8 @@ pub(crate) fn is_progress(event: &RunEvent) -> bool {
     topic(event).is_some()
 }
 
-/// Returns whether an event is only of use to the run's report, or has output that must not be stored in the cluster.
+/// Returns whether an event is only of use to the run's report, or has output that must not be stored in the
+/// cluster.
 fn is_withheld(event: &RunEvent) -> bool {
     match &event.change {
         RunChange::Child { child, .. } => is_withheld(child),
@@ -75,7 +76,8 @@ fn is_withheld(event: &RunEvent) -> bool {
 }
 
 impl Status {
-    /// Creates the status of a run that has just been planned or resumed. `first` must exceed every earlier number.
+    /// Creates the status of a run that has just been planned or resumed. `first` must exceed every earlier
+    /// number.
     pub(crate) fn new(holder: String, view: RunView, first: u64) -> Self {
         Self { holder, at: now(), period: Duration::ZERO, first, next: first, events: VecDeque::new(), view }
     }
@@ -104,11 +106,13 @@ impl Status {
         }
     }
 
-    /// Compresses the status, without anything that looks like a secret. If a reader would reject it for its size,
-    /// drops first the events and then the details that only a report needs.
+    /// Compresses the status, without anything that looks like a secret. If a reader would reject it for its
+    /// size, drops first the events and then the details that only a report needs.
     pub(crate) fn encode(&mut self, period: Duration) -> Result<Vec<u8>, Rejection> {
-        (self.at, self.period) = (now(), period);
+        self.at = now();
+        self.period = period;
         self.drop_old_events();
+
         self.compress()
             .or_else(|_| {
                 self.events.clear();
@@ -118,7 +122,8 @@ impl Status {
             .or_else(|_| {
                 self.view.compared.clear();
                 for step in self.view.steps.iter_mut().filter(|step| step.state.is_done_or_skipped()) {
-                    (step.progress, step.gates) = (None, Vec::new());
+                    step.progress = None;
+                    step.gates = Vec::new();
                 }
                 self.compress()
             })
@@ -135,10 +140,12 @@ impl Status {
                 *text = redact(text);
             }
         });
+
         let json = serde_json::to_vec(&value)?;
         Footprint::of(&json, MAX_MEMORY)?;
         let mut out = GzEncoder::new(Vec::new(), Compression::default());
         out.write_all(&json)?;
+
         let bytes = out.finish()?;
         if bytes.len() > MAX_BYTES {
             return Err(Rejection::Damaged("it is too large for a ConfigMap".to_owned()));
@@ -146,7 +153,8 @@ impl Status {
         Ok(bytes)
     }
 
-    /// Decodes the status of `run`. Returns `None` if the object has none for that run, and fails if it is invalid.
+    /// Decodes the status of `run`. Returns `None` if the object has none for that run, and fails if it is
+    /// invalid.
     pub(crate) fn of_run(object: &StatusObject, run: &RunId) -> Result<Option<Self>, Failure> {
         if object.view.is_empty() || object.entries.get(RUN_KEY).is_none_or(|id| id != run.as_str()) {
             return Ok(None);
@@ -173,7 +181,8 @@ impl Status {
     }
 }
 
-/// Calls `visit` with each scalar in `value` and the key under which it is stored. Removes fields with an unprintable key.
+/// Calls `visit` with each scalar in `value` and the key under which it is stored. Removes fields with an
+/// unprintable key.
 fn visit_leaves(value: &mut Value, key: &str, visit: &impl Fn(&str, &mut Value)) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| visit_leaves(item, key, visit)),

@@ -1,7 +1,8 @@
 //! Keeps the commands that are printed for a recorded run directed at that run's cluster.
 //!
-//! Recorded text was built for the context that was current at the time. Descriptions of open changes are rebuilt from the
-//! run's data. Other text cannot be rebuilt, so readers check [`Record::missing_flags`] before they print it.
+//! Recorded text was built for the context that was current at the time. Descriptions of open changes are
+//! rebuilt from the run's data. Other text cannot be rebuilt, so readers check [`Record::missing_flags`]
+//! before they print it.
 
 use super::Record;
 use super::legacy::subject;
@@ -12,12 +13,14 @@ use std::sync::Arc;
 impl Record {
     /// Returns the target for commands about this run.
     pub fn command_target(&self) -> Arc<CommandTarget> {
-        // A copy was read from the cluster in use; its header has the context name of another user's kubeconfig.
+        // A copy was read from the cluster in use; its header has the context name of another user's
+        // kubeconfig.
         let current = CommandTarget::current();
         if self.copy.is_some() { current } else { current.for_context(&self.header.context) }
     }
 
-    /// Returns the flags that commands in this run's recorded text need now, if they were recorded with different ones.
+    /// Returns the flags that commands in this run's recorded text need now, if they were recorded with
+    /// different ones.
     pub fn missing_flags(&self) -> Option<String> {
         let needed = self.command_target().flags();
         let mut recorded =

@@ -1,4 +1,5 @@
-//! Reads the blob that [`JournalPacker`](super::JournalPacker) stores in the cluster, and installs its journals on this machine.
+//! Reads the blob that [`JournalPacker`](super::JournalPacker) stores in the cluster, and installs its
+//! journals on this machine.
 
 use super::import::{Allowance, ImportedLine, MAX_COPY_MEMORY, import_lines};
 use super::{Record, directory, io_failure, node_runs, record};
@@ -20,7 +21,8 @@ pub struct JournalCopy {
     origin: PathBuf,
 }
 
-/// Builds the failure for a copy that is rejected. Its kind is `Local` if a newer version may be able to read it.
+/// Builds the failure for a copy that is rejected. Its kind is `Local` if a newer version may be able to read
+/// it.
 fn unreadable(origin: &str, rejection: Rejection) -> Failure {
     let hint = "resume or abort the run on the machine where it was started";
     match rejection {
@@ -31,8 +33,8 @@ fn unreadable(origin: &str, rejection: Rejection) -> Failure {
 }
 
 impl JournalCopy {
-    /// Decompresses and validates a copy. Context names differ between machines, so each header's context is replaced
-    /// with `context`.
+    /// Decompresses and validates a copy. Context names differ between machines, so each header's context is
+    /// replaced with `context`.
     pub fn unpack(bytes: &[u8], context: &str, origin: &str) -> Result<Arc<Self>, Failure> {
         Self::unpack_within(bytes, context, origin, &mut Allowance::new(MAX_COPY_MEMORY))
     }
@@ -97,14 +99,15 @@ impl JournalCopy {
         self.positions.get(run).map(|position| self.parse(*position)).transpose()
     }
 
-    /// Writes the journals to the state directory so that the run can be resumed here, and returns the path of the
-    /// top-level one.
+    /// Writes the journals to the state directory so that the run can be resumed here, and returns the path
+    /// of the top-level one.
     ///
-    /// An existing journal is replaced only if another process has resumed its run since. The old file is kept under
-    /// another name.
+    /// An existing journal is replaced only if another process has resumed its run since. The old file is
+    /// kept under another name.
     pub fn install(&self, state_dir: &Path) -> Result<PathBuf, Failure> {
         let directory = directory(state_dir);
         create_private_dir(&directory).map_err(io_failure(&directory, "created"))?;
+
         let path_of = |run: &RunId| directory.join(format!("{run}.jsonl"));
         for (run, text) in &self.parts {
             let path = path_of(run);

@@ -1,7 +1,7 @@
 //! Crash injection for testing resumption, available in debug builds only.
 //!
-//! A process started with `PITSTOP_DIE_AT=TEXT` kills itself with SIGKILL as soon as the first journal line containing
-//! the text is on disk. If `&` separates several texts, the line must contain all of them.
+//! A process started with `PITSTOP_DIE_AT=TEXT` kills itself with SIGKILL as soon as the first journal line
+//! containing the text is on disk. If `&` separates several texts, the line must contain all of them.
 
 /// Returns whether `line` matches `PITSTOP_DIE_AT`. Always `false` in release builds.
 pub(super) fn is_triggered_by(line: &[u8]) -> bool {

@@ -90,6 +90,7 @@ impl Entry {
             |line: &str| line.contains(r#""event":"gate_read""#) || line.contains(r#""event":"noted""#);
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let last_checkpoint = lines.iter().rposition(|line| is_checkpoint(line) && line.ends_with('\n'));
+
         let mut kept = String::new();
         for (index, line) in lines.into_iter().enumerate() {
             if Some(index) == last_checkpoint || !(is_checkpoint(line) || is_detail(line)) {

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// How many of the newest runs estimates and completions are based on.
 const RECENT: usize = 1000;
-/// How many later runs in a context are searched for the one that took over a run's lock. It is the next that needs the lock.
+/// How many later runs in a context are searched for the one that took over a run's lock. It is the next that
+/// needs the lock.
 const MAX_HEIRS: usize = 50;
 
 /// The runs of one machine, newest first.
@@ -137,12 +138,14 @@ impl History {
 
     /// Reads every run that failed or was interrupted and has left changes behind, however old it is.
     pub fn unsettled(&self) -> Vec<Record> {
-        let (mut settled, mut found) = (SettledRuns::load(&self.state_dir), Vec::new());
+        let mut settled = SettledRuns::load(&self.state_dir);
+        let mut found = Vec::new();
         for entry in self.all() {
             let Ok(length) = entry.path().metadata().map(|file| file.len()) else { continue };
             if settled.confirm(&entry.id, length) {
                 continue;
             }
+
             if entry.has_ended_cleanly(length) {
                 settled.add(&entry.id, length);
             } else if self.is_top_level(entry)
@@ -155,6 +158,7 @@ impl History {
                 }
             }
         }
+
         settled.save();
         found
     }
@@ -178,10 +182,12 @@ pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Failure> {
         return newest
             .ok_or_else(|| failure!(NotFound, "no runs found in {}", directory(state_dir).display()));
     };
+
     let found: Vec<&Entry> = history.all().filter(|entry| entry.id.starts_with(id)).collect();
     if let Some(exact) = found.iter().find(|entry| entry.id == id) {
         return history.read(exact);
     }
+
     match found.as_slice() {
         [one] => history.read(one),
         [] => Err(failure!(NotFound, "run {id:?} not found on this machine").with_hint(format!(

@@ -1,4 +1,5 @@
-//! Turns the compressed bytes of an in-cluster copy into journal lines that are safe to use, within a memory limit.
+//! Turns the compressed bytes of an in-cluster copy into journal lines that are safe to use, within a memory
+//! limit.
 
 use super::{JournalHeader, JournalLine, Origin, is_run_id, record};
 use crate::store::untrusted::{BYTE_COST, Footprint, Rejection, sanitize_value};
@@ -11,7 +12,8 @@ pub(crate) const MAX_COPY_MEMORY: usize = 112 << 20;
 /// The memory limit for parsing one line. The largest is the plan.
 pub(super) const MAX_LINE_MEMORY: usize = 32 << 20;
 
-/// The memory that reading a copy may use. A copy that is rejected also counts, which bounds the time spent on it.
+/// The memory that reading a copy may use. A copy that is rejected also counts, which bounds the time spent
+/// on it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Allowance {
     limit: usize,
@@ -51,6 +53,7 @@ impl ImportedLine {
         if !json.trim_ascii_start().starts_with(b"{") {
             return Err(Rejection::Damaged("not a JSON object".to_owned()));
         }
+
         let line = serde_json::from_slice(json).map_err(|error| {
             record::newer_format_reason(json).map_or_else(|| error.into(), Rejection::Unsupported)
         })?;
@@ -65,7 +68,8 @@ impl ImportedLine {
     }
 }
 
-/// The specification is kept intact, because a changed command would be a different one. It is escaped when it is shown.
+/// The specification is kept intact, because a changed command would be a different one. It is escaped when
+/// it is shown.
 fn import_header(mut header: JournalHeader, context: &str) -> Result<JournalHeader, Rejection> {
     let spec = header.spec.take();
     let header = sanitize_value(header)?;
@@ -91,6 +95,7 @@ pub(super) fn import_lines(
         Ok(footprint) => allowance.spend(footprint.kept),
         Err(rejection) => allowance.spend(json.len() * BYTE_COST).and(Err(rejection)),
     })?;
+
     let mut number = 0;
     for_each_line(bytes, limit, |json| {
         number += 1;
@@ -113,7 +118,8 @@ fn for_each_line(
     mut visit: impl FnMut(&[u8]) -> Result<(), Rejection>,
 ) -> Result<(), Rejection> {
     let max_bytes = u64::try_from(limit / BYTE_COST + 1).unwrap_or(u64::MAX);
-    let (mut reader, mut line) = (BufReader::new(MultiGzDecoder::new(bytes)), Vec::new());
+    let mut reader = BufReader::new(MultiGzDecoder::new(bytes));
+    let mut line = Vec::new();
     while reader.by_ref().take(max_bytes).read_until(b'\n', &mut line)? > 0 {
         visit(&line)?;
         line.clear();

@@ -1,4 +1,5 @@
-//! Converts journals from older versions, which record changes only as text, into the current structured form.
+//! Converts journals from older versions, which record changes only as text, into the current structured
+//! form.
 
 use pitstop_domain::{Change, NodeName, PodKey, RunView, TemporaryChange};
 
@@ -14,6 +15,7 @@ fn parse_known_change(text: &str) -> Option<Change> {
         "clear the maintenance lock" => return Some(Change::ClearLock),
         _ => {}
     }
+
     if let Some(rest) = text.strip_prefix("remove the etcd member of ") {
         let (node, id) = rest.split_once(", ")?;
         return Some(Change::RemoveMember { node: node.into(), member: u64::from_str_radix(id, 16).ok()? });
@@ -21,6 +23,7 @@ fn parse_known_change(text: &str) -> Option<Change> {
     if let Some(node) = text.strip_prefix("delete the Node object of ") {
         return Some(Change::DeleteNode(node.into()));
     }
+
     let (verb, object) = text.split_once(' ')?;
     let node = || NodeName::from(object);
     let pod = |rest: &str| {
@@ -30,6 +33,7 @@ fn parse_known_change(text: &str) -> Option<Change> {
         let pod = PodKey { namespace: namespace.into(), name: name.into(), uid: uid.into() };
         Some((pod, reason.to_owned()))
     };
+
     Some(match verb {
         "cordon" => Change::Cordon(node()),
         "uncordon" => Change::Uncordon(node()),
@@ -46,11 +50,13 @@ fn parse_known_change(text: &str) -> Option<Change> {
     })
 }
 
-/// Returns the change behind a leftover that an older version stored only as text. The phrases are those of that version.
+/// Returns the change behind a leftover that an older version stored only as text. The phrases are those of
+/// that version.
 pub(super) fn parse_leftover(view: &RunView, text: &str) -> Option<Change> {
     if text.starts_with("the maintenance lock") {
         return Some(Change::TakeLock);
     }
+
     let children = view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|run| run.child.as_deref());
     let mut temporary = children.chain([view]).flat_map(|run| &run.temporary_changes);
     let found = temporary.find(|change| match change {
@@ -60,6 +66,7 @@ pub(super) fn parse_leftover(view: &RunView, text: &str) -> Option<Change> {
         TemporaryChange::NodesMarked { .. } => text.contains(" marked with the taint "),
         TemporaryChange::Restarting { .. } | TemporaryChange::HostPod { .. } => false,
     });
+
     found.cloned().map(Change::Borrow).or_else(|| match subject(text).split_once(' ')? {
         (node, "is cordoned by this run" | "is drained by this run") => Some(Change::Cordon(node.into())),
         (node, "is schedulable") => Some(Change::Uncordon(node.into())),
@@ -97,6 +104,7 @@ mod tests {
             Change::DeleteNode(node()),
             Change::Earlier("archive /etc/kubernetes of cp-1".into()),
         ];
+
         for expected in changes {
             assert_eq!(parse_change(&expected.journal_key()), expected);
         }

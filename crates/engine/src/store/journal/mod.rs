@@ -1,12 +1,12 @@
 //! A run's journal: an append-only file of JSON lines, synced before and after each change.
 //!
-//! Each run has one file, `runs/ID.jsonl` in the state directory, readable only by its owner. The first line is a
-//! versioned header, and each process that resumes the run appends another. The `intent` line that announces a change
-//! and the `result` line that records its outcome are synced before the run continues, so killing the process at any
-//! time loses nothing important.
+//! Each run has one file, `runs/ID.jsonl` in the state directory, readable only by its owner. The first line
+//! is a versioned header, and each process that resumes the run appends another. The `intent` line that
+//! announces a change and the `result` line that records its outcome are synced before the run continues, so
+//! killing the process at any time loses nothing important.
 //!
-//! The file is locked while its run is active, which lets other processes distinguish an active run from an interrupted
-//! one.
+//! The file is locked while its run is active, which lets other processes distinguish an active run from an
+//! interrupted one.
 
 mod commands;
 mod copy;
@@ -92,7 +92,8 @@ pub struct JournalHeader {
     pub program: String,
     pub pid: u32,
     pub at: Stamp,
-    /// The run's specification. Only the first header of a top-level run has one, and none written by older versions.
+    /// The run's specification. Only the first header of a top-level run has one, and none written by older
+    /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<RunSpec>>,
     #[serde(flatten)]
@@ -142,7 +143,8 @@ pub struct Journal {
 }
 
 impl Drop for Journal {
-    /// Closing the file is not enough: a child process that is just starting has a copy of the descriptor, and with it the lock.
+    /// Closing the file is not enough: a child process that is just starting has a copy of the descriptor,
+    /// and with it the lock.
     fn drop(&mut self) {
         drop(self.writer.get_mut().disk.unlock());
     }
@@ -171,7 +173,8 @@ impl Disk for File {
     }
 }
 
-/// Writes whole lines only. A partially written line is truncated, so that the next one is not appended to it.
+/// Writes whole lines only. A partially written line is truncated, so that the next one is not appended to
+/// it.
 #[derive(Debug)]
 struct LineWriter<D> {
     disk: D,
@@ -219,6 +222,7 @@ impl<D: Disk> LineWriter<D> {
             self.is_broken = self.disk.truncate_to(self.valid_len).is_err();
             return Err(error);
         }
+
         self.valid_len += u64::try_from(line.len()).unwrap_or(u64::MAX);
         if is_durable {
             let flushed = self.disk.flush();
@@ -261,14 +265,17 @@ impl Journal {
         let directory = directory(state_dir);
         let path = directory.join(format!("{}.jsonl", header.run));
         create_private_dir(&directory).map_err(io_failure(&path, "created"))?;
+
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(io_failure(&path, "created"))?;
         file.try_lock().map_err(io_failure(&path, "locked"))?;
+
         let journal = Self { path, writer: Mutex::new(LineWriter::new(file)) };
         // On a full disk, an empty file would stay behind as an unreadable run.
         journal
             .write(&JournalLine::Header(header), true)
             .inspect_err(|_| drop(std::fs::remove_file(&journal.path)))?;
+
         if let Ok(directory) = File::open(directory) {
             // Sync the directory entry too. Not all file systems support this, so ignore errors.
             drop(directory.sync_all());
@@ -298,8 +305,9 @@ impl Journal {
 
     /// Appends a line, syncing it to disk if `is_durable` is set.
     ///
-    /// Buffered lines are written first, so no change is announced until everything before it is in the journal. The
-    /// write deliberately blocks: lines are a few hundred bytes, and callers must wait for the disk.
+    /// Buffered lines are written first, so no change is announced until everything before it is in the
+    /// journal. The write deliberately blocks: lines are a few hundred bytes, and callers must wait for the
+    /// disk.
     pub fn write(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
         let text = self.encode(line)?;
         let mut writer = self.writer.lock();
@@ -309,8 +317,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Appends a line about something that has already happened. If the write fails, the line is buffered and written
-    /// before the next one.
+    /// Appends a line about something that has already happened. If the write fails, the line is buffered and
+    /// written before the next one.
     pub fn write_or_buffer(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
         let text = self.encode(line)?;
         let mut writer = self.writer.lock();
@@ -328,8 +336,8 @@ impl Journal {
         Ok(text)
     }
 
-    /// Appends an event, syncing those that mark a decision or the end of something. Transient events such as progress
-    /// and probe readings are not journaled.
+    /// Appends an event, syncing those that mark a decision or the end of something. Transient events such as
+    /// progress and probe readings are not journaled.
     pub fn write_event(&self, event: &RunEvent) -> Result<(), Failure> {
         let is_durable = match event.change {
             // Node runs have their own journals.
@@ -349,6 +357,7 @@ impl Journal {
             | RunChange::Resumed { .. } => true,
             _ => false,
         };
+
         let mut event = event.clone();
         if let RunChange::Resumed { view, .. } = &mut event.change {
             // The view can be rebuilt from the preceding lines.

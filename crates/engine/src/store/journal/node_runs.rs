@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Reads the journal of a node run. Returns `None` if there is none, or if its process exited before completing the
-/// header and so did nothing.
+/// Reads the journal of a node run. Returns `None` if there is none, or if its process exited before
+/// completing the header and so did nothing.
 pub fn read_node_run(directory: &Path, run: &RunId) -> Result<Option<Record>, Failure> {
     Ok(read_in_directory(directory, run)?.map(attach))
 }
@@ -43,12 +43,16 @@ fn read_from_same_source(
     }
 }
 
-/// Adds the state of node runs to a roll's view, for those that are unfinished, failed or left changes behind.
+/// Adds the state of node runs to a roll's view, for those that are unfinished, failed or left changes
+/// behind.
 pub(super) fn attach(mut record: Record) -> Record {
     if record.header.kind != Kind::Roll {
         return record;
     }
-    let (path, copy) = (record.path.clone(), record.copy.clone());
+
+    let path = record.path.clone();
+    let copy = record.copy.clone();
+
     // A forged journal could name one large run, or itself, for every node.
     let mut seen = BTreeSet::from([record.header.run.clone()]);
     let Some(roll) = record.view.as_mut().and_then(|view| view.roll.as_mut()) else { return record };
@@ -63,10 +67,12 @@ pub(super) fn attach(mut record: Record) -> Record {
                 continue;
             }
         };
+
         let is_settled = matches!(child.state(), RunState::Done | RunState::Aborted);
         let request_sent = child.may_have_sent_request();
         let Some(mut view) = child.view else { continue };
         node.patch = view.patch_state();
+
         if !is_settled {
             record.has_node_reboot_pending |= request_sent || is_upgrading(&view);
             if view.ended.is_none() && !child.is_alive {
@@ -86,7 +92,8 @@ pub fn read_node_runs(record: &Record) -> Vec<Record> {
         .collect()
 }
 
-/// Reads the node runs that ended with a postponement. The roll's view has forgotten them, but they may have evicted pods.
+/// Reads the node runs that ended with a postponement. The roll's view has forgotten them, but they may have
+/// evicted pods.
 pub fn read_postponed_runs(record: &Record) -> Vec<Record> {
     let mut seen: BTreeSet<&RunId> = record.node_runs().filter_map(|node| node.run.as_ref()).collect();
     seen.insert(&record.header.run);

@@ -20,8 +20,8 @@ pub struct AnnouncedChange {
     pub step: usize,
     pub change: Change,
     pub at: Stamp,
-    /// The time of the response, whether the change succeeded, and the error message. `None` if no response was
-    /// recorded.
+    /// The time of the response, whether the change succeeded, and the error message. `None` if no response
+    /// was recorded.
     pub result: Option<(Stamp, bool, String)>,
     /// Whether the cluster has not responded, because the request timed out or its process ended.
     pub is_unanswered: bool,
@@ -51,14 +51,15 @@ pub struct Record {
     pub is_torn: bool,
     /// The cluster's copy that this record was read from, or `None` for a local file.
     pub copy: Option<Arc<JournalCopy>>,
-    /// The maintenance lock, if a process on another machine holds it for this run or held it until it stopped
-    /// renewing.
+    /// The maintenance lock, if a process on another machine holds it for this run or held it until it
+    /// stopped renewing.
     pub lock: Option<Box<LeaseRow>>,
     /// Whether the lock was watched and found not to be renewed.
     pub is_lock_idle: bool,
     /// The digest of the review that the user approved for this takeover.
     pub approval: Option<String>,
-    /// The cluster's current nodes, used for the commands shown in a rebuilt plan. Empty if they were not read.
+    /// The cluster's current nodes, used for the commands shown in a rebuilt plan. Empty if they were not
+    /// read.
     pub cluster_nodes: Vec<NodeRow>,
     /// What a later run has taken over, if one has taken this run's lock.
     pub succession: Option<Succession>,
@@ -98,7 +99,8 @@ impl Record {
         }
     }
 
-    /// Returns whether the journal originates from the in-cluster copy, even if it has since been installed locally.
+    /// Returns whether the journal originates from the in-cluster copy, even if it has since been installed
+    /// locally.
     pub fn is_imported(&self) -> bool {
         self.header.origin == Origin::Imported
     }
@@ -147,7 +149,8 @@ impl Record {
         undo::descriptions(self.leftovers())
     }
 
-    /// Returns the changes that the run left behind, as recorded when it finished or else as derived from its steps.
+    /// Returns the changes that the run left behind, as recorded when it finished or else as derived from its
+    /// steps.
     pub fn leftovers(&self) -> Vec<Leftover> {
         let _target = self.command_target().enter();
         let mut leftovers = match &self.view {
@@ -162,18 +165,21 @@ impl Record {
             Some(view) => undo::unfinished_run_leftovers(view, self.state()),
             None => Vec::new(),
         };
+
         // Older versions stored only descriptions, also for the node runs of a roll.
         for leftover in leftovers.iter_mut().filter(|leftover| leftover.change.is_none()) {
             leftover.change =
                 self.view.as_ref().and_then(|view| legacy::parse_leftover(view, &leftover.description));
         }
         self.rebuild_descriptions(&mut leftovers);
+
         // A successful run has verified all of its requests, and an abort has verified all but those on pods.
         let is_relevant = |change: &&Change| match self.state() {
             RunState::Done => false,
             RunState::Aborted => change.pod().is_some(),
             _ => true,
         };
+
         if !self.is_alive {
             let describe =
                 |change: &Change| format!("requested, no response received: {}", change.describe());
@@ -194,7 +200,8 @@ impl Record {
         let roll = plan.and_then(|plan| plan.roll.as_ref()).map(|roll| Box::new(roll.options.clone()));
         let header = &self.header;
         let outage = plan.is_some_and(|plan| plan.outage);
-        // List unfinished nodes first, so that a user who resumes a roll confirms with the name of one of them.
+        // List unfinished nodes first, so that a user who resumes a roll confirms with the name of one of
+        // them.
         let mut nodes = header.nodes.clone();
         nodes.sort_by_key(|node| self.node_runs().any(|run| run.node == *node && run.is_finished()));
         Request { drain, lock, outage, resolve, roll, ..Request::new(header.kind, nodes) }
@@ -213,7 +220,8 @@ impl Record {
         })
     }
 
-    /// Returns whether this is the first phase of a roll with `--if-needed`, whose journal the second phase replaces.
+    /// Returns whether this is the first phase of a roll with `--if-needed`, whose journal the second phase
+    /// replaces.
     pub fn awaits_selection(&self) -> bool {
         self.plan().is_some_and(Plan::awaits_selection)
     }
@@ -242,8 +250,8 @@ impl Record {
 
     /// Returns whether the run's reboot, or for a replacement the node's removal, may have been requested.
     ///
-    /// The announcement precedes the request, so a reboot that was saved in the checkpoint but never announced was
-    /// never sent.
+    /// The announcement precedes the request, so a reboot that was saved in the checkpoint but never
+    /// announced was never sent.
     pub fn may_have_sent_request(&self) -> bool {
         let is_of_run = |node: &NodeName| self.header.nodes.contains(node);
         let is_announced = |node_of: fn(&Change) -> Option<&NodeName>| {
@@ -255,6 +263,7 @@ impl Record {
                 _ => None,
             });
         }
+
         self.has_node_reboot_pending
             || self.checkpoint.awaits_return
                 && is_announced(
@@ -276,8 +285,8 @@ pub(super) fn read_alone(path: &Path) -> Result<Record, Failure> {
     parse(path, &text, is_locked(path))
 }
 
-/// Parses the contents of a journal. Fails on an invalid header, a newer format, or a malformed line other than the
-/// last.
+/// Parses the contents of a journal. Fails on an invalid header, a newer format, or a malformed line other
+/// than the last.
 pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, Failure> {
     let malformed = |number: usize, reason: &str| failure!(Local, "{}:{number}: {reason}", path.display());
     // A line counts only with its newline, because the run continues only once the whole line is on disk.
@@ -296,6 +305,7 @@ pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, 
         }
     };
     version_error(&header).map_or(Ok(()), |reason| Err(malformed(1, &reason)))?;
+
     let mut record = Record::new(path, header, complete_len);
     record.is_alive = is_alive;
     while let Some((number, line)) = lines.next() {
@@ -314,6 +324,7 @@ pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, 
         }
     }
     record.checkpoint.unfold_taints(&record.header.nodes);
+
     // The run may have been killed between saving a temporary change and emitting its event.
     if let Some(view) = &mut record.view {
         view.temporary_changes.clone_from(&record.checkpoint.pending_reverts);
@@ -331,7 +342,8 @@ pub(super) fn version_error(header: &JournalHeader) -> Option<String> {
     })
 }
 
-/// Explains why `line` cannot be parsed if it is the header of a newer format, which may have different fields.
+/// Explains why `line` cannot be parsed if it is the header of a newer format, which may have different
+/// fields.
 pub(super) fn newer_format_reason(line: &[u8]) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct AnyHeader<'a> {
@@ -373,6 +385,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
             if let Some(view) = record.view.as_mut().filter(|_| change.is_recorded()) {
                 view.record(step, &change, false);
             }
+
             record.changes.push(AnnouncedChange {
                 step,
                 change: change.clone(),
@@ -380,6 +393,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
                 result: None,
                 is_unanswered: true,
             });
+
             // The status is best effort, and leaves nothing to follow up.
             if !matches!(change, Change::Publish(_)) {
                 record.unanswered.push(change);
@@ -411,8 +425,8 @@ fn apply_line(record: &mut Record, line: JournalLine) {
     }
 }
 
-/// Rebuilds a drain's evicted pod count from its results, since progress is not journaled. Each pod counts once,
-/// regardless of retries.
+/// Rebuilds a drain's evicted pod count from its results, since progress is not journaled. Each pod counts
+/// once, regardless of retries.
 fn count_moved(record: &mut Record, step: usize, uid: String) {
     let moved = record.checkpoint.moved.entry(step).or_default();
     moved.insert(uid);

@@ -1,6 +1,7 @@
 //! Remembers which runs need no attention, so that their journals are not opened again.
 //!
-//! The file is only a cache. Each line has a run's ID and the length of its journal, which changes if the run is resumed.
+//! The file is only a cache. Each line has a run's ID and the length of its journal, which changes if the run
+//! is resumed.
 
 use pitstop_backend::state_file::write_atomic;
 use std::collections::HashSet;

@@ -40,6 +40,7 @@ fn started_journal(dir: &Path) -> Journal {
         vec!["cp-1".into()],
         vec![step(StepKind::Cordon, "cp-1"), step(StepKind::Drain, "cp-1")],
     );
+
     for change in [
         RunChange::Planned { plan },
         RunChange::StepStarted { step: 0, attempt: 1 },
@@ -67,11 +68,13 @@ fn killed_run_is_interrupted_and_lists_leftovers() {
     let journal = started_journal(dir.path());
     let change = "evict shop/web-1".to_owned();
     journal.write(&JournalLine::Intent { at: Stamp(3000), step: 1, change, what: None }, true).unwrap();
+
     let path = journal.path().to_owned();
     drop(journal);
     let mut text = std::fs::read(&path).unwrap();
     text.extend_from_slice(b"{\"line\":\"resu");
     std::fs::write(&path, text).unwrap();
+
     let record = read(&path).unwrap();
     assert!(record.is_torn && record.is_unfinished());
     assert_eq!(record.state(), RunState::Interrupted);
@@ -94,6 +97,7 @@ fn lists_unanswered_changes_unless_run_succeeded() {
         journal
             .write_event(&event(RunChange::Finished { state, left: Vec::new(), open: Vec::new() }))
             .unwrap();
+
         let path = journal.path().to_owned();
         drop(journal);
         let leftovers = read(&path).unwrap().describe_leftovers();
@@ -117,6 +121,7 @@ fn counts_each_evicted_pod_once() {
                 true,
             )
             .unwrap();
+
         let line = JournalLine::Result {
             at: Stamp(3001),
             step: 1,
@@ -125,10 +130,12 @@ fn counts_each_evicted_pod_once() {
             message: String::new(),
             unanswered: false,
         };
+
         journal.write(&line, true).unwrap();
         let checkpoint = Box::default();
         journal.write(&JournalLine::Checkpoint { at: Stamp(3002), checkpoint }, true).unwrap();
     }
+
     let record = read(journal.path()).unwrap();
     assert_eq!(record.checkpoint.moved[&1].len(), 2);
     assert_eq!(record.view.unwrap().steps[1].progress.as_ref().and_then(|progress| progress.moved), Some(2));
@@ -172,6 +179,7 @@ fn copy_removes_secrets_and_preserves_run() {
         "AKIAIOSFODNN7EXAMPLE",
         "s3cr3t-login",
     ];
+
     let dir = tempfile::tempdir().unwrap();
     let journal = started_journal(dir.path());
     let note = |text: String| {
@@ -185,23 +193,30 @@ fn copy_removes_secrets_and_preserves_run() {
             }))
             .unwrap();
     };
+
     note(format!("password={} and Authorization: Bearer {}", PLANTED[0], PLANTED[1]));
     note(format!("kubeadm join --token {}", PLANTED[2]));
     note(format!("-----BEGIN RSA PRIVATE KEY-----\n{}", PLANTED[3]));
     note(format!("https://ops:{}@host/x of cp-1", PLANTED[5]));
+
     let change = format!("run on the host of cp-1: AWS_ACCESS_KEY_ID={}", PLANTED[4]);
     journal.write(&JournalLine::Intent { at: Stamp(3000), step: 1, change, what: None }, true).unwrap();
+
     let bytes = JournalPacker::new(dir.path(), &"r1".into()).pack(usize::MAX).unwrap();
     let mut text = String::new();
     std::io::Read::read_to_string(&mut flate2::read::MultiGzDecoder::new(bytes.as_slice()), &mut text)
         .unwrap();
+
     for secret in PLANTED {
         assert!(std::fs::read_to_string(journal.path()).unwrap().contains(secret), "{secret} was planted");
         assert!(!text.contains(secret), "{secret}: {text}");
     }
-    let (local, remote) = (read(journal.path()).unwrap(), JournalCopy::unpack(&bytes, "sim", "x").unwrap());
+
+    let local = read(journal.path()).unwrap();
+    let remote = JournalCopy::unpack(&bytes, "sim", "x").unwrap();
     let remote = remote.record().unwrap();
     assert!(remote.is_imported() && !local.is_imported());
+
     let header = JournalHeader { origin: Origin::LOCAL, ..remote.header.clone() };
     assert_eq!((&header, remote.events.len()), (&local.header, local.events.len()));
     assert_eq!(remote.view.unwrap().steps, local.view.unwrap().steps);
@@ -223,6 +238,7 @@ fn pack_drops_timeline_before_failing_on_size() {
             }))
             .unwrap();
     }
+
     let mut packer = JournalPacker::new(dir.path(), &"r1".into());
     let all = packer.pack(usize::MAX).unwrap();
     let bytes = packer.pack(all.len() / 2).unwrap();
@@ -234,19 +250,23 @@ fn pack_drops_timeline_before_failing_on_size() {
 
 #[test]
 fn install_replaces_journal_only_if_copy_is_ahead() {
-    let (ann, bob) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ann = tempfile::tempdir().unwrap();
+    let bob = tempfile::tempdir().unwrap();
     drop(started_journal(ann.path()));
+
     let pack = |dir: &Path| JournalPacker::new(dir, &"r1".into()).pack(usize::MAX).unwrap();
     let copy = |dir: &Path, context| JournalCopy::unpack(&pack(dir), context, "x").unwrap();
     let path = copy(ann.path(), "prod").install(bob.path()).unwrap();
     let (journal, record) = Journal::reopen(&path).unwrap();
     assert_eq!((record.header.context.as_str(), record.events.len()), ("prod", 3));
+
     journal
         .write(&JournalLine::Header(JournalHeader { holder: "bob@laptop".into(), ..header("r1") }), true)
         .unwrap();
     drop(journal);
     // Bob's journal is ahead of Ann's, so only his replaces the other.
     assert_eq!(read(&copy(ann.path(), "prod").install(bob.path()).unwrap()).unwrap().later_headers.len(), 1);
+
     let path = copy(bob.path(), "sim").install(ann.path()).unwrap();
     assert_eq!(read(&path).unwrap().last_header().holder, "bob@laptop");
     assert_eq!(std::fs::read_dir(directory(ann.path())).unwrap().count(), 2, "the old one is also kept");
@@ -326,14 +346,17 @@ fn reopen_truncates_torn_line_and_is_exclusive() {
     let path = journal.path().to_owned();
     let refused = Journal::reopen(&path).unwrap_err();
     assert!(refused.message.contains("active in another process (ann@desk, PID 1)"), "{refused}");
+
     drop(journal);
     let complete = std::fs::read(&path).unwrap();
     std::fs::write(&path, [complete.as_slice(), b"{\"line\":\"resu"].concat()).unwrap();
+
     let (journal, record) = Journal::reopen(&path).unwrap();
     assert!(record.is_torn && !record.is_alive);
     assert_eq!(std::fs::read(&path).unwrap(), complete, "the partial line is removed");
     journal.write(&JournalLine::Header(JournalHeader { pid: 2, ..header("r1") }), true).unwrap();
     assert!(Journal::reopen(&path).is_err(), "at most one process");
+
     drop(journal);
     let record = read(&path).unwrap();
     assert_eq!((record.header.pid, record.last_header().pid, record.is_torn), (1, 2, false));
@@ -358,7 +381,8 @@ fn explains_empty_and_invalid_journals() {
 fn closed_journal_is_not_alive_although_a_child_process_has_its_descriptor() {
     let dir = tempfile::tempdir().unwrap();
     let journal = started_journal(dir.path());
-    let (path, _inherited) = (journal.path().to_owned(), journal.writer.lock().disk.try_clone().unwrap());
+    let path = journal.path().to_owned();
+    let _inherited = journal.writer.lock().disk.try_clone().unwrap();
     drop(journal);
     assert!(!read(&path).unwrap().is_alive);
 }

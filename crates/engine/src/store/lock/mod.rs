@@ -1,7 +1,7 @@
 //! Renews the maintenance lease while a run holds it, and detects when it is lost.
 //!
-//! The lock is lost if someone else holds it, if it was deleted, if the API server forbids renewing it, or if no
-//! renewal has succeeded within the lease duration, after which others may take it.
+//! The lock is lost if someone else holds it, if it was deleted, if the API server forbids renewing it, or if
+//! no renewal has succeeded within the lease duration, after which others may take it.
 
 use super::copier::Copier;
 use crate::setup::backoff::backoff_delay;
@@ -23,8 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The last known state of the lock.
 #[derive(Debug, Clone)]
 struct LockHealth {
-    /// When the last successful renewal was sent, by the monotonic clock and by the wall clock, which keeps running
-    /// during a suspend.
+    /// When the last successful renewal was sent, by the monotonic clock and by the wall clock, which keeps
+    /// running during a suspend.
     renewed_at: (Instant, Stamp),
     /// Why the lock is no longer held or cannot be renewed.
     loss: Option<LostLock>,
@@ -69,6 +69,7 @@ impl LeaseRenewer {
             handover_requested: CancellationToken::new(),
             handover_requester: OnceLock::new(),
         });
+
         tokio::spawn(renewal.clone().run(lease_duration / 3, step_rx, token.clone()));
         let guard = token.clone().drop_guard();
         Self { renewal, lease_duration, step, stop: token, _guard: guard }
@@ -117,8 +118,8 @@ impl LeaseRenewer {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(forward_request));
     }
 
-    /// Cancels `run` when another process takes the run over. If that process has already finished the run, only the
-    /// journal copy reveals it.
+    /// Cancels `run` when another process takes the run over. If that process has already finished the run,
+    /// only the journal copy reveals it.
     pub fn cancel_on_takeover(&self, run: CancellationToken, copier: Arc<Copier>) {
         let renewal = self.renewal.clone();
         let watching = async move {
@@ -131,7 +132,8 @@ impl LeaseRenewer {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(watching));
     }
 
-    /// Describes the process that has taken over this run, querying the cluster if the lock was not renewed in time.
+    /// Describes the process that has taken over this run, querying the cluster if the lock was not renewed
+    /// in time.
     pub async fn find_new_owner(&self, copier: &Copier) -> Option<String> {
         if self.loss_reason().is_some() {
             let _ = self.renew_now().await;
@@ -198,16 +200,16 @@ const WATCH_LIMIT: Duration = Duration::from_mins(1);
 /// How often a watch starts again after a failed read.
 const WATCH_RETRIES: u32 = 3;
 
-/// Returns how long a lease must stay unchanged before its holder counts as stopped. Holders renew after a third of the lease
-/// duration, so half of a long lease is enough.
+/// Returns how long a lease must stay unchanged before its holder counts as stopped. Holders renew after a
+/// third of the lease duration, so half of a long lease is enough.
 pub(crate) fn watch_duration(row: &LeaseRow) -> Duration {
     row.lasts.min(WATCH_LIMIT).max(row.lasts / 2)
 }
 
 /// Watches a lease for its full duration to confirm that it is not being renewed.
 ///
-/// This uses the monotonic clock, because wall clocks may differ between machines and a live holder renews within that
-/// time. A lease that lasts longer than `WATCH_LIMIT` must also appear expired by the wall clock.
+/// This uses the monotonic clock, because wall clocks may differ between machines and a live holder renews
+/// within that time. A lease that lasts longer than `WATCH_LIMIT` must also appear expired by the wall clock.
 ///
 /// Returns the lease as last seen, or `None` if it was released in the meantime. Fails if it was renewed.
 pub(crate) async fn watch_idle(
@@ -220,13 +222,16 @@ pub(crate) async fn watch_idle(
     if row.lasts > WATCH_LIMIT && !row.is_expired(now()) {
         return Err(refusal_to_error(LeaseError::Held(Box::new(row.clone()))));
     }
+
     let mut deadline = Instant::now() + watch_duration(row);
-    let (mut delay, mut tries) = (poll, 0);
+    let mut delay = poll;
+    let mut tries = 0;
     loop {
         let sleep = tokio::time::sleep_until(deadline.min(Instant::now() + delay));
         if unless_cancelled(cancel, sleep).await.is_none() {
             return Err(failure!(Cancelled, "stopped before acquiring the lock").into());
         }
+
         let current = match cluster.fetch_lease(namespace).await {
             Ok(None) => return Ok(None),
             Ok(Some(current)) if current.is_unchanged_since(row) => current,
@@ -235,12 +240,14 @@ pub(crate) async fn watch_idle(
                 tracing::warn!("watching the lock again: {error}");
                 delay = backoff_delay(tries);
                 tries += 1;
-                // The same fault may have kept a live holder from renewing, so the time so far proves nothing.
+                // The same fault may have kept a live holder from renewing, so the time so far proves
+                // nothing.
                 deadline = Instant::now() + delay + watch_duration(row);
                 continue;
             }
             Err(error) => return Err(error),
         };
+
         delay = poll;
         if Instant::now() >= deadline {
             return Ok(Some(current));
@@ -293,11 +300,13 @@ impl Renewal {
                 () = tokio::time::sleep(delay) => {}
             }
             delay = period;
+
             let current = step.borrow_and_update().clone();
             let mut held = self.held.lock().await;
             let Some(renewed) = unless_cancelled(&stop, self.renew_once(&mut held, &current)).await else {
                 return;
             };
+
             match renewed {
                 Ok(()) => {}
                 Err(LeaseError::Held(row)) => {
@@ -340,6 +349,7 @@ impl Renewal {
                 _ => None,
             },
         };
+
         if loss.is_some() {
             self.health.send_modify(|health| health.loss = loss);
         }

@@ -41,14 +41,17 @@ fn serve(server: &mut FakeServer, method: &str, body: &Value) -> Response {
         "GET" => return respond(200, &server.lease),
         _ => {}
     }
+
     if let Some(code) = server.write_error {
         return error_response(code);
     }
+
     if method == "PATCH" {
         json_patch::merge(&mut server.lease, body);
     } else {
         server.lease = body.clone();
     }
+
     server.lease["metadata"]["uid"] = json!("u");
     server.lease["metadata"]["resourceVersion"] = json!("1");
     respond(200, &server.lease)
@@ -99,8 +102,10 @@ async fn lock_is_lost_during_api_outage_and_regained_after() {
     let renewer = LeaseRenewer::start(api.clone(), acquire_lease(&api).await, permit());
     sleep_secs(65).await;
     assert_eq!(renewer.loss_reason(), None, "renewed");
+
     server.lock().unwrap().write_error = Some(503);
     sleep_secs(45).await;
+
     let reason = renewer.loss_reason().expect("lost");
     assert!(reason.contains("not renewed for"), "{reason}");
     assert_eq!(renewer.permanent_loss_reason(), None);
@@ -108,6 +113,7 @@ async fn lock_is_lost_during_api_outage_and_regained_after() {
         renewer.ensure_held().await.unwrap_err().kind.is_transient(),
         "the lock state is unknown while the API is down"
     );
+
     server.lock().unwrap().write_error = None;
     renewer.ensure_held().await.expect("renewed at once");
     assert_eq!(renewer.loss_reason(), None);
@@ -138,14 +144,18 @@ async fn deleted_lease_is_lost_permanently() {
 async fn does_not_take_lease_that_only_appears_expired() {
     let (api, server) = cluster();
     acquire_lease(&api).await;
+
     let renew = |at: Stamp| {
         server.lock().unwrap().lease["spec"]["renewTime"] = json!(clock::rfc3339_micro(at));
     };
     // The holder's clock is an hour behind, so the renewal appears to be an hour old.
     renew(Stamp(now().0 - 3_600_000));
+
     let row = api.fetch_lease("kube-system").await.unwrap().unwrap();
     assert!(row.is_expired(now()));
-    let (poll, cancel) = (Duration::from_secs(1), CancellationToken::new());
+
+    let poll = Duration::from_secs(1);
+    let cancel = CancellationToken::new();
     let started = Instant::now();
     assert!(
         watch_idle(&api, &row, "kube-system", poll, &cancel)
@@ -154,6 +164,7 @@ async fn does_not_take_lease_that_only_appears_expired() {
             .is_some()
     );
     assert_eq!(started.elapsed().as_secs(), 30);
+
     let renewal = async {
         sleep_secs(20).await;
         renew(Stamp(now().0 - 3_600_000));
@@ -162,6 +173,7 @@ async fn does_not_take_lease_that_only_appears_expired() {
     let error = watched.unwrap_err();
     assert_eq!(error.kind, FailureKind::Denied);
     assert!(error.to_string().contains("ann@desk"), "{error}");
+
     let row = api.fetch_lease("kube-system").await.unwrap().unwrap();
     cancel.cancel();
     let error = watch_idle(&api, &row, "kube-system", poll, &cancel).await.unwrap_err();
@@ -173,7 +185,9 @@ async fn watch_during_outage(failing_reads: u32) -> (Result<Option<LeaseRow>, Er
     let (api, server) = cluster();
     acquire_lease(&api).await;
     let row = api.fetch_lease("kube-system").await.unwrap().unwrap();
-    let (poll, cancel, started) = (Duration::from_secs(1), CancellationToken::new(), Instant::now());
+    let poll = Duration::from_secs(1);
+    let cancel = CancellationToken::new();
+    let started = Instant::now();
     let outage = async {
         sleep_secs(20).await;
         server.lock().unwrap().failing_reads = failing_reads;

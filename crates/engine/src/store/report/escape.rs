@@ -13,6 +13,7 @@ pub(super) fn text(raw: &str) -> String {
         out = format!("{}\\{}", &rest[..at], &rest[at..=at]);
         rest = &rest[at + 1..];
     }
+
     while let Some(first) = rest.chars().next() {
         let length = rest.find(ends_word).unwrap_or(rest.len()).max(first.len_utf8());
         let (word, after) = rest.split_at(length);
@@ -64,7 +65,8 @@ fn is_autolink(word: &str) -> bool {
 
 fn escape_word(word: &str, out: &mut String) {
     for (at, ch) in word.char_indices() {
-        let (before, after) = (&word[..at], &word[at + ch.len_utf8()..]);
+        let before = &word[..at];
+        let after = &word[at + ch.len_utf8()..];
         match ch {
             '<' => out.push_str("&lt;"),
             '&' if after.contains(';') => out.push_str("&amp;"),

@@ -17,9 +17,11 @@ pub(super) fn write(page: &mut Document, rows: &[ChartRow]) {
     if total == 0 {
         return;
     }
+
     shown.sort_by_key(|row| (row.state == RowState::Done, Reverse(row.duration())));
     shown.truncate(MAX_NODES);
     shown.sort_by_key(|row| row.bars.first().map(|bar| bar.from));
+
     let mut source =
         "gantt\n    dateFormat YYYY-MM-DD HH:mm:ss\n    axisFormat %H:%M:%S\n    todayMarker off".to_owned();
     for row in shown {
@@ -28,6 +30,7 @@ pub(super) fn write(page: &mut Document, rows: &[ChartRow]) {
             .bars
             .iter()
             .filter(|bar| bar.kind != BarKind::Expected && bar.to.0 / 1000 > bar.from.0 / 1000);
+
         for bar in bars.take(MAX_BARS_PER_NODE) {
             let tag = match bar.kind {
                 BarKind::Blocked | BarKind::AppDown => "crit, ",
@@ -43,12 +46,14 @@ pub(super) fn write(page: &mut Document, rows: &[ChartRow]) {
             );
         }
     }
+
     let caption = (total > MAX_NODES)
         .then(|| format!("The diagram shows {MAX_NODES} of {total} nodes: the unfinished and the slowest."));
     page.blocks.push(Block::Diagram { source, caption });
 }
 
-/// Replaces every character that a Kubernetes name cannot have, because Mermaid has no reliable way to escape one.
+/// Replaces every character that a Kubernetes name cannot have, because Mermaid has no reliable way to escape
+/// one.
 fn plain_name(name: &str) -> String {
     let is_plain = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '-' | '.');
     let plain: String =

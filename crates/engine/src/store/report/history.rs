@@ -32,6 +32,7 @@ pub fn update_report(state_dir: &Path, id: &str) -> Result<UpdateReport, Failure
             journal::History::open(state_dir).remedies(update.began()?, pitstop_domain::Stamp(i64::MAX));
         UpdateReport::new(&update, &context, &remedies)
     });
+
     report.ok_or_else(|| {
         failure!(NotFound, "watched update {id:?} not found on this machine").with_hint(format!(
             "an update is saved while the console or {} runs, without a selector or target",

@@ -70,16 +70,20 @@ impl ObservedImpact {
             // Earlier releases observed nothing, and a killed process has not stored what it saw last.
             observed.has_gap |=
                 impact.has_gap || !pods.is_empty() && (impact.is_empty() || run.is_unfinished());
-            // A roll can continue after a node's run has failed, and nothing then observes the end of its outages.
+
+            // A roll can continue after a node's run has failed, and nothing then observes the end of its
+            // outages.
             let is_outlasted = in_progress_at(run).is_none()
                 && record.last_activity().since(run.last_activity()) > Duration::from_secs(1);
             observed.has_gap |= is_outlasted && impact.apps.outages.iter().any(|outage| !outage.is_over);
+
             // A pod that one attempt has evicted may still be leaving during the next.
             for (pod, how) in pods {
                 if counted.insert(pod.clone()) {
                     observed.pods.push(PodDeparture { pod, how });
                 }
             }
+
             records.push(current_record(run));
             observed.nodes.extend(impact.nodes.clone());
             observed.absences.extend(run.header.nodes.first().cloned().zip(absence(run)));
@@ -95,9 +99,11 @@ impl ObservedImpact {
         }
         statements.extend(self.describe_pods());
         statements.extend(self.apps.statements());
+
         if self.has_gap {
             statements.push("applications were not observed for a part of the run".to_owned());
         }
+
         let returned = self.absences.iter().filter(|(_, absence)| absence.is_over);
         if let Some((node, longest)) = returned.max_by_key(|(_, absence)| absence.duration) {
             let rank = if self.absences.len() > 1 { ", the longest of any node" } else { "" };
@@ -137,6 +143,7 @@ impl ObservedImpact {
             let cordon = if state.cordoned { "cordoned" } else { "schedulable" };
             by_state.entry(format!("{readiness} and {cordon}")).or_default().push(node);
         }
+
         by_state
             .into_iter()
             .map(|(state, nodes)| {
@@ -159,6 +166,7 @@ fn departures(run: &Record, remedies: &[RemedyReport]) -> BTreeMap<PodKey, Depar
             None => pods.insert(pod.clone(), Departure::Other),
         };
     }
+
     for announced in run.changes.iter().filter(|announced| matches!(announced.result, Some((_, true, _)))) {
         let how = if matches!(announced.change, Change::Delete { .. }) {
             Departure::Deleted
@@ -201,8 +209,8 @@ fn absence(run: &Record) -> Option<Absence> {
     Some(Absence { duration: until.since(from?), is_over: false })
 }
 
-/// Returns the run's record of applications. A process journals the end of a notable outage at once, so one that
-/// is still open has lasted until now.
+/// Returns the run's record of applications. A process journals the end of a notable outage at once, so one
+/// that is still open has lasted until now.
 fn current_record(run: &Record) -> AppRecord {
     let mut record = run.checkpoint.impact.apps.clone();
     if let Some(now) = in_progress_at(run) {
@@ -267,6 +275,7 @@ fn merge(mut outages: Vec<AppOutage>) -> Vec<AppOutage> {
             None => merged.push(outage),
         }
     }
+
     merged.sort_by_key(|outage| std::cmp::Reverse(outage.duration()));
     merged
 }

@@ -46,8 +46,10 @@ pub fn run_document(report: &RunReport, detail: Detail) -> Document {
     if detail != Detail::Full {
         return page;
     }
+
     write_remedies(&mut page, &report.remedies);
     write_overrides(&mut page, report);
+
     let pods = report.observed.pods.iter().map(|it| vec![it.pod.to_string(), it.how.describe()]);
     page.table("Pods that left", &["pod", "how"], pods);
     write_steps(&mut page, report);
@@ -56,16 +58,19 @@ pub fn run_document(report: &RunReport, detail: Detail) -> Document {
     write_decisions(&mut page, report);
     write_checks(&mut page, report);
     write_probes(&mut page, report);
+
     write_components(&mut page, report);
     write_predictions(&mut page, report);
     write_changes(&mut page, report);
     page.list("Before and after", report.compared.iter().map(StateDiff::describe));
+
     if report.left.is_empty() {
         let result = report.result.as_ref().map(|result| format!("nothing to undo: {result}"));
         page.list("Remaining changes", [result.unwrap_or_else(|| "none".to_owned())]);
     } else {
         page.list("Remaining changes", report.left.iter().cloned());
     }
+
     let timeline = report.timeline.iter().map(|line| format!("{} {}", format_timestamp(line.at), line.text));
     page.list("Timeline", timeline);
     page
@@ -73,7 +78,8 @@ pub fn run_document(report: &RunReport, detail: Detail) -> Document {
 
 pub(super) fn write_remedies(page: &mut Document, remedies: &[RemedyReport]) {
     let rows = remedies.iter().map(|it| {
-        let (started, state) = (format_timestamp(it.started), it.state.label().to_owned());
+        let started = format_timestamp(it.started);
+        let state = it.state.label().to_owned();
         vec![started, it.by.clone(), it.budget.to_string(), it.remedy.to_string(), state, it.run.to_string()]
     });
     page.table("Remedies", &["time", "user", "PDB", "remedy", "result", "run"], rows);
@@ -116,7 +122,8 @@ fn write_node_runs(page: &mut Document, report: &RunReport) {
             _ => None,
         });
         let result = format!("{}{}", node_run.state.label(), failed.unwrap_or_default());
-        let (duration, started) = (format_millis(node_run.duration_ms()), format_timestamp(node_run.started));
+        let duration = format_millis(node_run.duration_ms());
+        let started = format_timestamp(node_run.started);
         vec![node, result, duration, started, node_run.id.0.clone()]
     });
     page.table("Nodes", &["node", "result", "duration", "started", "run"], rows);
@@ -189,6 +196,7 @@ fn write_header(page: &mut Document, report: &RunReport) {
     let subject = format!("{} {budget}{}", report.what, abbreviate(&report.nodes, MAX_TITLE_NODES));
     let title = format!("{}: {}", subject.trim_end(), report.state.label());
     page.blocks.push(Block::Title(title));
+
     for line in report.summary.lead() {
         page.item(&line);
     }
@@ -198,19 +206,24 @@ fn write_header(page: &mut Document, report: &RunReport) {
     if let Some(reason) = &report.reason {
         page.item(&format!("reason: {reason}"));
     }
+
     page.labeled(&[("run:", report.id.as_str()), ("in context", &report.context)]);
     if let Some(flags) = &report.missing_flags {
         page.labeled(&[("commands recorded in this report require", flags)]);
     }
+
     let until = report.ended.map_or_else(|| "(not finished)".to_owned(), format_timestamp);
     let took = format_millis(report.duration_ms());
     page.item(&format!("from {} to {until}, {took}", format_timestamp(report.started)));
+
     for (index, session) in report.sessions.iter().enumerate() {
         let DrivingProcess { by, requested_by, confirmed, at, program, pid } = session;
         let by = requested_by.as_ref().map_or_else(|| by.clone(), |user| format!("{by} for {user}"));
-        let (verb, at) = (if index == 0 { "started" } else { "resumed" }, format_timestamp(*at));
+        let verb = if index == 0 { "started" } else { "resumed" };
+        let at = format_timestamp(*at);
         page.item(&format!("{verb} by {by} at {at} (confirmed: {confirmed}; pitstop {program}, PID {pid})"));
     }
+
     let failed = report.steps.iter().find_map(|step| match &step.outcome {
         Some(Outcome::Failed(failure)) => Some(format!("failed at {}: {}", step.label, failure.to_line())),
         _ => None,

@@ -1,8 +1,8 @@
 //! Builds the report of a run from its journal.
 //!
-//! Journals are the only input, so the report is complete even if several processes drove the run, and is identical
-//! in the console, on the command line and years later. Field names are stable. Times are milliseconds since the Unix
-//! epoch.
+//! Journals are the only input, so the report is complete even if several processes drove the run, and is
+//! identical in the console, on the command line and years later. Field names are stable. Times are
+//! milliseconds since the Unix epoch.
 
 mod escape;
 mod gantt;
@@ -197,6 +197,7 @@ impl RunReport {
         for run in &mut node_runs {
             run.is_alive |= record.is_alive && run.is_unfinished();
         }
+
         let observed = ObservedImpact::new(record, &node_runs, &remedies);
         let mut report = Self {
             id: header.run.clone(),
@@ -296,6 +297,7 @@ fn prediction_reports(record: &Record, observed: &ObservedImpact) -> Vec<Predict
         RunChange::Forecast { pods, .. } => Some(pods),
         _ => None,
     });
+
     for forecast in forecast.flatten() {
         let mut report = prediction_report(record, &forecast.pod, forecast.description.clone());
         if report.accepted.is_none()
@@ -321,6 +323,7 @@ fn prediction_report(record: &Record, pod: &PodKey, predicted: String) -> Predic
         Some((_, false, message)) => Some(message.clone()),
         _ => None,
     });
+
     let happened = match (accepted, requests.len(), refusal) {
         (Some(_), 1, _) => "evicted on the first attempt".to_owned(),
         (Some(_), attempts, Some(reason)) => {
@@ -340,7 +343,8 @@ fn build_timeline(record: &Record) -> Vec<ReportLine> {
         record.events.iter().flat_map(|event| self::timeline_entries(view, event)).collect();
     let mut refusals = Vec::new();
     for AnnouncedChange { step, change, at, result, .. } in &record.changes {
-        let (label, change) = (step_label(view, *step), change.describe());
+        let label = step_label(view, *step);
+        let change = change.describe();
         entries.push(ReportLine { at: *at, text: format!("{label}: requested to {change}") });
         if let Some((at, false, message)) = result {
             refusals.push(ReportLine {
@@ -349,12 +353,14 @@ fn build_timeline(record: &Record) -> Vec<ReportLine> {
             });
         }
     }
+
     entries.extend(refusals);
     entries.sort_by_key(|entry| entry.at);
     entries
 }
 
-/// Returns the timeline entries for an event. Events that have their own table, such as check results, produce none.
+/// Returns the timeline entries for an event. Events that have their own table, such as check results,
+/// produce none.
 fn timeline_entries(view: &RunView, event: &RunEvent) -> Vec<ReportLine> {
     let has_own_table = matches!(
         event.change,
@@ -366,6 +372,7 @@ fn timeline_entries(view: &RunView, event: &RunEvent) -> Vec<ReportLine> {
             | RunChange::NodeRunStarted { .. }
             | RunChange::Queued { .. }
     );
+
     let logged = if has_own_table { Vec::new() } else { text::log_entries(view, event) };
     let format_entry = |logged: LogEntry| match logged.step {
         Some(step) => format!("{}: {}", step_label(view, step), logged.to_line()),

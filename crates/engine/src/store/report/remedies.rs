@@ -1,7 +1,7 @@
 //! Links remedies, which are runs of their own, to the run or the watched update that they unblocked.
 //!
-//! A remedy belongs to a run if it started meanwhile, in the same context and on one of that run's nodes. This also holds for a
-//! remedy from another terminal, and for old journals.
+//! A remedy belongs to a run if it started meanwhile, in the same context and on one of that run's nodes.
+//! This also holds for a remedy from another terminal, and for old journals.
 
 use crate::store::journal::Record;
 use pitstop_domain::observe::watched_update::format_hour_minute;
@@ -90,7 +90,8 @@ impl<'a> Occasion<'a> {
     }
 }
 
-/// Returns the run among `records` that `remedy` unblocked, if any. For a roll, that is the roll and not its node run.
+/// Returns the run among `records` that `remedy` unblocked, if any. For a roll, that is the roll and not its
+/// node run.
 pub fn unblocked_run<'r>(remedy: &Record, records: &'r [Record]) -> Option<&'r Record> {
     let is_unblocked =
         |run: &&Record| Occasion::of_run(run).is_some_and(|occasion| occasion.includes(remedy));

@@ -63,6 +63,7 @@ impl Summary {
             ("etcd snapshot", &self.snapshots, MAX_ENTRIES),
             ("Longest waits", &self.longest_waits, MAX_ENTRIES),
         ];
+
         let format = |(title, entries, limit): (&str, &Vec<String>, usize)| {
             let more = (entries.len() > limit).then(|| format!("and {} more", entries.len() - limit));
             format!("{title}: {}", join(entries.iter().take(limit).chain(&more), "; "))
@@ -128,6 +129,7 @@ fn decisions(report: &RunReport) -> Vec<String> {
     let mut entries: Vec<String> =
         report.remedy.iter().chain(&report.remedies).map(RemedyReport::describe).collect();
     entries.extend(report.accepted.iter().map(|(check, reason)| format!("accepted {check} ({reason})")));
+
     for decision in &report.decisions {
         let is_routine = matches!(
             decision.command,
@@ -136,6 +138,7 @@ fn decisions(report: &RunReport) -> Vec<String> {
                 | RunCommand::Automatic
                 | RunCommand::Extend { .. }
         );
+
         if !is_routine {
             entries.push(format!(
                 "{} at {} ({})",
@@ -167,13 +170,14 @@ fn longest_waits(report: &RunReport) -> Vec<String> {
     let mut waits: Vec<(Duration, String)> = Vec::new();
     for run in report.with_node_runs() {
         blocks.merge(&run.blocks);
+
         // The time of a roll's node is that of its steps, and the time of a blocked drain is that of its PDB.
         let is_own_wait = |step: &&StepReport| {
             step.kind != StepKind::NodeRun && (step.kind != StepKind::Drain || run.blocks.is_empty())
         };
         for step in run.steps.iter().filter(is_own_wait) {
-            let (span, node) =
-                (Duration::from_millis(step.took_ms), step.node.as_ref().filter(|_| report.nodes.len() > 1));
+            let span = Duration::from_millis(step.took_ms);
+            let node = step.node.as_ref().filter(|_| report.nodes.len() > 1);
             waits.push((
                 span,
                 format!(
@@ -185,6 +189,7 @@ fn longest_waits(report: &RunReport) -> Vec<String> {
             ));
         }
     }
+
     waits.extend(blocks.totals().iter().map(|total| (total.total, format!("PDB {}", total.describe()))));
     waits.sort_by_key(|(span, _)| std::cmp::Reverse(*span));
     waits.into_iter().filter(|(span, _)| *span >= MIN_WAIT).take(MAX_WAITS).map(|(_, text)| text).collect()

@@ -46,6 +46,7 @@ fn write_request(journal: &Journal, at: i64, change: &str, response: Option<Resu
     journal
         .write(&JournalLine::Intent { at: Stamp(at), step: 1, change: change.clone(), what: None }, false)
         .expect("written");
+
     let Some(response) = response else { return };
     let message = response.err().unwrap_or_default().to_owned();
     let line = JournalLine::Result {
@@ -68,14 +69,17 @@ fn unfinished_journal(dir: &Path) -> Journal {
     );
     write_event(&journal, 1000, RunChange::Planned { plan });
     write_event(&journal, 1001, RunChange::StepStarted { step: 0, attempt: 1 });
+
     let gate = Gate::new("api", "is it there", Verdict::Failed, "a | b is not", Stamp(1002));
     write_event(&journal, 1003, RunChange::GateRead { step: 0, gate });
+
     let failure = Failure::new(FailureKind::Denied, "1 check failed: api");
     write_event(
         &journal,
         1010,
         RunChange::StepEnded { step: 0, outcome: Outcome::Failed(failure), took_ms: 9, caveat: None },
     );
+
     let command = RunCommand::Accept { step: 0, gate: "api".into(), reason: "firewall".into() };
     write_event(&journal, 1020, RunChange::Decided { step: 0, command, by: "ann@desk".into() });
     write_event(&journal, 1030, RunChange::StepStarted { step: 0, attempt: 2 });
@@ -84,6 +88,7 @@ fn unfinished_journal(dir: &Path) -> Journal {
         1040,
         RunChange::StepEnded { step: 0, outcome: Outcome::Done("ok".into()), took_ms: 10, caveat: None },
     );
+
     let forecast = |name: &str, message: &str| PodForecast { pod: pod(name), description: message.into() };
     let pods =
         vec![forecast("a", "moves"), forecast("b", "waits"), forecast("c", "stays"), forecast("d", "moves")];
@@ -102,6 +107,7 @@ fn report_covers_original_and_resuming_process() {
     let path = unfinished_journal(dir.path()).path().to_owned();
     let (journal, _) = Journal::reopen(&path).expect("an unlocked journal");
     journal.write(&JournalLine::Header(header(5000)), true).expect("written");
+
     let resumed =
         RunChange::Resumed { by: "bob@desk".into(), confirmed: "flag".into(), aborts: false, view: None };
     write_event(&journal, 5000, resumed);
@@ -111,17 +117,21 @@ fn report_covers_original_and_resuming_process() {
         5009,
         RunChange::StepEnded { step: 1, outcome: Outcome::Done("gone".into()), took_ms: 8, caveat: None },
     );
+
     write_event(
         &journal,
         5010,
         RunChange::Finished { state: RunState::Done, left: vec!["x | y".into()], open: Vec::new() },
     );
+
     let report = RunReport::new(&journal::read(&path).expect("readable"));
     assert_eq!((report.sessions.len(), report.state, report.duration_ms()), (2, RunState::Done, 4010));
     assert_eq!(report.steps[0].attempts.len(), 2);
     assert_eq!((report.steps[0].took_ms, report.steps[0].gates[0].closed), (19, 1));
+
     let drain = &report.steps[1];
     assert_eq!((drain.attempts[0].ended, drain.attempts[1].took_ms), (None, Some(8)));
+
     let happened: Vec<&str> =
         report.predictions.iter().map(|prediction| prediction.happened.as_str()).collect();
     assert_eq!(
@@ -134,6 +144,7 @@ fn report_covers_original_and_resuming_process() {
         ]
     );
     assert!(report.timeline.is_sorted_by_key(|entry| entry.at));
+
     let page = render_markdown(&report);
     for expected in [
         "# reboot cp-1: done",
@@ -166,11 +177,16 @@ fn outside_text_is_escaped_in_every_part_of_the_report() {
     let journal = unfinished_journal(dir.path());
     let command = RunCommand::Accept { step: 0, gate: "api".into(), reason: hostile.into() };
     write_event(&journal, 1080, RunChange::Decided { step: 0, command, by: hostile.into() });
+
     let outcome = Outcome::Failed(Failure::new(FailureKind::Refused, hostile));
     write_event(&journal, 1090, RunChange::StepEnded { step: 1, outcome, took_ms: 1, caveat: None });
+
     let mut report = RunReport::new(&journal::read(journal.path()).expect("readable"));
-    (report.what, report.result) = (hostile.into(), Some(hostile.into()));
-    (report.sessions[0].by, report.context) = (hostile.into(), "a`*b*".into());
+    report.what = hostile.into();
+    report.result = Some(hostile.into());
+    report.sessions[0].by = hostile.into();
+    report.context = "a`*b*".into();
+
     let page = render_markdown(&report);
     assert!(page.starts_with(r"# &lt;b>\[x\](y) # h cp-1") && page.contains("context `` a`*b* ``"), "{page}");
     for markup in ["<b>", "[x]", "\u{1b}", "\n# h"] {

@@ -42,7 +42,8 @@ pub struct UpdateReport {
 impl UpdateReport {
     /// Builds the report, with the remedies among `records`. Returns `None` if the update has not begun.
     pub fn new(update: &WatchedUpdate, context: &str, records: &[Record]) -> Option<Self> {
-        let (started, seen) = (update.began()?, update.last_observed()?);
+        let started = update.began()?;
+        let seen = update.last_observed()?;
         let (done, total) = update.progress();
         let (how, ended, result) = match update.stage {
             UpdateStage::Ended { how, at, .. } => (Some(how), at, update.describe_outcome()),
@@ -52,6 +53,7 @@ impl UpdateReport {
                 format!("in progress when last observed: {done} of {}", pluralize(total, "node")),
             ),
         };
+
         let members = update.members();
         let names = members.iter().flat_map(|track| std::iter::once(&track.name).chain(&track.replaces));
         let nodes: Vec<NodeName> = names.cloned().collect();
@@ -89,11 +91,14 @@ impl UpdateReport {
         }
         page.item(&self.result);
         page.labeled(&[("update:", self.id.as_str()), ("in context", &self.context)]);
-        let (from, to) = (format_timestamp(self.started), format_timestamp(self.last_observed));
+
+        let from = format_timestamp(self.started);
+        let to = format_timestamp(self.last_observed);
         page.item(&format!(
             "from {from} to {to}, {}",
             format_duration(self.last_observed.since(self.started))
         ));
+
         for line in self.summary.lines() {
             page.item(&line);
         }
@@ -103,6 +108,7 @@ impl UpdateReport {
         if detail != Detail::Full {
             return page;
         }
+
         let rows = self.nodes.iter().map(|node| {
             let took = node.took.map_or_else(|| "-".to_owned(), |took| format_duration(took.0));
             vec![
@@ -113,6 +119,7 @@ impl UpdateReport {
                 node.waits_for.clone(),
             ]
         });
+
         page.table("Nodes", &["node", "state", "duration", "blocked", "details"], rows);
         super::markdown::write_remedies(&mut page, &self.remedies);
         page.list(

@@ -8,17 +8,21 @@ use pitstop_domain::{
     StepView,
 };
 
-/// Lists the nodes, progress, options and accepted checks of an imported journal and of its unfinished node runs.
+/// Lists the nodes, progress, options and accepted checks of an imported journal and of its unfinished node
+/// runs.
 pub(crate) fn describe(record: &Record, plan: &Plan, spec: &RunSpec) -> Vec<String> {
     let action = record.view.as_ref().map(|view| view.operation_name()).unwrap_or_default();
-    let (nodes, holder) = (NodeName::list(&plan.nodes), &record.last_header().holder);
+    let nodes = NodeName::list(&plan.nodes);
+    let holder = &record.last_header().holder;
     let subject = [action, nodes].join(" ");
     let mut lines = vec![format!("from the in-cluster copy, last run by {holder}: {}", subject.trim_end())];
     lines.extend(labeled("options", options(plan, spec)));
     lines.extend(plan.accept.iter().map(|(gate, reason)| format!("accepted check: {gate} ({reason})")));
     lines.extend(progress(record));
+
     let address = record.checkpoint.lost.as_ref().and_then(|lost| lost.row.address.as_ref());
     lines.extend(address.map(|address| format!("address of the lost node: {address}")));
+
     let is_unfinished = |child: &Record| !matches!(child.state(), RunState::Done | RunState::Aborted);
     for child in journal::read_node_runs(record).into_iter().filter(is_unfinished) {
         let node = NodeName::list(&child.header.nodes);
@@ -44,11 +48,12 @@ fn options(plan: &Plan, spec: &RunSpec) -> Vec<String> {
         (roll.is_some_and(|roll| roll.keep_going), "--keep-going".to_owned()),
         (roll.is_some_and(|roll| !roll.canary), "no canary".to_owned()),
     ];
+
     let mut options: Vec<String> =
         flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
     options.extend(roll.map(|roll| {
-        let (control_plane, node) =
-            (format_duration(roll.control_plane_interval), format_duration(roll.node_interval));
+        let control_plane = format_duration(roll.control_plane_interval);
+        let node = format_duration(roll.node_interval);
         format!("--max-unavailable {}, pauses of {control_plane} and {node}", roll.max_unavailable)
     }));
     options.extend(plan.next_boot.map(|device| format!("--next-boot {}", device.as_str())));
@@ -64,11 +69,13 @@ fn progress(record: &Record) -> Vec<String> {
         };
         record.view.iter().flat_map(|view| &view.steps).filter(|view| is_listed(view)).map(name).collect()
     };
+
     let is_skipped = |view: &StepView| match (&view.step.not_applicable, &view.state) {
         // Only the applicability of these steps is not verified.
         (Some(_), _) => record.header.kind == Kind::Defrag,
         (None, state) => matches!(state, StepState::Ended(Outcome::Skipped(_), _)),
     };
+
     let decisions = record.events.iter().filter_map(|event| match &event.change {
         RunChange::Decided { command: RunCommand::Accept { gate, reason, .. }, by, .. } => {
             Some(format!("accepted check: {gate} ({reason}), by {by}"))
@@ -80,6 +87,7 @@ fn progress(record: &Record) -> Vec<String> {
         } => Some(format!("pause changed to {} by {by}", format_duration(*pause))),
         _ => None,
     });
+
     let steps =
         [labeled("completed", names(&|view| view.state.is_done())), labeled("skipped", names(&is_skipped))];
     let accepted = record.checkpoint.accepted_on_resume.iter();

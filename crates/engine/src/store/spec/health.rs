@@ -1,7 +1,8 @@
-//! The health checks and monitoring settings of a specification, and how a resume merges them with the local ones.
+//! The health checks and monitoring settings of a specification, and how a resume merges them with the local
+//! ones.
 //!
-//! The run's values win, as for the patch command. Checks that exist only locally stay in effect, so that editing a copy
-//! cannot remove them.
+//! The run's values win, as for the patch command. Checks that exist only locally stay in effect, so that
+//! editing a copy cannot remove them.
 
 use super::Safeguard;
 use super::monitoring::StoredMonitoring;
@@ -113,8 +114,8 @@ impl HealthSpec {
 
     /// Sets the values for rebuilding a plan. They must not be executed.
     ///
-    /// `has_local_checks` is set for a node run with health steps, which may stem from the configuration of a machine
-    /// that resumed the roll.
+    /// `has_local_checks` is set for a node run with health steps, which may stem from the configuration of a
+    /// machine that resumed the roll.
     pub(crate) fn apply_for_planning(&self, options: &mut HealthOptions, has_local_checks: bool) {
         let local =
             std::mem::replace(&mut options.checks, self.checks.iter().map(StoredCheck::to_check).collect());
@@ -124,18 +125,20 @@ impl HealthSpec {
         }
     }
 
-    /// Applies the run's values to `options`. The paths of tokens and certificates are used only if `is_own` is set,
-    /// because a copy must not choose which files this machine reads and sends.
+    /// Applies the run's values to `options`. The paths of tokens and certificates are used only if `is_own`
+    /// is set, because a copy must not choose which files this machine reads and sends.
     pub(crate) fn merge(&self, options: &mut HealthOptions, is_own: bool) -> HealthMerge {
         let mut merge = HealthMerge::default();
         let mut local_checks = std::mem::take(&mut options.checks);
         for stored in &self.checks {
             let local = local_checks.extract_if(.., |check| check.name == stored.name).next();
-            let (item, mut check) = (stored.item(), stored.to_check());
+            let item = stored.item();
+            let mut check = stored.to_check();
             let local_item = local.as_ref().map(|local| StoredCheck::new(local).item());
             let same =
                 local.filter(|local| local_item.as_ref() == Some(&item) && stored.value.matches(&local.args));
             merge.required.push((item.clone(), same.is_some()));
+
             match same {
                 Some(local) => check.args = local.args,
                 None if matches!(stored.value.args, SpecArgs::Plain(_)) => merge.ignored.extend(local_item),
@@ -145,6 +148,7 @@ impl HealthSpec {
             }
             options.checks.push(check);
         }
+
         options.checks.append(&mut local_checks);
         self.monitoring.merge(&mut options.monitoring, is_own, &mut merge);
         merge

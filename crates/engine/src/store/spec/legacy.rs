@@ -1,6 +1,7 @@
 //! Infers a specification for journals written before specifications were stored.
 //!
-//! Their plans show commands only as display text. The formats parsed here are those of the released versions and do not change.
+//! Their plans show commands only as display text. The formats parsed here are those of the released versions
+//! and do not change.
 
 use super::RunSpec;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
@@ -12,7 +13,8 @@ use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Kind, Plan, Step, StepKind};
 use std::time::Duration;
 
-/// This version has fewer steps, and may show the patch command without quotes, which cannot be parsed unambiguously.
+/// This version has fewer steps, and may show the patch command without quotes, which cannot be parsed
+/// unambiguously.
 const FIRST_RELEASE: &str = "0.1.0";
 
 /// Starts from the local configuration and overrides whatever the plans of the run and of its nodes show.
@@ -23,21 +25,25 @@ pub(crate) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpe
         spec.settle = backends.settings.timing.planned_settle_period(plan);
         spec.settle_control_plane = spec.settle;
     }
+
     let children = journal::read_node_runs(record);
     let records = || std::iter::once(record).chain(&children);
     let find = |kind: StepKind| {
         records().filter_map(Record::plan).flat_map(|plan| &plan.steps).find(|step| step.kind == kind)
     };
+
     let mut set = |slot: SpecSlot, args: Option<SpecArgs>, timeout: Option<Duration>| {
         let local = spec.values.remove(&slot).map(|value| value.timeout);
         let timeout = timeout.or(local).unwrap_or(SHORT_TIMEOUT);
         spec.values.extend(args.map(|args| (slot, SpecValue { args, timeout })));
     };
+
     let displayed = |step: &Step| SpecArgs::Displayed(step.command.clone());
     set(SpecSlot::HookBefore, find(StepKind::Before).map(displayed), None);
     set(SpecSlot::HookAfter, find(StepKind::After).map(displayed), None);
     set(SpecSlot::HookBeforeNode, None, None);
     set(SpecSlot::HookAfterNode, None, None);
+
     // Only a step that runs a command may be skipped.
     set(SpecSlot::Provision, find(StepKind::Provision).filter(|step| step.may_skip).map(displayed), None);
     if SpecSlot::used_by(plan).any(|slot| slot == SpecSlot::Command) {
@@ -46,6 +52,7 @@ pub(crate) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpe
     if let Some(flags) = records().find_map(kubeadm_flags) {
         set(SpecSlot::KubeadmFlags, Some(SpecArgs::Displayed(flags)), None);
     }
+
     if let Some(reboot) = find(StepKind::Reboot) {
         let patch = find(StepKind::Patch);
         let args = patch.map(|step| patch_args(step, &record.header.program));

@@ -1,8 +1,9 @@
 //! The specification of a run: everything that decides what the run does to a node.
 //!
-//! The first journal header stores it, and every resume or abort restores its settings from there. A journal that came from the
-//! in-cluster copy is untrusted: its plan is rebuilt and compared, its history is checked, and its commands and destinations are
-//! used only if they match the local configuration or the user approved them.
+//! The first journal header stores it, and every resume or abort restores its settings from there. A journal
+//! that came from the in-cluster copy is untrusted: its plan is rebuilt and compared, its history is checked,
+//! and its commands and destinations are used only if they match the local configuration or the user approved
+//! them.
 
 pub(crate) mod details;
 mod health;
@@ -33,7 +34,8 @@ use std::time::Duration;
 
 /// The request and settings that a run was started with. Contains no secrets.
 ///
-/// Credentials, maintenance windows and polling timeouts are not included: they belong to the machine that drives the run.
+/// Credentials, maintenance windows and polling timeouts are not included: they belong to the machine that
+/// drives the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunSpec {
     pub(crate) request: Request,
@@ -163,8 +165,8 @@ pub fn describe_copy(record: &Record, backends: &Backends) -> Vec<String> {
     lines.iter().map(|line| escape(line)).collect()
 }
 
-/// Returns whether the patch command in `backends` is the one that the run was started with. No command on both sides counts as
-/// a match.
+/// Returns whether the patch command in `backends` is the one that the run was started with. No command on
+/// both sides counts as a match.
 pub fn patch_matches(backends: &Backends, record: &Record) -> bool {
     let Some(plan) = record.plan() else { return true };
     let spec = RunSpec::of(record, plan, backends);
@@ -190,22 +192,26 @@ pub(crate) fn request_of(plan: &Plan) -> Request {
     }
 }
 
-/// Returns the given step kinds of `plan`, plus the configurable steps that its node runs contain if a node run is among them.
+/// Returns the given step kinds of `plan`, plus the configurable steps that its node runs contain if a node
+/// run is among them.
 pub(crate) fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeSet<StepKind> {
     let mut kinds: BTreeSet<StepKind> = kinds.collect();
     // The roll of the selected nodes inherits the settings of the run that selects them.
     if kinds.contains(&StepKind::Select) {
         kinds.extend([StepKind::Before, StepKind::Backup, StepKind::NodeRun, StepKind::After]);
     }
+
     // In a node run, these steps run a command that is declared to reboot, and its check.
     if matches!(plan.roll_action(), Some(RollAction::Command(_))) && kinds.contains(&StepKind::Back) {
         kinds.remove(&StepKind::Reboot);
         kinds.insert(StepKind::Command);
     }
+
     let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::NodeRun)) else { return kinds };
     if roll.options.action != RollAction::DrainOnly {
         kinds.extend([StepKind::BeforeNode, StepKind::AfterNode]);
     }
+
     kinds.extend::<&[StepKind]>(match &roll.options.action {
         RollAction::Reboot => &[StepKind::Patch, StepKind::Reboot],
         RollAction::DrainOnly => &[],
@@ -222,7 +228,8 @@ pub(crate) fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>
 pub(crate) fn invalid_copy(record: &Record, reason: &str) -> Failure {
     let run = record.header.parent.as_ref().unwrap_or(&record.header.run);
     let message = format!("the in-cluster copy of run {run} is inconsistent: {reason}");
-    let (uncordon, unlock) = (cmd!("pitstop uncordon NODE"), cmd!("pitstop runs unlock"));
+    let uncordon = cmd!("pitstop uncordon NODE");
+    let unlock = cmd!("pitstop runs unlock");
     Failure::new(FailureKind::Denied, escape(&message)).with_hint(format!(
         "check who edited the pitstop ConfigMap, and resume or abort the run on the machine that started it; to \
          clean up without it, use {uncordon} and {unlock}"

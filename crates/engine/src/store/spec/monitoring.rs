@@ -8,14 +8,15 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const KEY: &str = "[cluster.CONTEXT.monitoring]";
-/// The limits for stored matchers that are not configured locally, because a regular expression can compile to megabytes.
+/// The limits for stored matchers that are not configured locally, because a regular expression can compile
+/// to megabytes.
 const MAX_FOREIGN_ENTRIES: usize = 100;
 const MAX_FOREIGN_MEMORY: usize = 16 << 20;
 
 /// The monitoring settings that a run was started with.
 ///
-/// Matchers remain text until a resume needs them. Reading a journal therefore compiles nothing, and succeeds even if
-/// it has a matcher that an earlier version accepted by mistake.
+/// Matchers remain text until a resume needs them. Reading a journal therefore compiles nothing, and succeeds
+/// even if it has a matcher that an earlier version accepted by mistake.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct StoredMonitoring {
@@ -23,7 +24,8 @@ pub(crate) struct StoredMonitoring {
     alertmanager: Option<Endpoint>,
     block_on: Vec<String>,
     ignore: Vec<String>,
-    /// Whether the default silences apply. It is unset if there are rules, so that a version without rules silences nothing.
+    /// Whether the default silences apply. It is unset if there are rules, so that a version without rules
+    /// silences nothing.
     silence: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     silence_rules: Vec<String>,
@@ -81,13 +83,15 @@ impl StoredMonitoring {
         alerts.into_iter().chain(silence.map(|value| Safeguard::new("silencing of alerts", KEY, value)))
     }
 
-    /// Returns settings that yield the same plan, which depends only on whether any alerts block and for how long.
+    /// Returns settings that yield the same plan, which depends only on whether any alerts block and for how
+    /// long.
     pub(crate) fn for_planning(&self) -> Monitoring {
         let any = Matchers::parse(r#"alertname!="""#, 0).ok().filter(|_| !self.block_on.is_empty());
         Monitoring { block_on: any.into_iter().collect(), timeout: self.timeout, ..Monitoring::default() }
     }
 
-    /// Applies the run's values to `local`. See [`HealthSpec::merge`](super::health::HealthSpec::merge) for `is_own`.
+    /// Applies the run's values to `local`. See [`HealthSpec::merge`](super::health::HealthSpec::merge) for
+    /// `is_own`.
     pub(crate) fn merge(&self, local: &mut Monitoring, is_own: bool, merge: &mut HealthMerge) {
         let configured = Self::new(local);
         for (name, stored, local) in [
@@ -114,11 +118,13 @@ impl StoredMonitoring {
         if (&self.block_on, &self.ignore) == (&configured.block_on, &configured.ignore) {
             return merge.required.push((item, true));
         }
+
         let share = MAX_FOREIGN_MEMORY / (self.block_on.len() + self.ignore.len());
         let parse = |list| parse_all(list, |text| Matchers::parse(text, share.min(Matchers::MAX_MEMORY)));
         match (parse(&self.block_on), parse(&self.ignore), configured.alerts_item()) {
             (Ok(block_on), Ok(ignore), replaced) => {
-                (local.block_on, local.ignore) = (block_on, ignore);
+                local.block_on = block_on;
+                local.ignore = ignore;
                 merge.ignored.extend(replaced);
                 merge.required.push((item, false));
             }
@@ -140,7 +146,8 @@ impl StoredMonitoring {
         }
         match parse_all(&self.silence_rules, |text| SilenceRule::try_from(text.to_owned())) {
             Ok(rules) => {
-                (local.silence, local.silence_rules) = (true, rules);
+                local.silence = true;
+                local.silence_rules = rules;
                 merge.ignored.extend(configured.silence_item());
                 merge.required.push((item, false));
             }

@@ -21,8 +21,8 @@ impl Safeguard {
 }
 
 impl RunSpec {
-    /// Lists the commands, destinations and checks of the run. Timeouts, credentials and the addresses of monitoring
-    /// servers are omitted, because they depend on the machine.
+    /// Lists the commands, destinations and checks of the run. Timeouts, credentials and the addresses of
+    /// monitoring servers are omitted, because they depend on the machine.
     pub fn safeguards(&self) -> Vec<Safeguard> {
         let mut all = Vec::new();
         for (slot, value) in &self.values {
@@ -30,6 +30,7 @@ impl RunSpec {
             let key = key.rsplit(" or ").next().unwrap_or(key);
             all.push(Safeguard::new(label.split(" (").next().unwrap_or(label), key, value.line()));
         }
+
         all.extend(self.health.safeguards());
         all.extend(self.probes.iter().map(|probe| {
             let value = format!("{} {}% {}%", probe.address, probe.budget.failed, probe.budget.slow);
@@ -39,6 +40,7 @@ impl RunSpec {
             let value = serde_json::to_string(component).unwrap_or_default();
             Safeguard::new(format!("component {}", component.name), "[[component]]", value)
         }));
+
         all.extend(self.backup_max_age.map(|age| {
             Safeguard::new(
                 "maximum backup age",
@@ -46,9 +48,11 @@ impl RunSpec {
                 format_duration(age),
             )
         }));
+
         if self.manual_reboot {
             all.push(Safeguard::new("manual reboot", "[cluster.CONTEXT.reboot] executor", "manual"));
         }
+
         let key = "[cluster.CONTEXT] maintenance_namespace";
         all.push(Safeguard::new("namespace of the lock", key, &self.lease_namespace));
         all

@@ -121,7 +121,8 @@ impl SpecSlot {
 
     /// Reads the value as arguments and a timeout, which is zero for slots that have none.
     pub(crate) fn get(self, settings: &Settings, plan: &Plan) -> Option<CommandSpec> {
-        let (service, name) = (&settings.service, command_name(plan));
+        let service = &settings.service;
+        let name = command_name(plan);
         let list =
             |argv: Vec<String>| (!argv.is_empty()).then_some(CommandSpec { argv, timeout: Duration::ZERO });
         match self {
@@ -156,7 +157,9 @@ impl SpecSlot {
         plan: &Plan,
         value: Option<CommandSpec>,
     ) -> Result<(), String> {
-        let (service, backup, name) = (&mut settings.service, &mut settings.backup, command_name(plan));
+        let service = &mut settings.service;
+        let backup = &mut settings.backup;
+        let name = command_name(plan);
         let argv = value.as_ref().map(|value| value.argv.clone());
         match self {
             Self::Patch => service.patch = value,
@@ -222,12 +225,14 @@ pub(crate) struct SpecValue {
     pub(crate) timeout: Duration,
 }
 
-/// The arguments of a slot, as far as the journal has them. Only `Plain` can be used without local configuration.
+/// The arguments of a slot, as far as the journal has them. Only `Plain` can be used without local
+/// configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SpecArgs {
     Plain(Vec<String>),
-    /// The command line without its secrets. No digest is stored, because a weak secret could be recovered from it.
+    /// The command line without its secrets. No digest is stored, because a weak secret could be recovered
+    /// from it.
     Redacted(String),
     /// The command line in the plan of an older journal, with placeholders filled in.
     #[serde(skip)]
@@ -255,7 +260,9 @@ impl SpecValue {
                 let unquoted = |text: &str| text.replace(['\'', '\\'], "");
                 let placeholders = ["{node}", "{address}", "{role}", "{turn}", "{first}"];
                 let pattern = placeholders.iter().fold(local.join(" "), |text, name| text.replace(name, "*"));
-                let (line, pattern) = (unquoted(line), unquoted(&pattern));
+                let line = unquoted(line);
+                let pattern = unquoted(&pattern);
+
                 // Quoting changes what counts as a secret, so compare only up to the first one.
                 match line.split_once(REDACTED) {
                     Some((start, _)) => {
@@ -276,7 +283,8 @@ impl SpecValue {
         }
     }
 
-    /// Returns the value for planning. Arguments that are not `Plain` are incomplete and must not be executed.
+    /// Returns the value for planning. Arguments that are not `Plain` are incomplete and must not be
+    /// executed.
     pub(crate) fn to_patch(&self) -> CommandSpec {
         let argv = match &self.args {
             SpecArgs::Plain(argv) => argv.clone(),

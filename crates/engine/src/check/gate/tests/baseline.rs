@@ -50,9 +50,11 @@ fn offender_titles(input: &GateInput) -> Vec<String> {
 fn reports_only_new_pod_failures() {
     let first = || vec![dns_pod("dns-a", false), dns_pod("dns-b", true), proxy_pod("worker-1", false)];
     assert!(offender_titles(&return_input(first(), first())).is_empty(), "as before");
+
     // The failing pod was replaced by another failing pod, so there is still only one.
     let replaced = vec![dns_pod("dns-c", false), dns_pod("dns-b", true), proxy_pod("worker-1", false)];
     assert!(offender_titles(&return_input(first(), replaced)).is_empty());
+
     // A second failure in the same workload is new, as is the same DaemonSet failing on another node.
     let more = vec![
         dns_pod("dns-a", false),
@@ -60,6 +62,7 @@ fn reports_only_new_pod_failures() {
         proxy_pod("worker-1", false),
         proxy_pod("cp-3", false),
     ];
+
     assert_eq!(
         offender_titles(&return_input(first(), more)),
         ["kube-system/proxy-cp-3-false", "kube-system/dns-b"]
@@ -94,14 +97,17 @@ fn ignores_only_workers_that_were_already_not_ready() {
     set_node(&mut first, "worker-1", make_not_ready);
     let checkpoint = Checkpoint { baseline: build_baseline(&first), ..initial_checkpoint() };
     assert_eq!(checkpoint.baseline.describe(), ["worker-1 is not Ready"]);
+
     let mut preexisting = rebooted_input(checkpoint);
     set_node(&mut preexisting, "worker-1", make_not_ready);
     assert!(failed_gates(&evaluate_checks(&at_final_check(preexisting))).is_empty());
+
     let mut new = rebooted_input(initial_checkpoint());
     set_node(&mut new, "worker-1", make_not_ready);
     assert!(failed_gates(&evaluate_checks(&new)).is_empty(), "cp-2 returns to service");
     let (name, _, evidence) = only_failed_gate(&at_final_check(new.clone()));
     assert_eq!((name.as_str(), evidence.as_str()), ("workers", "worker-1 is not Ready"));
+
     // The same roll took this node down on purpose.
     let CheckPurpose::Return { checkpoint, .. } = new.purpose.clone() else { panic!("a return") };
     new.purpose =
@@ -155,15 +161,18 @@ fn counts_node_flaps_since_baseline() {
         )
     };
     assert!(failed_gates(&evaluate_checks(&now(6))).is_empty(), "a single reboot is not flapping");
+
     let (name, _, evidence) = only_failed_gate(&now(7));
     assert_eq!(name, "steady");
     assert!(evidence.contains("is flapping: NotReady 2 times since the run started"), "{evidence}");
+
     // A node that has been Ready for two minutes passes.
     let last = Stamp(NOW.0 - 120_000);
     let recovered = [("worker-1".into(), NotReadyCount { total: 7, recent: 3, last })];
     assert!(
         failed_gates(&evaluate_checks(&GateInput { flaps: Some(Ok(recovered.into())), ..now(7) })).is_empty()
     );
+
     // A node that was already flapping is ignored.
     let unsteady = build_baseline(&with_flaps(rebooted_input(initial_checkpoint()), 5, 4));
     assert_eq!(unsteady.describe(), ["worker-1 is flapping"]);

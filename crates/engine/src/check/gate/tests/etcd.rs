@@ -30,6 +30,7 @@ fn health_gate(input: &GateInput) -> Gate {
 #[test]
 fn any_problem_on_remaining_member_fails_check() {
     type Fault = fn(&mut MemberRow);
+
     let cases: [(Fault, &str); 5] = [
         (|row| row.lag = Some(LAG_LIMIT), "is 1000 entries behind"),
         (|row| row.status.as_mut().unwrap().downgrading = true, "a downgrade is in progress"),
@@ -37,6 +38,7 @@ fn any_problem_on_remaining_member_fails_check() {
         (|row| row.status.as_mut().unwrap().term = 3, "follows cp-1 in term 3, unlike the majority"),
         (|row| row.status.as_mut().unwrap().leader = 3, "follows cp-3 in term 4, unlike the majority"),
     ];
+
     for (fault, expected) in cases {
         assert_fails(
             &with_etcd(healthy_input(), |view| fault(&mut view.members[CP_3])),
@@ -44,6 +46,7 @@ fn any_problem_on_remaining_member_fails_check() {
             expected,
         );
     }
+
     // A learner fails the check on any node.
     for index in [CP_2, CP_3] {
         let gate = health_gate(&with_etcd(healthy_input(), |view| view.members[index].learner = true));
@@ -63,8 +66,10 @@ fn rebooting_member_may_be_down_or_lagging_but_not_alarmed() {
         "{:?}",
         health_gate(&unreachable)
     );
+
     let behind = with_etcd(healthy_input(), |view| view.members[CP_2].lag = Some(9_000));
     assert!(failed_gates(&evaluate_checks(&behind)).is_empty(), "{:?}", only_failed_gate(&behind));
+
     // Problems that affect the whole cluster still count, as do the member's own after the reboot.
     let alarm = "memberID:2 alarm:NOSPACE".to_owned();
     let full = with_etcd(healthy_input(), |view| {
@@ -72,9 +77,11 @@ fn rebooting_member_may_be_down_or_lagging_but_not_alarmed() {
         update_status(view, CP_2, |status| status.errors = vec![alarm.clone()]);
     });
     assert_eq!(health_gate(&full).verdict, Verdict::Failed);
+
     let downgrading =
         with_etcd(healthy_input(), |view| update_status(view, CP_2, |status| status.downgrading = true));
     assert_fails(&downgrading, "etcd-healthy", "a downgrade is in progress");
+
     let returned = with_etcd(rebooted_input(initial_checkpoint()), |view| {
         view.members[CP_2].health = MemberHealth::Silent(unreachable_failure());
     });
@@ -161,14 +168,18 @@ fn assumed_quota_does_not_fail_check() {
         let mut input = healthy_input();
         let status =
             input.etcd.as_mut().unwrap().second.as_mut().unwrap().members[0].status.as_mut().unwrap();
-        (status.quota, status.db_size, status.errors) = (None, size, errors);
+        status.quota = None;
+        status.db_size = size;
+        status.errors = errors;
         input
     };
+
     for size in [1_900_000_000, 3_000_000_000] {
         let input = input_with(size, Vec::new());
         assert!(failed_gates(&evaluate_checks(&input)).is_empty(), "{size}");
         assert!(health_gate(&input).evidence.contains("etcd_server_quota_backend_bytes metric"), "{size}");
     }
+
     let full = input_with(3_000_000_000, vec!["memberID:1 alarm:NOSPACE ".to_owned()]);
     let full = with_etcd(full, |view| {
         view.members[0].health = MemberHealth::Unhealthy(vec!["alarm NOSPACE".to_owned()]);

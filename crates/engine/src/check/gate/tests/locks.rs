@@ -83,9 +83,11 @@ fn foreign_lock_fails_check_and_own_lock_passes() {
         failure_note: None,
         observed: None,
     };
+
     let mut held = healthy_input();
     held.cluster.lock = Some(lease);
     assert_fails(&held, "locks", "held by bob@laptop, run r9");
+
     let ours = GateInput {
         purpose: CheckPurpose::Before {
             run: Some("r9".into()),
@@ -96,9 +98,11 @@ fn foreign_lock_fails_check_and_own_lock_passes() {
         ..held
     };
     assert!(failed_gates(&evaluate_checks(&ours)).is_empty());
+
     let mut removed = ours.clone();
     removed.cluster.lock = None;
     assert_fails(&removed, "locks", "was acquired by this run but no longer exists");
+
     let expired = GateInput { at: NOW.plus(Duration::from_hours(1)), ..ours };
     let other = Some("r8".into());
     let taken = GateInput {
@@ -106,6 +110,7 @@ fn foreign_lock_fails_check_and_own_lock_passes() {
         ..expired
     };
     assert_fails(&taken, "locks", "(the maintenance lock) was lost to bob@laptop");
+
     let mut kured = healthy_input();
     set_node(&mut kured, "cp-1", |row| row.foreign_locks.push("kured reboots it".into()));
     assert_fails(&kured, "locks", "cp-1 is in use by kured reboots it");

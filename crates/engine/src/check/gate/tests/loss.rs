@@ -21,11 +21,13 @@ fn lost_node_input() -> GateInput {
         row.readiness = Readiness::Unknown;
         row.heartbeat = Some(Stamp(NOW.0 - 300_000));
     });
+
     for (address, result) in input.endpoints.as_mut().expect("endpoints") {
         if address == "10.0.0.12:6443" {
             *result = Err(unavailable("no response"));
         }
     }
+
     input.service_addresses.as_mut().expect("addresses").retain(|address| address != "10.0.0.12:6443");
     update_etcd(&mut input, |view| {
         view.members[1].health = MemberHealth::Silent(unavailable("no response"));
@@ -67,16 +69,19 @@ fn any_sign_of_life_fails_check() {
         update(&mut input);
         find_gate(&input, "node-lost").verdict
     };
+
     let evidence = |host, power| {
         move |input: &mut GateInput| {
             input.loss = Some(LossEvidence { host, power, check: None });
         }
     };
     assert_eq!(verdict(&|input| update_node(input, |row| row.readiness = Readiness::Ready)), Verdict::Failed);
+
     let recent = Some(Stamp(NOW.0 - 10_000));
     assert_eq!(verdict(&|input| update_node(input, |row| row.heartbeat = recent)), Verdict::Failed);
     let ahead = Some(Stamp(NOW.0 + 600_000));
     assert_eq!(verdict(&|input| update_node(input, |row| row.heartbeat = ahead)), Verdict::Failed);
+
     let cases = [
         (Some(HostPresence::Reachable("boot b".into())), None, Verdict::Failed),
         (Some(unreachable_host()), Some(Ok(PowerState::On)), Verdict::Failed),
@@ -91,12 +96,14 @@ fn any_sign_of_life_fails_check() {
             Verdict::Passed,
         ),
     ];
+
     for (host, power, expected) in cases {
         let case = format!("{host:?} {power:?}");
         let mut input = lost_node_input();
         evidence(host, power)(&mut input);
         assert_eq!(find_gate(&input, "node-lost").verdict, expected, "{case}");
     }
+
     let serves = |input: &mut GateInput| {
         for (_, result) in input.endpoints.as_mut().expect("endpoints") {
             *result = Ok(std::time::Duration::from_millis(3));
@@ -117,6 +124,7 @@ fn refuses_to_remove_live_or_required_member() {
     let responding =
         quorum(&|view| view.members[1].health = MemberHealth::Unhealthy(vec!["no leader".into()]));
     assert_eq!(responding.verdict, Verdict::Failed);
+
     let leads = quorum(&|view| {
         let id = view.members[1].id;
         for status in view.members.iter_mut().filter_map(|member| member.status.as_mut()) {
@@ -125,6 +133,7 @@ fn refuses_to_remove_live_or_required_member() {
     });
     assert_eq!(leads.verdict, Verdict::Failed);
     assert!(leads.evidence.contains("is the etcd leader"), "{}", leads.evidence);
+
     let second = quorum(&|view| view.members[2].health = MemberHealth::Silent(unavailable("no response")));
     assert_eq!(second.verdict, Verdict::Failed);
     assert!(second.evidence.contains("after removal 1 of 2 (quorum 2)"), "{}", second.evidence);

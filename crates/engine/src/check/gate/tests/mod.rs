@@ -31,7 +31,8 @@ fn ready_node(name: &str, role: &str) -> NodeRow {
 }
 
 pub(super) fn pod(name: &str, node_name: &str, mirror: bool) -> PodRow {
-    let (api_version, kind) = ("apps/v1".into(), "DaemonSet".into());
+    let api_version = "apps/v1".into();
+    let kind = "DaemonSet".into();
     PodRow {
         node: Some(node_name.into()),
         owner: Some(Owner { api_version, kind, name: "proxy".into(), uid: "u".into() }.into()),
@@ -57,6 +58,7 @@ fn member(id: u64, node_name: &str, term: u64) -> MemberRow {
         errors: Vec::new(),
         downgrading: false,
     };
+
     MemberRow {
         id,
         name: node_name.into(),
@@ -87,7 +89,9 @@ fn leader(component: &str, renewed: Stamp) -> Leader {
 }
 
 fn nightly_backup(succeeded: Option<Stamp>) -> ScheduledBackup {
-    let (kind, namespace, name) = ("CronJob".into(), "ops".into(), "nightly".into());
+    let kind = "CronJob".into();
+    let namespace = "ops".into();
+    let name = "nightly".into();
     ScheduledBackup { kind, namespace, name, succeeded, ..ScheduledBackup::default() }
 }
 
@@ -106,6 +110,7 @@ pub(super) fn healthy_input() -> GateInput {
     let api_servers =
         rows.iter().map(|row| pod(&format!("kube-apiserver-{}", row.name), row.name.as_str(), true));
     let pods = api_servers.chain([pod("proxy-1", "worker-1", false)]);
+
     let nodes = rows.iter().cloned().chain([ready_node("worker-1", "worker")]);
     let purpose = CheckPurpose::Before { run: None, is_locked: false, lock: LockChoice::Take, outage: false };
     GateInput {
@@ -265,9 +270,11 @@ fn unavailable_sources_make_checks_unknown() {
         permissions: vec![PermissionCheck { permission: "x".into(), result: Err(unreachable_failure()) }],
         ..healthy_input()
     };
+
     for table in [TableKind::Nodes, TableKind::Pods, TableKind::Lock] {
         mark_unreadable(&mut unavailable, table);
     }
+
     let mut gates = evaluate_checks(&unavailable);
     // host-ready alone refuses a host that cannot be read.
     gates.retain(|gate| gate.name != "next-boot" || gate.verdict != Verdict::NotApplicable);
@@ -378,6 +385,7 @@ fn ignores_critical_pods_that_already_failed() {
         "critical-pods",
         "kube-system/proxy-1 is not Ready",
     );
+
     let baseline = build_baseline(&with_failing_pod(initial_checkpoint()));
     assert!(
         failed_gates(&evaluate_checks(&with_failing_pod(Checkpoint { baseline, ..initial_checkpoint() })))
@@ -413,10 +421,12 @@ fn uncertain_privilege_makes_host_check_unknown() {
         })),
         ..healthy_input()
     };
+
     let doubtful = || Privilege::Doubtful("a password is required".into());
     let (name, verdict, evidence) = only_failed_gate(&with_readiness(doubtful(), Vec::new()));
     assert_eq!((name.as_str(), verdict), ("host-ready", Verdict::Unknown));
     assert!(evidence.contains("a password is required") && !evidence.contains("allows"), "{evidence}");
+
     let finding = HostFinding { check: "inhibitor".into(), blocks: true, text: "inhibited".into() };
     assert_fails(&with_readiness(doubtful(), vec![finding]), "host-ready", "inhibited");
     for privilege in [Privilege::Root, Privilege::Sudo, Privilege::RebootOnly] {
@@ -429,6 +439,7 @@ fn unreadable_leases_make_node_checks_unknown() {
     let mut input = healthy_input();
     mark_unreadable(&mut input, TableKind::Heartbeats);
     set_node(&mut input, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 200_000)));
+
     let gates = evaluate_checks(&input);
     for name in ["node", "control-planes"] {
         let gate = gates.iter().find(|gate| gate.name == name).unwrap();
@@ -436,6 +447,7 @@ fn unreadable_leases_make_node_checks_unknown() {
         assert!(gate.evidence.starts_with("cannot read node leases: "), "{}", gate.evidence);
     }
     set_node(&mut input, "cp-3", |row| row.readiness = Readiness::NotReady);
+
     let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "control-planes").unwrap();
     assert_eq!(gate.verdict, Verdict::Failed);
@@ -453,6 +465,7 @@ fn compares_backup_age_with_configured_maximum() {
         input.settings.backup.max_age = max_age;
         evaluate_checks(&input).into_iter().find(|gate| gate.name == "etcd-backup").unwrap()
     };
+
     let at = |n: u64| Some(Stamp(0).plus(hours(n)));
     let forbidden = Err(Failure::new(FailureKind::Forbidden, "may not list jobs"));
     let assert_verdict = |backups, max_age, verdict: &Verdict, expected: &str| {
@@ -460,6 +473,7 @@ fn compares_backup_age_with_configured_maximum() {
         let actual = format!("{} {:?}", gate.evidence, gate.offenders);
         assert!(gate.verdict == *verdict && actual.contains(expected), "{:?} {actual}", gate.verdict);
     };
+
     let limit = Some(hours(25));
     assert_verdict(
         Ok(vec![backup(at(80)), backup(None)]),
@@ -469,6 +483,7 @@ fn compares_backup_age_with_configured_maximum() {
     );
     assert_verdict(Ok(vec![backup(at(70))]), limit, &Verdict::Failed, "succeeded 30h ago");
     assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, "has no successful run");
+
     let manual_command = "kubectl -n ops create job --from=cronjob/nightly nightly-manual";
     assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, manual_command);
     assert_verdict(Ok(Vec::new()), limit, &Verdict::Failed, "no known backup Job or CronJob");

@@ -1,4 +1,5 @@
-//! Tests for differences between clusters: API servers, leaders, static pods, managed control planes and clocks.
+//! Tests for differences between clusters: API servers, leaders, static pods, managed control planes and
+//! clocks.
 
 use super::{
     NOW, assert_fails, healthy_input, initial_checkpoint, only_failed_gate, pod, rebooted_input, set_node,
@@ -73,12 +74,14 @@ fn expired_leader_lease_fails_check() {
 fn managed_control_plane_checks_are_not_applicable() {
     let mut input = GateInput { node: None, purpose: CheckPurpose::Check, etcd: None, ..healthy_input() };
     input.cluster.nodes.retain(|row| !row.is_control_plane());
+
     let gates = evaluate_checks(&input);
     let not_applicable: Vec<&str> = gates
         .iter()
         .filter(|gate| gate.verdict == Verdict::NotApplicable)
         .map(|gate| gate.name.as_str())
         .collect();
+
     let managed = [
         "api-endpoints",
         "leaders",
@@ -115,22 +118,25 @@ fn detects_static_pod_restart_and_manifest_change() {
     let pod = |input: &mut GateInput| set_pods(input, |pods| pods[index].manifest = Some("aa".into()));
     pod(&mut input);
     assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+
     if let CheckPurpose::Return { steady: snapshot, .. } = &mut input.purpose {
         *snapshot = Some(Box::new(steady));
     }
     assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+
     set_pods(&mut input, |pods| pods[index].restarts = 1);
     assert_fails(&input, "static-pods", "restarted between two samples (restart count 0, now 1)");
     set_pods(&mut input, |pods| pods[index].restarts = 0);
     set_pods(&mut input, |pods| pods[index].manifest = Some("bb".into()));
     assert_fails(&input, "static-pods", "has a changed manifest");
+
     pod(&mut input);
     set_node(&mut input, "cp-2", |row| row.ready_since = Some(NOW));
     assert_fails(&input, "node", "became NotReady between two samples");
 }
 
-/// Each kubelet minor version computes different hashes and publishes them late, so a run that waited for the old ones
-/// would never finish.
+/// Each kubelet minor version computes different hashes and publishes them late, so a run that waited for the
+/// old ones would never finish.
 #[test]
 fn ignores_hash_change_caused_by_new_kubelet() {
     let manifests = ["cp-2", "cp-3"]
@@ -145,13 +151,16 @@ fn ignores_hash_change_caused_by_new_kubelet() {
     };
     change(&mut input, "cp-2", "aa");
     change(&mut input, "cp-3", "bb");
+
     let gates = evaluate_checks(&input);
     assert!(failed_gates(&gates).is_empty(), "{:#?}", failed_gates(&gates));
     let gate = gates.iter().find(|gate| gate.name == "static-pods").unwrap();
     assert!(gate.evidence.contains("kube-apiserver-cp-3"), "the change is reported: {}", gate.evidence);
+
     // On the target node, a changed hash is ignored only if its kubelet version changed too.
     change(&mut input, "cp-2", "bb");
     assert_fails(&input, "static-pods", "has a changed manifest (hash was aa, now bb)");
+
     let older = NodeRow { version: "v1.33.4".into(), ..input.target().unwrap().clone() };
     let checkpoint = Box::new(Checkpoint { node: Some(older), ..checkpoint });
     input.purpose =
@@ -175,9 +184,11 @@ fn network_check_ignores_node_that_was_already_down() {
             pod.owner.map(|owner| Owner { name: "kube-flannel".into(), ..Owner::clone(&owner) }.into());
         pod
     };
+
     let all =
         [flannel("cp-1", true), flannel("cp-2", true), flannel("cp-3", true), flannel("worker-1", false)];
     set_pods(&mut input, |pods| pods.extend(all));
+
     let daemon = DaemonRow {
         namespace: "kube-system".into(),
         name: "kube-flannel".into(),
@@ -189,6 +200,7 @@ fn network_check_ignores_node_that_was_already_down() {
     };
     input.daemons = Ok(vec![daemon]);
     input.node = None;
+
     let verdict = |input: &GateInput| {
         evaluate_checks(input).into_iter().find(|gate| gate.name == "network").unwrap().verdict
     };
@@ -198,6 +210,7 @@ fn network_check_ignores_node_that_was_already_down() {
     };
     input.purpose = end(Baseline::default());
     assert_eq!(verdict(&input), Verdict::Failed);
+
     input.purpose = end(Baseline { nodes: ["worker-1".into()].into(), ..Baseline::default() });
     assert_eq!(verdict(&input), Verdict::Passed);
 }

@@ -1,4 +1,5 @@
-//! The main loop of a drain. It feeds watch events to the per-node drains and sends the evictions that they select.
+//! The main loop of a drain. It feeds watch events to the per-node drains and sends the evictions that they
+//! select.
 
 mod obstacles;
 mod selected;
@@ -91,6 +92,7 @@ impl<'a> Drain<'a> {
             checkpoint.excused.iter().for_each(|pod| drain.skip_pod(pod));
             drain
         };
+
         Self {
             ctx,
             drains: nodes.iter().map(&mut drain).collect(),
@@ -120,11 +122,13 @@ impl<'a> Drain<'a> {
         let mut in_flight = PendingEvictions::new();
         let mut freshness = PodFreshness::default();
         let mut safeguards = Safeguards::new(self.ctx);
+
         // One pod needs no order, and its termination is not awaited.
         if self.selection.is_none() {
             self.load_admission_webhooks().await?;
             measure_clock_offset(&cluster, &mut self.drains).await;
         }
+
         loop {
             let wake = self.next_wake(Instant::now());
             tokio::select! {
@@ -158,21 +162,25 @@ impl<'a> Drain<'a> {
                 Ok(()) = reservations.changed() => {}
                 () = tokio::time::sleep_until(wake) => {}
             }
+
             freshness.update(&cluster, &mut self.drains, self.source_errors.contains_key("pods"));
             self.apply_skips()?;
             self.flush_events().await;
+
             if !self.is_synced() {
                 if !self.source_errors.is_empty() {
                     self.report_progress();
                 }
                 continue;
             }
+
             self.validate_once()?;
             self.update_node_states();
             self.send_evictions(&mut in_flight, &mut safeguards).await?;
             self.update_node_states();
             self.flush_events().await;
             self.report_progress();
+
             if self.selection.is_some() && !in_flight.is_empty() {
                 continue;
             }
@@ -196,6 +204,7 @@ impl<'a> Drain<'a> {
         self.last_progress = None;
         self.report_progress();
         self.block_times.update(self.ctx, &[]);
+
         let sent = self.drains.iter().flat_map(|drain| drain.in_flight_pods().map(move |key| (drain, key)));
         let sent: Vec<String> =
             sent.map(|(drain, key)| self.eviction_change(drain, key).describe()).collect();
@@ -275,15 +284,18 @@ impl<'a> Drain<'a> {
                 self.states[index] = NodeState::Obstructed(obstacles);
             } else if self.is_timed_out(since, now) {
                 let remaining = join(self.drains[index].targets().map(|(key, _)| key), ", ");
-                let (node, timeout) = (&self.nodes[index], format_duration(self.options.timeout));
+                let node = &self.nodes[index];
+                let timeout = format_duration(self.options.timeout);
                 let failure =
                     failure!(Timeout, "{node} was not drained within {timeout}").with_hint(REMEDY_HINT);
                 self.fail(index, failure.with_cause(format!("remaining: {remaining}")));
             }
         }
+
         if self.states.iter().any(|state| matches!(state, NodeState::Failed(_))) {
             return;
         }
+
         let active = self.states.iter().filter(|state| matches!(state, NodeState::Active(_))).count();
         let capacity = self.options.parallel.max(1).saturating_sub(active);
         for state in self.states.iter_mut().filter(|state| matches!(state, NodeState::Queued)).take(capacity)
@@ -292,7 +304,8 @@ impl<'a> Drain<'a> {
         }
     }
 
-    /// Returns whether one of several nodes has timed out. A single node relies on the step's timeout instead.
+    /// Returns whether one of several nodes has timed out. A single node relies on the step's timeout
+    /// instead.
     fn is_timed_out(&self, since: Instant, now: Instant) -> bool {
         let limit = self.options.timeout;
         self.nodes.len() > 1 && !limit.is_zero() && now.saturating_duration_since(since) >= limit
@@ -306,6 +319,7 @@ impl<'a> Drain<'a> {
         {
             return Err(error.to_failure());
         }
+
         let action = self.drains[index].handle_response(&key, &response, &mut self.ledger, Instant::now());
         self.record_moved();
         match action {
@@ -328,28 +342,33 @@ impl<'a> Drain<'a> {
             self.source_errors.insert("the lock", error.to_string());
             return Ok(());
         }
+
         self.source_errors.remove("the lock");
         let now = Instant::now();
         if self.paused_until.is_some_and(|until| until > now) {
             return Ok(());
         }
+
         self.paused_until = None;
         let mut ready: Vec<(usize, PodKey)> = Vec::new();
         let active: Vec<usize> = (0..self.drains.len())
             .filter(|index| matches!(self.states[*index], NodeState::Active(_)))
             .collect();
         safeguards.update_holds(&mut self.drains, &active, &self.ledger, now);
+
         for &index in &active {
             let capacity = MAX_IN_FLIGHT.saturating_sub(in_flight.len() + ready.len());
             let keys = self.drains[index].take_ready(capacity, &mut self.ledger, &self.replacements, now);
             ready.extend(keys.into_iter().map(|key| (index, key)));
         }
+
         safeguards.inspect_due_pods(&self.drains, now);
         for (index, key) in &ready {
             if self.drains[*index].pods.get(key).is_some_and(PodDrain::is_unmanaged) {
                 manifest::save(self.ctx, key).await;
             }
         }
+
         let changes: Vec<Change> =
             ready.iter().map(|(index, key)| self.eviction_change(&self.drains[*index], key)).collect();
         self.ctx.begin_changes(&changes, crate::context::Direction::Apply).await?;
@@ -364,6 +383,7 @@ impl<'a> Drain<'a> {
         let permit = self.ctx.permit().clone();
         let node = self.nodes[index].clone();
         let grace = (self.options.grace_period >= 0).then_some(self.options.grace_period);
+
         let disable_eviction = self.options.disable_eviction;
         let deletion = self.selection.clone().filter(Selection::deletes);
         async move {
@@ -414,6 +434,7 @@ impl<'a> Drain<'a> {
         if self.is_progress_stale {
             return;
         }
+
         let source_error = self.source_errors.values().next().map(String::as_str);
         let ended = self.states.iter().filter(|state| state.has_ended());
         let summary = DrainSummary {
@@ -422,11 +443,13 @@ impl<'a> Drain<'a> {
             nodes: (self.nodes.len() > 1).then(|| (ended.count(), self.nodes.len())),
             is_listing: !self.is_synced(),
         };
+
         self.replacements.surplus = self.ctx.shared.with_impact(|impact| impact.apps.surplus.0.clone());
         let mut progress = build_progress(&self.drains, &self.ledger, &self.replacements, &summary, now);
         let moved = self.ctx.checkpoint().moved.get(&self.ctx.index).map_or(0, BTreeSet::len);
         progress.moved = u64::try_from(moved).ok();
         self.block_times.update(self.ctx, if is_finished { &[] } else { &progress.waits });
+
         if self.last_progress.as_ref().is_none_or(|(_, previous)| *previous != progress) {
             self.ctx.progress(progress.clone());
         }
@@ -475,11 +498,13 @@ impl<'a> Drain<'a> {
         if !deleted.is_empty() {
             message.push_str(&format!(", {}", describe_deleted_pods(&deleted)));
         }
+
         match stay {
             0 => {}
             1 => message.push_str(", 1 pod remains on the node"),
             many => message.push_str(&format!(", {many} pods remain on the node")),
         }
+
         let mut pending = replacement_lines(&self.drains, &self.ledger, &self.replacements);
         pending.retain(|line| !line.is_settled);
         if let Some(first) = pending.first() {
@@ -490,6 +515,7 @@ impl<'a> Drain<'a> {
         for arrival in self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(true)) {
             message.push_str(&format!("; {arrival}"));
         }
+
         let mut warnings: Vec<String> =
             self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(false)).collect();
         let skipped = join(self.drains.iter().flat_map(NodeDrain::skipped_pods), ", ");
@@ -506,7 +532,8 @@ impl<'a> Drain<'a> {
         if let Some(selection) = &self.selection {
             return selection.change();
         }
-        let (node, pod) = (Some(drain.node.clone()), key.clone());
+        let node = Some(drain.node.clone());
+        let pod = key.clone();
         if self.options.disable_eviction {
             Change::Delete { node, pod, why: String::new() }
         } else {

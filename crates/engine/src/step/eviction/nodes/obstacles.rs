@@ -13,8 +13,8 @@ const MAX_LISTED_PODS: usize = 12;
 impl Drain<'_> {
     /// Returns `outcome` if every node is drained, or else a failure that lists the remaining pods.
     ///
-    /// As in kubectl, a missing permission does not keep the run's other nodes from being drained. The last drain step
-    /// retries such pods and reports them.
+    /// As in kubectl, a missing permission does not keep the run's other nodes from being drained. The last
+    /// drain step retries such pods and reports them.
     pub(super) async fn conclude(&mut self, outcome: Outcome) -> StepResult {
         let mut nodes: Vec<NodeName> = Vec::new();
         let mut remaining: Vec<(PodKey, Obstacle)> = Vec::new();
@@ -24,6 +24,7 @@ impl Drain<'_> {
                 remaining.extend(obstacles.iter().cloned());
             }
         }
+
         let Some((_, first)) = remaining.first() else { return Ok(outcome) };
         let pods = abbreviate(remaining.iter().map(|(pod, _)| pod), MAX_LISTED_PODS);
         let is_forbidden =
@@ -36,6 +37,7 @@ impl Drain<'_> {
             self.ctx.save(|checkpoint| checkpoint.undrained.extend(nodes))?;
             return Ok(Outcome::Done(message));
         }
+
         let mut findings: BTreeMap<GateId, String> = BTreeMap::new();
         let mut causes = Vec::new();
         for (pod, Obstacle { failure, finding }) in &remaining {
@@ -45,10 +47,12 @@ impl Drain<'_> {
             }
             causes.push(cause);
         }
+
         for (finding, evidence) in &findings {
             self.ctx.is_finding_accepted(finding, evidence).await;
         }
         causes.truncate(MAX_LISTED_PODS);
+
         let hints: BTreeSet<&String> =
             remaining.iter().filter_map(|(_, one)| one.failure.hint.as_ref()).collect();
         let failure = Failure::new(first.failure.kind, format!("could not evict {pods}"));

@@ -30,6 +30,7 @@ impl<'a> Drain<'a> {
             let verb = if selection.deletes() { "deleted" } else { "evicted" };
             return Some(Outcome::Done(format!("{pod} was {verb}")));
         }
+
         match drain.targets().next().and_then(|(_, entry)| entry.wait()) {
             None => Some(Outcome::not_needed(format!("a drain does not evict {pod}"))),
             Some(wait) if wait.budget.is_some() || Instant::now() >= selection.deadline => {

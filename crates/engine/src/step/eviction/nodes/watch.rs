@@ -6,8 +6,8 @@ use pitstop_domain::{Delta, Failure, FailureKind, NodeRow, PodRow};
 use tokio::time::Instant;
 
 impl Drain<'_> {
-    /// Fetches which pods serve admission webhooks, so that they are evicted after the others. Only warns if access is
-    /// forbidden.
+    /// Fetches which pods serve admission webhooks, so that they are evicted after the others. Only warns if
+    /// access is forbidden.
     pub(super) async fn load_admission_webhooks(&mut self) -> Result<(), Failure> {
         let cluster = self.ctx.cluster();
         let result = self.ctx.retry("listing admission webhooks", || cluster.fetch_admission()).await;
@@ -22,8 +22,8 @@ impl Drain<'_> {
         Ok(())
     }
 
-    /// Returns the change in a watch event. Transient errors are recorded for `source`, and permanent ones end the
-    /// drain.
+    /// Returns the change in a watch event. Transient errors are recorded for `source`, and permanent ones
+    /// end the drain.
     pub(super) async fn handle_event<R>(
         &mut self,
         source: &'static str,
@@ -36,6 +36,7 @@ impl Drain<'_> {
             }
             Err(error) => error,
         };
+
         match error.kind {
             FailureKind::Forbidden if error.is_polling => {
                 if self.polled_sources.insert(source) {
@@ -70,6 +71,7 @@ impl Drain<'_> {
                     self.cache_daemonset(row).await?;
                 }
             }
+
             let now = Instant::now();
             let nodes = &self.nodes;
             if let Some(first) = self.drains.first_mut() {
@@ -77,6 +79,7 @@ impl Drain<'_> {
                     |row: &&PodRow| row.node.as_ref().is_some_and(|node| nodes.contains(node));
                 rows.iter().filter(is_on_drained_node).for_each(|row| first.mark_present(&row.key.uid));
             }
+
             for (index, drain) in self.drains.iter_mut().enumerate() {
                 if node_index.is_none_or(|only| only == index) {
                     drain.apply_pod_delta(&delta, &self.daemonsets, now);
@@ -131,10 +134,12 @@ impl Drain<'_> {
             }
             bail!(NotFound, "node {name} was deleted");
         };
+
         host.ends_with_pod =
             row.platform() == Some(pitstop_domain::cluster::node::platform::Platform::Fargate);
         host.is_not_ready = !row.is_ready();
         host.not_ready_since = row.ready_since.filter(|_| host.is_not_ready);
+
         let hint = "find out who uncordoned it, then abort, or cordon it and retry";
         let when = match &self.cordoned_uids[index] {
             Some(uid) if *uid != row.uid => {

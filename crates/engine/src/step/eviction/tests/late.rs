@@ -1,5 +1,5 @@
-//! Tests for responses that arrive after the pod is gone, counting evictions across attempts, and pods that the user
-//! skips.
+//! Tests for responses that arrive after the pod is gone, counting evictions across attempts, and pods that
+//! the user skips.
 
 use super::*;
 
@@ -13,13 +13,16 @@ async fn releases_pdb_when_pod_disappears_before_response() {
             vec![budget("web", 1)],
             reserved.clone(),
         );
+
         let now = Instant::now();
         let sent = fixture.take_ready(16, now);
         assert_eq!(names(&sent), ["a"]);
+
         fixture.apply(Delta::Remove(pod("a")));
         assert!(fixture.take_ready(16, now).is_empty(), "the response has not arrived yet");
         assert!(matches!(fixture.respond(&sent[0], response, now), DrainAction::Continue));
         assert_eq!(reserved.purpose(&budget("web", 1).key), None, "no eviction is in flight");
+
         fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
         assert_eq!(names(&fixture.take_ready(16, now)), ["b"]);
     }
@@ -63,12 +66,16 @@ async fn skipped_pod_is_not_counted_as_staying() {
         reserved.clone(),
     );
     assert!(fixture.take_ready(16, Instant::now()).is_empty());
+
     let skip_request = tokio::spawn({
-        let (reserved, key) = (reserved.clone(), key.clone());
+        let reserved = reserved.clone();
+        let key = key.clone();
         async move { reserved.request_skip(&key, Duration::from_secs(10)).await }
     });
+
     tokio::task::yield_now().await;
     assert_eq!(fixture.drain.pending_skips(&reserved), std::slice::from_ref(&key));
+
     fixture.drain.skip_pod(&key);
     reserved.acknowledge_skip(&key);
     assert!(skip_request.await.expect("an answer"), "a drain handled the request");

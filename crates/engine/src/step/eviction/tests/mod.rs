@@ -134,10 +134,12 @@ async fn does_not_evict_while_resolution_holds_pdb() {
         vec![budget("web", 1)],
         reserved.clone(),
     );
+
     let now = Instant::now();
     let hold = reserved.try_reserve(&key, ReservationPurpose::Resolution);
     assert!(fixture.take_ready(16, now).is_empty());
     assert!(fixture.progress().items[0].contains("reserved for a remedy"), "{:?}", fixture.progress());
+
     drop(hold);
     assert_eq!(names(&fixture.take_ready(16, now)), ["a"]);
     assert_eq!(reserved.purpose(&key), Some(ReservationPurpose::Eviction));
@@ -151,14 +153,17 @@ async fn stale_status_does_not_restore_disruptions() {
     fixture.respond(&first[0], Ok(Eviction::Accepted), now);
     // This status was written before the server decremented the PDB, but arrives after the response.
     fixture.ledger.apply(Delta::Upsert(budget("web", 2)));
+
     let second = fixture.take_ready(16, now);
     assert_eq!(names(&second), ["b"]);
+
     fixture.respond(&second[0], Ok(Eviction::Accepted), now);
     fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
     assert!(
         fixture.take_ready(16, now).is_empty(),
         "b used the disruption, but the status does not show it yet"
     );
+
     fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["b".into()], ..budget("web", 1) }));
     assert_eq!(names(&fixture.take_ready(16, now)), ["c"]);
 }
@@ -192,6 +197,7 @@ async fn retries_refusal_after_status_change_or_delay() {
     let sent = fixture.take_ready(16, now);
     fixture.respond(&sent[0], Err(budget_full_error()), now);
     assert!(fixture.take_ready(16, now + Duration::from_secs(4)).is_empty());
+
     let due = fixture.ledger.next_wake().expect("a moment");
     assert!(
         fixture.progress().items[0].contains("(requires 2, has 2); retrying in"),
@@ -199,6 +205,7 @@ async fn retries_refusal_after_status_change_or_delay() {
         fixture.progress()
     );
     assert_eq!(names(&fixture.take_ready(16, due)), ["a"]);
+
     fixture.respond(&sent[0], Err(budget_full_error()), now);
     fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
     assert_eq!(names(&fixture.take_ready(16, now)), ["a"]);
@@ -270,6 +277,7 @@ async fn ledger_predicts_api_server_decision() {
         EvictionDecision::Wait(wait) => assert!(wait.reason.contains(expected), "{wait:?}"),
         EvictionDecision::Now(_) => panic!("sent, although {expected}"),
     };
+
     let web = pod("a");
     let unready = PodRow { ready: false, ..pod("a") };
     assert_eq!(
@@ -278,6 +286,7 @@ async fn ledger_predicts_api_server_decision() {
         "webhooks answer first"
     );
     assert_waits(decide(&web, vec![BudgetRow { observed: 0, ..budget("web", 1) }]), "status is out of date");
+
     let unsatisfiable = BudgetRow { demand: BudgetConstraint::Nothing, ..budget("web", 0) };
     assert_eq!(
         decide(&web, vec![unsatisfiable.clone()]),
@@ -289,8 +298,10 @@ async fn ledger_predicts_api_server_decision() {
         EvictionDecision::Now(None),
         "the PDB is satisfied without it"
     );
+
     let unmet = BudgetRow { healthy: 1, ..budget("web", 0) };
     assert_waits(decide(&unready, vec![unmet.clone()]), "requires 2, has 1");
+
     let lenient = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
     assert_eq!(decide(&unready, vec![lenient]), EvictionDecision::Now(None));
     assert_eq!(
@@ -389,6 +400,7 @@ async fn cluster_dns_waits_unless_it_has_ready_sibling() {
         row.owner.as_mut().expect("an owner").uid = "dns".into();
         PodRow { node: Some(node.into()), ..row }
     };
+
     let now = Instant::now();
     for (sibling, next) in [(None, &[][..]), (Some(dns("dns-2", "w2")), &["dns-1"][..])] {
         let mut pods = vec![dns("dns-1", "w1"), with_priority("web", 0)];
@@ -409,11 +421,13 @@ async fn ignores_pod_that_returns_to_node() {
         fixture.respond(&key, Ok(Eviction::Accepted), now);
     }
     fixture.apply(Delta::Remove(pod("db-0")));
+
     let mut recreated = pod("db-0");
     recreated.key.uid = "uid-new".into();
     fixture.apply(Delta::Upsert(recreated.clone()));
     assert!(fixture.take_ready(16, now).is_empty());
     assert!(fixture.take_log().contains("was recreated on w1 with a new UID"));
+
     // A replacement that tolerates the cordon is ignored too.
     let mut other = pod("web-2");
     other.tolerates_cordon = true;
@@ -429,6 +443,7 @@ async fn ignores_pod_that_returns_to_node() {
                 .count()
                 == 2
     );
+
     // A pod that was bound just as the node was cordoned must be evicted.
     let late = PodRow { owner: None, ..pod("late") };
     fixture.apply(Delta::Upsert(PodRow { owner: pod("x").owner, ..late }));
@@ -469,6 +484,7 @@ async fn estimates_remaining_time_from_eviction_rate() {
             fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
         }
     }
+
     let text = fixture.progress().text;
     assert_eq!(text, "2 of 4 pods removed, 0 terminating, 2 waiting; about 22s left");
 }

@@ -22,12 +22,14 @@ async fn tries_each_pod_once_then_retries_slowly() {
     let mut fixture = Fixture::new(vec![pod("a"), pod("b")], vec![zero]);
     let now = Instant::now();
     assert!(!fixture.progress().items.join("\n").contains("blocked"), "no eviction has been requested yet");
+
     for name in ["a", "b"] {
         let sent = fixture.take_ready(16, now);
         assert_eq!(names(&sent), [name], "one at a time, with no early retry");
         fixture.respond(&sent[0], Err(no_disruptions_error()), now);
     }
     assert!(fixture.take_ready(16, now + BLOCKED_RETRY / 2).is_empty());
+
     let progress = fixture.progress().items.join("\n");
     assert!(progress.contains("shop/a: blocked by PDB shop/web: maxUnavailable 0"), "{progress}");
     assert_eq!(names(&fixture.take_ready(16, now + BLOCKED_RETRY * 2)), ["a"]);
@@ -49,6 +51,7 @@ async fn evicts_immediately_after_pdb_is_relaxed() {
             }));
         },
     ];
+
     for release in changes {
         let mut fixture = Fixture::new(vec![pod("a")], vec![single_pod_budget("db")]);
         let now = Instant::now();
@@ -66,6 +69,7 @@ async fn operator_managed_pod_is_not_reported_as_blocked() {
     vm.labels.insert("kubevirt.io".into(), "virt-launcher".into());
     let mut broker = pod("broker");
     broker.owner.as_mut().expect("an owner").api_version = "example.net/v1".into();
+
     for (row, expected) in [(vm, "the rejected eviction"), (broker, "may allow the eviction")] {
         let mut fixture = Fixture::new(vec![row], vec![single_pod_budget("db")]);
         let now = Instant::now();

@@ -1,8 +1,8 @@
 //! Packs the journals of a run and of a roll's node runs into one blob for storage in the cluster.
 //!
-//! The blob is the gzipped text of the files, each starting with its header, without secrets, command output and superseded
-//! lines. Every write sends all of it to etcd, so history that a resume does not need is included only as far as it is cheap.
-//! New journal lines are read only once.
+//! The blob is the gzipped text of the files, each starting with its header, without secrets, command output
+//! and superseded lines. Every write sends all of it to etcd, so history that a resume does not need is
+//! included only as far as it is cheap. New journal lines are read only once.
 
 mod part;
 mod redact;
@@ -56,7 +56,8 @@ impl JournalPacker {
         Self { path: directory(state_dir).join(format!("{run}.jsonl")), ..Self::default() }
     }
 
-    /// Packs the journals into at most `max_bytes`, and within the memory limit of a reader. Fails if what a resume needs does not fit.
+    /// Packs the journals into at most `max_bytes`, and within the memory limit of a reader. Fails if what a
+    /// resume needs does not fit.
     pub fn pack(&mut self, max_bytes: usize) -> Result<Vec<u8>, Failure> {
         self.own.read_new_lines(&self.path).map_err(io_failure(&self.path, "read"))?;
         self.read_node_runs()?;
@@ -87,7 +88,8 @@ impl JournalPacker {
                 read => read.map_err(io_failure(&path, "read"))?,
             }
 
-            // Until the roll has recorded the result, this journal is all that keeps a successor from rebooting the node again.
+            // Until the roll has recorded the result, this journal is all that keeps a successor from
+            // rebooting the node again.
             if self.own.node_runs.recorded.contains(run) {
                 part.seal_if_over().map_err(io_failure(&path, "packed"))?;
             }
@@ -95,7 +97,8 @@ impl JournalPacker {
         Ok(())
     }
 
-    /// Joins the parts that a resume or an abort needs, and as many of the others as the history's share allows.
+    /// Joins the parts that a resume or an abort needs, and as many of the others as the history's share
+    /// allows.
     fn concatenate(&mut self, extent: Extent, max_bytes: usize) -> io::Result<Packed> {
         let mut copy = self.own.pack(extent.lowest)?;
         let share = if self.own.end.is_some() { FINAL_HISTORY_BYTES } else { ACTIVE_HISTORY_BYTES };

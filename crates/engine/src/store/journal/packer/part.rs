@@ -16,9 +16,11 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// The number of nodes from which the taints of single nodes are omitted. The checkpoint lists those that remain.
+/// The number of nodes from which the taints of single nodes are omitted. The checkpoint lists those that
+/// remain.
 const MANY_NODES: usize = 20;
-/// The checkpoint's field with the cluster's state before the run. It is large, so a journal has it only once.
+/// The checkpoint's field with the cluster's state before the run. It is large, so a journal has it only
+/// once.
 const INITIAL_STATE: &str = "found";
 
 /// Compressed lines, and the memory that reading them needs.
