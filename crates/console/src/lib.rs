@@ -1,7 +1,8 @@
-//! The terminal console. `update` changes the `Model`, `view` draws it, and the binary's `tui` module drives both.
+//! The terminal console. `update` changes the `Model`, `view` draws it, and the binary's `tui` module drives
+//! both.
 //!
-//! The crate has no access to tasks, the clock or the terminal. It receives events as `Msg` values, returns actions as
-//! `Effect` values, and takes the time from the timestamps in messages.
+//! The crate has no access to tasks, the clock or the terminal. It receives events as `Msg` values, returns
+//! actions as `Effect` values, and takes the time from the timestamps in messages.
 
 pub mod dialogs;
 pub mod input;

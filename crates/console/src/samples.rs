@@ -108,8 +108,8 @@ pub fn log_line(level: &str, node_name: &str, text: &str) -> LogLine {
     }
 }
 
-/// Returns a connected model with three control-plane nodes, two workers (one cordoned, one NotReady), two PDBs and
-/// four pods.
+/// Returns a connected model with three control-plane nodes, two workers (one cordoned, one NotReady), two
+/// PDBs and four pods.
 pub fn model() -> Model {
     let mut model = Model::new(Setup::default(), (120, 40), NOW);
     let cordoned = NodeRow { cordoned: true, ..node("worker-1") };
@@ -121,6 +121,7 @@ pub fn model() -> Model {
         pod("team-b", "web", 2, "worker-2"),
         pod("team-b", "web", 3, "cp-1"),
     ];
+
     let budgets = vec![budget("team-b", "web", 2, 3), budget("team-a", "api", 1, 1)];
     let generation = Generation(1);
     for msg in [

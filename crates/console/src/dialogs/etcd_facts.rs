@@ -1,5 +1,5 @@
-//! The facts about etcd in confirmation dialogs: its state with a node down, the source of a snapshot, and what a
-//! defragmentation reclaims.
+//! The facts about etcd in confirmation dialogs: its state with a node down, the source of a snapshot, and
+//! what a defragmentation reclaims.
 
 use crate::model::Model;
 use crate::status::phase::source_state;
@@ -15,8 +15,8 @@ pub(super) fn current(model: &Model) -> Option<&EtcdView> {
     model.known.cluster.etcd.as_ref().filter(|etcd| !is_stale && !etcd.is_unreachable())
 }
 
-/// Describes each etcd cluster as it will be while `node` is down or, if `is_removed` is set, after its member is
-/// removed. Returns nothing for a worker.
+/// Describes each etcd cluster as it will be while `node` is down or, if `is_removed` is set, after its
+/// member is removed. Returns nothing for a worker.
 pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> Vec<Fact> {
     let mut facts = Vec::new();
     for cluster in current(model).into_iter().flat_map(EtcdView::clusters) {
@@ -31,9 +31,13 @@ pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> 
             Some(0) => (FactTone::Attention, "No other member may fail".to_owned()),
             Some(spare) => (FactTone::Good, format!("{spare} more may fail")),
         };
-        let (healthy, voters, needed) = (after.healthy, after.voters, after.needed());
+
+        let healthy = after.healthy;
+        let voters = after.voters;
+        let needed = after.needed();
         let counts =
             format!("With {node} {condition}: {healthy} of {voters} members up; quorum needs {needed}");
+
         let describe = |other: &MemberRow| {
             let state = match (other.health.is_healthy(), other.is_leader()) {
                 _ if other.id == member.id => condition.to_uppercase(),
@@ -45,6 +49,7 @@ pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> 
             };
             format!("{} {state}", other.label())
         };
+
         let members: Vec<String> = cluster.members.iter().map(describe).collect();
         facts.push(Fact::plain(&cluster.label(), counts));
         facts.push(Fact::plain("", members.join(", ")));
@@ -53,6 +58,7 @@ pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> 
             facts.push(Fact::with_tone(FactTone::Attention, "", format!("{node} is the leader now")));
         }
     }
+
     if facts.is_empty() && current(model).is_none() && model.known.cluster.hosts_control_plane_or_etcd(node) {
         facts.push(Fact::with_tone(FactTone::Attention, "etcd", "Unknown: there is no current status"));
     }
@@ -82,18 +88,21 @@ pub(super) fn missing_access(model: &Model) -> Option<Fact> {
     Some(Fact::with_tone(FactTone::Bad, "etcd", reason))
 }
 
-/// Lists the members on `only` (or all) in the order of their defragmentation, with their sizes and the expected
-/// saving.
+/// Lists the members on `only` (or all) in the order of their defragmentation, with their sizes and the
+/// expected saving.
 pub(super) fn defragmentation(model: &Model, only: Option<&NodeName>) -> Vec<Fact> {
     let Some(etcd) = current(model) else {
         return vec![Fact::with_tone(FactTone::Attention, "size", "Unknown: there is no current status")];
     };
+
     let all = etcd.clusters().flat_map(|cluster| cluster.members.iter().map(move |member| (cluster, member)));
     let mut members: Vec<(&EtcdView, &MemberRow)> = all
         .filter(|(_, member)| !member.learner && only.is_none_or(|node| member.node.as_ref() == Some(node)))
         .collect();
     members.sort_by_key(|(_, member)| &member.node);
-    let (mut facts, mut saving) = (Vec::new(), 0);
+
+    let mut facts = Vec::new();
+    let mut saving = 0;
     for (cluster, member) in members {
         let text = match member.current_status() {
             None => "unreachable, skipped".to_owned(),
@@ -110,6 +119,7 @@ pub(super) fn defragmentation(model: &Model, only: Option<&NodeName>) -> Vec<Fac
                 )
             }
         };
+
         let name = format!("{} {}", member.label(), cluster.name);
         let label = if only.is_some() { "size" } else { "order" };
         facts.push(Fact::plain(
@@ -117,6 +127,7 @@ pub(super) fn defragmentation(model: &Model, only: Option<&NodeName>) -> Vec<Fac
             format!("{}: {text}", name.trim_end()),
         ));
     }
+
     facts.push(Fact::plain("saving", format!("about {}", format_bytes(saving))));
     facts
 }

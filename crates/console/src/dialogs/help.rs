@@ -48,11 +48,13 @@ fn draw_all(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scr
         hint.label.to_lowercase().contains(&query)
             || hint.keys.split(' ').any(|key| key.to_lowercase() == query)
     };
+
     let mut sections = keymap::help_sections(model);
     for (_, hints) in &mut sections {
         hints.retain(matches_query);
     }
     sections.retain(|(_, hints)| !hints.is_empty());
+
     let key_width =
         sections.iter().flat_map(|(_, hints)| hints).map(|hint| width(&hint.keys)).max().unwrap_or(0);
     let mut body = Vec::new();
@@ -65,9 +67,11 @@ fn draw_all(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scr
             body.extend(hint_lines(style, hint, key_width, max_width));
         }
     }
+
     if body.is_empty() {
         body.push(style.line(Tone::Muted, "no matching keys"));
     }
+
     let bottom = vec![match &model.searching {
         None => style.line(Tone::Muted, "/ search   j k scroll   Esc close"),
         Some(text) => Line::from(vec![
@@ -77,6 +81,7 @@ fn draw_all(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scr
             style.span(Tone::Muted, "  Esc show all"),
         ]),
     }];
+
     Sheet {
         title: "Keys".to_owned(),
         tone: Tone::Accent,

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostKeyDialog {
     pub host: UnknownHost,
-    /// The required confirmation: `y` for a worker, otherwise the name of the node, jump host or protected context.
+    /// The required confirmation: `y` for a worker, otherwise the name of the node, jump host or protected
+    /// context.
     #[serde(rename = "rung")]
     pub level: ConfirmLevel,
     pub facts: Vec<Fact>,
@@ -39,11 +40,13 @@ pub(crate) fn host_key_dialog(model: &Model, host: &UnknownHost) -> HostKeyDialo
         Some(node) => ConfirmLevel::TypeName(node.0.clone().into()),
         None => ConfirmLevel::TypeName(host.name.clone()),
     };
+
     let kind = match host.algorithm.as_str() {
         "ssh-ed25519" => "ed25519",
         "ssh-rsa" => "rsa",
         _ => "ecdsa",
     };
+
     let role = host.node.as_ref().map_or_else(|| "a jump host".to_owned(), |node| format!("node {node}"));
     let facts = vec![
         Fact::plain("host", format!("{}, {role}", host.name)),
@@ -91,10 +94,12 @@ impl HostKeyDialog {
         if key.repeat && key.code != Code::Backspace {
             return Reply::Stay;
         }
+
         let name = match &self.level {
             ConfirmLevel::Key => return handle_yes_no_key(&mut self.prompt, &mut self.notice, key, now),
             ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name,
         };
+
         match key.code {
             Code::Esc => return Reply::Close,
             Code::Enter if *name != self.prompt.typed => {
@@ -142,6 +147,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dia
             bottom.push(button_line(style, armed, true, "Enter", "trust"));
         }
     }
+
     let title = format!("Trust the host key for {}?", dialog.host.name);
     let question =
         Question { title: &title, facts: &dialog.facts, detail: Detail::Everything, bottom, scroll: 0 };

@@ -1,10 +1,11 @@
 //! The dialogs shown above the panes, with one module for each dialog's state, keys and drawing.
 //!
-//! A dialog's `on_key` changes only its own state and returns a [`Reply`]. Its `act` then performs what concerns the model.
+//! A dialog's `on_key` changes only its own state and returns a [`Reply`]. Its `act` then performs what
+//! concerns the model.
 //!
-//! Only the dialog for a run's next action and the notice of a handover open without a key press. A dialog that can make
-//! changes accepts confirmation only after an arming delay, which restarts when its text changes. It starts with Cancel
-//! focused, and neither Enter alone nor a repeating key confirms it.
+//! Only the dialog for a run's next action and the notice of a handover open without a key press. A dialog
+//! that can make changes accepts confirmation only after an arming delay, which restarts when its text
+//! changes. It starts with Cancel focused, and neither Enter alone nor a repeating key confirms it.
 
 pub mod confirm;
 pub mod container_log;
@@ -185,8 +186,8 @@ pub(crate) fn handle_paste(model: &mut Model, text: &str) {
 
 /// Handles a terminal resize.
 ///
-/// The topmost prompt restarts its arming delay because it is redrawn. If the terminal is too small to draw prompts,
-/// they are closed so that no key can confirm them unseen.
+/// The topmost prompt restarts its arming delay because it is redrawn. If the terminal is too small to draw
+/// prompts, they are closed so that no key can confirm them unseen.
 pub(crate) fn handle_resize(model: &mut Model, size: (u16, u16)) {
     model.size = size;
     let now = model.now;

@@ -1,6 +1,7 @@
 //! The prompt for the passphrase of an SSH key.
 //!
-//! The passphrase itself never reaches this module. The shell keeps it and reports only that something was typed.
+//! The passphrase itself never reaches this module. The shell keeps it and reports only that something was
+//! typed.
 
 use super::prompt::view::{WIDTH, button_line, notice_lines, register_buttons};
 use super::{Dialog, Reply};
@@ -101,6 +102,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, dialog: &Passphras
         Fact::plain("key", &*dialog.path),
         Fact::plain("cached", "in memory until you quit; the passphrase is not stored"),
     ];
+
     let mut bottom = notice_lines(style, dialog.notice.as_deref(), max_width);
     let dots = "*".repeat(usize::from(dialog.dots));
     let more = if dialog.dots >= MAX_MASK_LEN { style.glyphs.ellipsis } else { "" };
@@ -111,12 +113,14 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, dialog: &Passphras
         Span::styled(" ", style.theme.style(Tone::Call)),
         Span::styled(" ".repeat(20), field),
     ]));
+
     bottom.push(Line::default());
     bottom.push(if dialog.is_opening {
         style.line(Tone::Busy, "unlocking the key")
     } else {
         button_line(style, dialog.dots > 0, true, "Enter", "unlock")
     });
+
     let body = fact_list::render(style, &facts, max_width);
     let title = "SSH key passphrase required".to_owned();
     let sheet = Sheet { title, tone: Tone::Accent, body, scroll: None, is_prompt: true, bottom, max_width };

@@ -69,6 +69,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, qui
         .iter()
         .filter(|background| background.is_live())
         .map(|background| &background.run);
+
     for run in model.live_runs().chain(background).filter(|run| run.contact.is_none()) {
         let state = labels::run_state_badge(style, run.state);
         let text = format!("{} {}, step {}", state.glyph, state.label, labels::step_counter(run));
@@ -82,14 +83,17 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, qui
         });
     }
     facts.extend(model.starting.values().map(|request| Fact::plain(&request.kind.to_string(), "starting")));
+
     let text = if model.setup.demo.is_some() {
         "The simulated cluster is deleted"
     } else {
         "Changes remain. Resume later, or abort first to undo them"
     };
     facts.push(Fact::plain("on quit", text));
+
     let mut bottom = notice_lines(style, quit.notice.as_deref(), max_width);
     bottom.push(button_line(style, quit.prompt.is_armed(model.now), true, "y", "quit"));
+
     let pinned = Question {
         title: "Quit with work in progress?",
         facts: &facts,

@@ -1,7 +1,7 @@
 //! Runs that continue in a cluster after the console has switched to another.
 //!
-//! A run's checks depend on the state of its own cluster, so its steps can be confirmed only there. The header shows
-//! its status, and `:ctx` switches back to it.
+//! A run's checks depend on the state of its own cluster, so its steps can be confirmed only there. The
+//! header shows its status, and `:ctx` switches back to it.
 
 use pitstop_domain::{RunState, RunView};
 use serde::{Deserialize, Serialize};

@@ -20,7 +20,8 @@ pub struct EvictedPods {
     /// Up to `MAX_LISTED_PODS` replacements that are not serving yet, with unscheduled ones first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<PodKey>,
-    /// Whether one of their applications is unhealthy for another reason, so that not every pod may be running.
+    /// Whether one of their applications is unhealthy for another reason, so that not every pod may be
+    /// running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_other_failures: bool,
     /// `None` once the run is over and nothing is left to recover.
@@ -67,8 +68,8 @@ impl EvictedPods {
         self.owners.values().find(|owner| owner.app.as_ref() == Some(&app))
     }
 
-    /// Records the pods on `nodes` before the first eviction. Pods without a controller are not tracked, because their
-    /// loss was confirmed.
+    /// Records the pods on `nodes` before the first eviction. Pods without a controller are not tracked,
+    /// because their loss was confirmed.
     pub fn capture(model: &Model, run: &RunView, nodes: &[NodeName]) -> Self {
         let mut evicted = Self { impact: Unstored(Some(Default::default())), ..Self::default() };
         for pod in nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node)) {

@@ -49,8 +49,8 @@ pub fn typical_duration(model: &Model, run: &RunView, view: &StepView) -> Estima
     model.known.history.typical.of_step(view.step.kind, run.is_on_control_plane())
 }
 
-/// Returns a warning if a running step is taking much longer than usual and may need attention. There is none while
-/// the whole cluster is unreachable, because the step may have finished unobserved.
+/// Returns a warning if a running step is taking much longer than usual and may need attention. There is none
+/// while the whole cluster is unreachable, because the step may have finished unobserved.
 pub fn slow_step_warning(model: &Model, run: &RunView, view: &StepView) -> Option<String> {
     let StepState::Running(since) = view.state else { return None };
     let is_held = view.step.kind == StepKind::Reboot && !view.request_sent;
@@ -61,16 +61,20 @@ pub fn slow_step_warning(model: &Model, run: &RunView, view: &StepView) -> Optio
     {
         return None;
     }
-    let (elapsed, typical) = (model.now.since(since), typical_duration(model, run, view));
+
+    let elapsed = model.now.since(since);
+    let typical = typical_duration(model, run, view);
     if !typical.is_measured {
         let is_slow = view.step.kind == StepKind::Back && elapsed >= DEFAULT_SLOW_BOOT;
         return is_slow.then(|| "slower than expected".to_owned());
     }
+
     let factor = elapsed.as_secs() / typical.duration.max(MIN_TYPICAL_DURATION).as_secs();
     (factor >= SLOW_FACTOR).then(|| format!("{factor}x slower than usual"))
 }
 
-/// Returns whether a step has taken so long, or its node is so broken, that the estimate of the run no longer holds.
+/// Returns whether a step has taken so long, or its node is so broken, that the estimate of the run no longer
+/// holds.
 pub fn has_outrun_estimate(model: &Model, run: &RunView) -> bool {
     crate::status::service::with_node_runs(run).any(|run| {
         let Some(view) = run

@@ -1,5 +1,5 @@
-//! The selection, filter, sort order and marks of a list. The selection is stored by key, so it follows a row that
-//! moves.
+//! The selection, filter, sort order and marks of a list. The selection is stored by key, so it follows a row
+//! that moves.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -45,8 +45,8 @@ impl Query {
 pub struct ListState<K: Ord> {
     /// The selected row. In the log, `None` follows the end.
     ///
-    /// Only user input changes the selection. If the row disappears, its neighbor is not selected, because the next key
-    /// press would then act on the wrong row.
+    /// Only user input changes the selection. If the row disappears, its neighbor is not selected, because
+    /// the next key press would then act on the wrong row.
     pub selected: Option<K>,
     /// The index of the row when it was last selected. Navigation resumes there if the row disappears.
     pub place: usize,
@@ -104,8 +104,8 @@ impl<K: Ord + Clone> ListState<K> {
     }
 }
 
-/// Returns which of `len` rows to draw in `height` lines. The selected row is centered as far as possible. Without a
-/// selection, the last rows are shown, as when following a log.
+/// Returns which of `len` rows to draw in `height` lines. The selected row is centered as far as possible.
+/// Without a selection, the last rows are shown, as when following a log.
 pub fn visible_range(selected: Option<usize>, len: usize, height: usize) -> Range<usize> {
     let max_start = len.saturating_sub(height);
     let start = selected.map_or(max_start, |index| index.saturating_sub(height / 2).min(max_start));

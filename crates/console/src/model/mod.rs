@@ -150,7 +150,8 @@ pub struct ClusterData {
     pub etcd_history: pitstop_domain::cluster::etcd::history::EtcdHistory,
     #[serde(default)]
     pub startups: crate::model::startup::Startups,
-    /// The nodes that an earlier process has saved, until they are shown or the API server lists the current ones.
+    /// The nodes that an earlier process has saved, until they are shown or the API server lists the current
+    /// ones.
     #[serde(default)]
     pub saved_nodes: Vec<pitstop_domain::NodeRow>,
     #[serde(default)]
@@ -218,7 +219,8 @@ pub struct Flash {
     pub level: Level,
     pub text: String,
     pub at: Stamp,
-    /// The command that the message rejects. The message is cleared as soon as that command becomes available.
+    /// The command that the message rejects. The message is cleared as soon as that command becomes
+    /// available.
     #[serde(default)]
     pub refuses: Option<Command>,
 }
@@ -251,7 +253,8 @@ pub struct Setup {
     /// The policy that limits changes. Its context is set once a kubeconfig is loaded.
     pub policy: Policy,
     pub drain: DrainOptions,
-    /// Whether runs prompt only before actions, in a dialog that opens automatically, rather than before every step.
+    /// Whether runs prompt only before actions, in a dialog that opens automatically, rather than before
+    /// every step.
     #[serde(default)]
     pub confirms_actions: bool,
     /// This console's identity in the maintenance lock, as `user@host`.
@@ -311,7 +314,8 @@ pub struct Model {
     /// Runs in other contexts.
     #[serde(default, rename = "away")]
     pub background_runs: Vec<BackgroundRun>,
-    /// The runs of other processes that this console follows. Each appears in `runs` once its view has arrived.
+    /// The runs of other processes that this console follows. Each appears in `runs` once its view has
+    /// arrived.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attached: BTreeMap<RunId, OpId>,
     /// The detached run for which the user has typed the name of a protected context, and that name.
@@ -353,7 +357,8 @@ pub struct Model {
     /// The run and waiting step whose dialog has been shown, so that it does not open again once closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prompted: Option<(OpId, usize)>,
-    /// When a letter key last cancelled a dialog. Keys that follow immediately were meant for that dialog too.
+    /// When a letter key last cancelled a dialog. Keys that follow immediately were meant for that dialog
+    /// too.
     #[serde(default, rename = "said_no")]
     pub cancelled_at: Option<Stamp>,
     /// The most recent simulation, if any.
@@ -438,7 +443,8 @@ impl Model {
         self.runs.iter().find(|run| Some(run.op) == self.open)
     }
 
-    /// Returns whether `run` is a cordon or an uncordon that goes well, which gets a message instead of a pane.
+    /// Returns whether `run` is a cordon or an uncordon that goes well, which gets a message instead of a
+    /// pane.
     pub fn is_quiet(&self, run: &RunView) -> bool {
         let goes_well = match run.state {
             RunState::Running | RunState::Done => true,
@@ -450,8 +456,8 @@ impl Model {
             && !(self.focus == Pane::Run && self.open == Some(run.op))
     }
 
-    /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is showing or no
-    /// run is open.
+    /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is
+    /// showing or no run is open.
     pub fn shows_unfinished(&self) -> bool {
         self.shows_unfinished_banner || self.open_run().is_none() && !self.known.unfinished.is_empty()
     }
@@ -463,7 +469,8 @@ impl Model {
             && self.live_runs().next().is_none()
     }
 
-    /// Returns whether the run pane lists all steps, which it does while it has the focus and a step is selected.
+    /// Returns whether the run pane lists all steps, which it does while it has the focus and a step is
+    /// selected.
     pub fn lists_steps(&self) -> bool {
         self.focus == Pane::Run && self.lists.run.selected.is_some() && self.open_run().is_some()
     }

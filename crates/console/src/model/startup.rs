@@ -81,6 +81,7 @@ fn suspects(model: &Model) -> Vec<NodeName> {
     });
     let awaited =
         model.live_runs().flat_map(crate::status::service::with_node_runs).filter_map(awaited_node).cloned();
+
     // While a run waits for a host to boot, another connection attempt would only hold up its own.
     let is_booting = |node: &NodeName| {
         model.known.cluster.nodes.get(node).is_some_and(|row| {
@@ -90,10 +91,12 @@ fn suspects(model: &Model) -> Vec<NodeName> {
             )
         })
     };
+
     let unhealthy = problems(model)
         .into_iter()
         .flat_map(|problem| problem.nodes.into_iter().take(MAX_TRACED))
         .filter(|node| !is_booting(node));
+
     let mut nodes = Vec::new();
     for node in shown.chain(awaited).chain(unhealthy) {
         if nodes.len() < MAX_TRACED && !nodes.contains(&node) {

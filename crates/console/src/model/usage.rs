@@ -1,4 +1,5 @@
-//! The CPU and memory figures of nodes: usage from the metrics API if it is current, and pod requests otherwise.
+//! The CPU and memory figures of nodes: usage from the metrics API if it is current, and pod requests
+//! otherwise.
 //!
 //! All nodes use the same source, so that their figures can be compared.
 
@@ -46,7 +47,8 @@ pub fn has_metrics(model: &Model) -> bool {
     samples(model).is_some()
 }
 
-/// Returns the node's measured usage, if it is known. A sample is current only if the node has been Ready ever since.
+/// Returns the node's measured usage, if it is known. A sample is current only if the node has been Ready
+/// ever since.
 pub fn measured(model: &Model, row: &NodeRow) -> Option<NodeLoad> {
     let read_at = model.known.usage.as_ref().map(|reading| reading.at);
     let samples = samples(model).filter(|_| row.is_ready() && row.ready_since <= read_at)?;

@@ -1,7 +1,7 @@
 //! The console's watch of a rolling update.
 //!
-//! The domain infers the update from the cluster. This module tracks how far the console has passed it on to three
-//! places, so that nothing is repeated: the banner, the log pane and the state directory.
+//! The domain infers the update from the cluster. This module tracks how far the console has passed it on to
+//! three places, so that nothing is repeated: the banner, the log pane and the state directory.
 
 use pitstop_domain::observe::impact::AppOutage;
 use pitstop_domain::observe::watched_update::{ExpectedLoss, UpdateTarget};
@@ -21,7 +21,8 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub struct UpdateWatch {
     #[serde(rename = "rollout")]
     pub update: WatchedUpdate,
-    /// The update that an earlier process saved. The next evaluation adopts it if it describes the same nodes.
+    /// The update that an earlier process saved. The next evaluation adopts it if it describes the same
+    /// nodes.
     #[serde(rename = "earlier")]
     pub to_restore: Option<Box<WatchedUpdate>>,
     /// The error that makes the observed state incomplete, if any.
@@ -76,7 +77,8 @@ pub enum Announcement {
     Nothing,
     /// The update is progressing.
     Found,
-    /// It is progressing, but a node that it has not reached has a blocking PDB, or a pod that will be stranded.
+    /// It is progressing, but a node that it has not reached has a blocking PDB, or a pod that will be
+    /// stranded.
     WillBlock,
     /// An application is down or degraded because of it.
     Harmful,
@@ -109,11 +111,13 @@ impl UpdateWatch {
             self.last_save = LastSave { entries: saved.timeline.next_index(), at: now };
             self.update.restore(*saved);
         }
+
         let previous_start = self.update.began();
         self.update.observe(now, cluster);
         self.evaluated_at = now;
         // The first observation is deferred until the pods are listed, and must then be repeated promptly.
         self.has_pending_changes = self.update.last_observed().is_none();
+
         // A new update has a new timeline.
         if self.update.began() != previous_start {
             self.logged_entries = 0;
@@ -138,6 +142,7 @@ impl UpdateWatch {
         if !update.is_recognized() {
             return if self.outage().is_some() { Announcement::Harmful } else { Announcement::Nothing };
         }
+
         match update.stage {
             UpdateStage::Idle => Announcement::Nothing,
             UpdateStage::Ended { .. } => Announcement::Ended,
@@ -178,6 +183,7 @@ impl UpdateWatch {
         if let Some(driver) = &update.driver {
             subject.push_str(&format!(" by {driver}"));
         }
+
         match update.stage {
             UpdateStage::Idle => None,
             UpdateStage::Ended { .. } => Some(format!("{subject} ended: {}", update.describe_outcome())),

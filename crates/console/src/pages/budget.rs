@@ -22,18 +22,22 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
         ),
         unhealthy_policy_fact(row),
     ]);
+
     if !row.is_current() {
         let text = format!("status is out of date (generation {} of {})", row.observed, row.generation);
         facts.push(Fact::with_tone(FactTone::Attention, "stale", text));
     }
+
     facts.extend(labeled_list(
         FactTone::Attention,
         "disrupted",
         row.disrupted.iter().map(|pod| format!("{pod}: being evicted")),
     ));
+
     let subject = Subject::Budget(row.key.clone());
     facts.extend(describe::status_facts(model, &subject));
     facts.extend(describe::field_facts(model, &subject));
+
     let nodes = budget_nodes(model, row)
         .into_iter()
         .map(|(node, pods)| format!("{node}: {}", pluralize(pods, "pod")));

@@ -1,4 +1,5 @@
-//! Lists checks with the failures first, each with its details and suggested fixes. Used by `:check` and step pages.
+//! Lists checks with the failures first, each with its details and suggested fixes. Used by `:check` and step
+//! pages.
 
 use super::format_ago;
 use super::rows::Rows;
@@ -27,6 +28,7 @@ pub(super) fn cluster(out: &mut Rows, model: &Model, gates: &[Gate], at: Stamp, 
         out.line(Tone::Warn, &run.summary(context));
         out.line(Tone::Text, &format!("Fix: {fix}"));
     }
+
     checklist(out, model, gates, &[], at);
     if !hosts {
         out.gap();
@@ -46,7 +48,8 @@ fn appearance(model: &Model, verdict: &Verdict) -> (u8, &'static str, Tone, &'st
     }
 }
 
-/// Writes a summary, the evaluated checks grouped by verdict, and the `pending` ones. Ages are relative to `now`.
+/// Writes a summary, the evaluated checks grouped by verdict, and the `pending` ones. Ages are relative to
+/// `now`.
 pub(super) fn checklist(out: &mut Rows, model: &Model, gates: &[Gate], pending: &[&GateId], now: Stamp) {
     let mut sorted: Vec<&Gate> = gates.iter().collect();
     sorted.sort_by_key(|gate| (appearance(model, &gate.verdict).0, Reverse(gate.name.weight())));
@@ -69,13 +72,16 @@ pub(super) fn checklist(out: &mut Rows, model: &Model, gates: &[Gate], pending: 
     let heading = |tone, glyph: &str, name: &GateId| {
         vec![(tone, format!("{glyph} ")), (Tone::Strong, format!("{:width$}", name.as_str()))]
     };
+
     for group in groups {
         out.gap();
+
         // Name the failures at the top, because their details can fill several screens.
         let is_overview = group.len() > 1 && !group[0].verdict.allows_progress();
         let names = group.iter().map(|gate| gate.name.as_str()).collect::<Vec<_>>().join(", ");
         let title = label(group[0]);
         out.line(Tone::Muted, &if is_overview { format!("{title}: {names}") } else { title.to_owned() });
+
         for gate in group {
             let (_, _, tone, glyph) = appearance(model, &gate.verdict);
             let mut prefix = heading(tone, glyph, &gate.name);
@@ -90,6 +96,7 @@ pub(super) fn checklist(out: &mut Rows, model: &Model, gates: &[Gate], pending: 
             }
         }
     }
+
     if !pending.is_empty() {
         out.gap();
         out.line(Tone::Muted, "Pending");
@@ -111,6 +118,7 @@ fn details(gate: &Gate, tone: Tone, now: Stamp) -> Vec<(Tone, String)> {
         if gate.offenders.is_empty() {
             lines.push((tone, gate.evidence.clone()));
         }
+
         for offender in gate.offenders.iter().take(MAX_OFFENDERS) {
             lines.extend(offender_details(offender, tone, now));
         }
@@ -119,6 +127,7 @@ fn details(gate: &Gate, tone: Tone, now: Stamp) -> Vec<(Tone, String)> {
         }
         lines.push((Tone::Muted, format!("Expected: {}", gate.condition)));
     }
+
     lines.retain(|(_, text)| !text.is_empty());
     lines
 }

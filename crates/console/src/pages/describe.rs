@@ -21,6 +21,7 @@ pub(super) fn status_facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         }
         _ => return vec![Fact::with_tone(FactTone::Dim, "conditions", "loading")],
     };
+
     let width = detail.conditions.iter().map(|condition| condition.kind.len()).max().unwrap_or(0);
     let mut conditions = Vec::new();
     for condition @ Condition { kind, status, reason, message, since } in &detail.conditions {
@@ -33,6 +34,7 @@ pub(super) fn status_facts(model: &Model, subject: &Subject) -> Vec<Fact> {
             conditions.push((FactTone::Dim, format!("  {message}")));
         }
     }
+
     let mut facts = section("conditions", conditions);
     let event = |event: &ObjectEvent| {
         let age = event.at.map(|at| format!("{}: ", format_ago(model, at))).unwrap_or_default();
@@ -40,6 +42,7 @@ pub(super) fn status_facts(model: &Model, subject: &Subject) -> Vec<Fact> {
             if event.is_warning { (FactTone::Attention, "Warning ") } else { (FactTone::Plain, "") };
         (tone, format!("{age}{kind}{}", event.text))
     };
+
     facts.extend(match &detail.events {
         Ok(events) => section("events", events.iter().map(event).collect()),
         Err(reason) => section("events", vec![(FactTone::Attention, format!("unknown: {reason}"))]),

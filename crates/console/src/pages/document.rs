@@ -59,6 +59,7 @@ fn table(out: &mut Rows, rows: &[Vec<String>]) {
             *width -= 1;
         }
     }
+
     for (index, row) in rows.iter().enumerate() {
         let tone = if index == 0 { Tone::Muted } else { Tone::Text };
         let mut cells: Vec<&str> = row.iter().map(String::as_str).collect();
@@ -98,6 +99,7 @@ mod tests {
             &["step", "", "result"],
             [["drain", "1", "a | b was evicted"].map(String::from).to_vec()],
         );
+
         assert_eq!(
             render(report, &page, 24),
             [

@@ -20,6 +20,7 @@ pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {
     }
     facts.push(Fact::plain("node", row.node.as_ref().map_or("unknown", |node| node.as_str())));
     facts.extend(health_facts(row));
+
     let alarms = etcd.alarms();
     facts.extend(labeled_list(
         FactTone::Bad,
@@ -27,6 +28,7 @@ pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {
         alarms.iter().map(|alarm| alarm.describe(&etcd.member_name(alarm.member))),
     ));
     facts.extend(labeled_list(FactTone::Attention, "warnings", row.advisories()));
+
     if let Some(status) = &row.status {
         facts.extend(status_facts(model, status, row.lag));
     }
@@ -85,6 +87,7 @@ fn status_facts(model: &Model, status: &MemberStatus, lag: Option<u64>) -> Vec<F
         ),
         Fact::plain("revision", format_or_unknown(u64::try_from(status.revision).unwrap_or(0))),
     ];
+
     facts.extend(status.quota.map(|quota| Fact::plain("quota", format_bytes(quota))));
     facts.extend(labeled_list(FactTone::Bad, "errors", status.errors.iter().cloned()));
     if status.downgrading {

@@ -48,7 +48,8 @@ pub enum Content {
 /// How often an open description is fetched again. Other content is refreshed with `r`.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Requests the content of the topmost page if it is missing or outdated. Forgets it once all pages are closed.
+/// Requests the content of the topmost page if it is missing or outdated. Forgets it once all pages are
+/// closed.
 pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
     let Some(Dialog::Page(page)) = model.dialog() else {
         if !model.dialogs.iter().any(|dialog| matches!(dialog, Dialog::Page(_))) {
@@ -56,13 +57,16 @@ pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
         }
         return None;
     };
-    let (request, generation) = (page.subject.request()?, model.known.generation);
+
+    let request = page.subject.request()?;
+    let generation = model.known.generation;
     let cluster = &model.known.cluster;
     let ready_changed = match &page.subject {
         Subject::Node(name) => cluster.nodes.get(name).and_then(|row| row.ready_since),
         Subject::Pod(key) => cluster.pods().rows().get(key).and_then(|row| row.ready_changed),
         _ => None,
     };
+
     match &mut model.page.fetch {
         Some(fetch) if fetch.request == request && fetch.generation == generation => {
             let is_old =
@@ -72,7 +76,8 @@ pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
             if fetch.is_pending || !is_due {
                 return None;
             }
-            (fetch.is_pending, fetch.ready_changed) = (true, ready_changed);
+            fetch.is_pending = true;
+            fetch.ready_changed = ready_changed;
         }
         slot => {
             *slot = Some(Fetch {
@@ -98,7 +103,9 @@ pub(crate) fn handle_content(
         model.known.history = history.clone();
     }
     if let Some(fetch) = model.page.fetch.as_mut().filter(|fetch| fetch.request == *request) {
-        (fetch.is_pending, fetch.result, fetch.wrapped) = (false, Some((result, model.now)), None);
+        fetch.is_pending = false;
+        fetch.result = Some((result, model.now));
+        fetch.wrapped = None;
         reflow(model);
     }
     Vec::new()

@@ -45,7 +45,8 @@ fn state(model: &Model, run: &PastRun) -> RunState {
 }
 
 fn status_cell(model: &Model, run: &PastRun) -> Cell {
-    let (glyphs, state) = (model.glyphs(), state(model, run));
+    let glyphs = model.glyphs();
+    let state = state(model, run);
     let (glyph, tone) = match state {
         RunState::Done => (glyphs.good, Tone::Good),
         RunState::Running => (glyphs.running, Tone::Busy),

@@ -106,6 +106,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         handle_unfinished_page_key(model, key);
         return Vec::new();
     }
+
     let height = super::body_height(model.size.1);
     let page_size = isize::try_from(height).unwrap_or(1);
     let delta =
@@ -114,6 +115,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         scroll(model, &subject, delta, height);
         return Vec::new();
     }
+
     if let Some(effects) = crate::update::problems::handle_page_key(model, &subject, key) {
         return effects;
     }
@@ -121,6 +123,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         close(model);
         return open_object(model, command, Some(object));
     }
+
     match (key.code, &subject) {
         _ if key.repeat => {}
         (Code::Enter, Subject::Runs) => open_report(model),
@@ -189,6 +192,7 @@ fn copy(model: &mut Model, subject: &Subject) -> Vec<Effect> {
             .collect::<Vec<_>>()
             .join("\n"),
     };
+
     flash(model, Level::Info, "Copied");
     vec![Effect::Copy(text)]
 }
@@ -211,8 +215,8 @@ fn is_lock_page_key(key: Key) -> bool {
     !key.ctrl && matches!(key.code, Code::Char('N' | 'X' | 'A' | 'C'))
 }
 
-/// Toggles adopting an abandoned lock for the next run, or prompts to clear it. A lock that is still being renewed is
-/// left alone.
+/// Toggles adopting an abandoned lock for the next run, or prompts to clear it. A lock that is still being
+/// renewed is left alone.
 fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
     if let Code::Char(letter @ ('N' | 'X')) = key.code {
         let run = crate::status::handover::run_behind_lock(model).map(|run| &run.run);
@@ -222,10 +226,12 @@ fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
         }
         return Vec::new();
     }
+
     let is_abandoned = model.known.cluster.lock.as_ref().is_some_and(|lock| {
         let is_ours = lock.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id));
         !is_ours && (lock.failure_note.is_some() || lock.is_stale(model.now))
     });
+
     if model.setup.policy.read_only {
         flash(model, Level::Warn, "this console is read-only");
     } else if !is_abandoned {

@@ -38,6 +38,7 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     facts.extend(lock.node.iter().map(|node| Fact::plain("node", node.as_str())));
     facts.extend(lock.step.iter().map(|step| Fact::plain("step", step.to_string())));
     facts.extend(lock.since.map(|since| Fact::plain("acquired", format_ago(model, since))));
+
     let renewed = lock.renewed.map_or("never".to_owned(), |at| format_ago(model, at));
     let renewal = format!("{renewed}; valid for {}", format_duration(lock.lasts));
     let is_alive = !lock.is_stale(model.now) && lock.failure_note.is_none();
@@ -46,11 +47,13 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
         "renewed",
         renewal,
     ));
+
     let handover = handover::describe_lock(model);
     facts.extend(match &handover {
         Some(text) => Some(Fact::with_tone(FactTone::Attention, VERDICT, text)),
         None => lock.failure_note.as_ref().map(|reason| Fact::with_tone(FactTone::Bad, "abandoned", reason)),
     });
+
     let options: &[&str] = if is_ours {
         &["Held by this console; press 5 to open the run"]
     } else if is_alive {
@@ -60,11 +63,13 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     } else {
         &["A adopt the lock for your next drain or reboot", "C clear the lock; the run's changes remain"]
     };
+
     let resumable = handover::run_behind_lock(model).filter(|run| !is_alive && run.obstacle.is_none());
     let takeover =
         resumable.into_iter().flat_map(|_| ["N resume the run", "X abort it and undo its changes"]);
     let options = takeover.chain(options.iter().copied()).map(str::to_owned);
     facts.extend(labeled_list(FactTone::Attention, "options", options));
+
     if model.lock_choice == LockChoice::Adopt {
         facts.push(Fact::with_tone(
             FactTone::Good,
@@ -72,6 +77,7 @@ fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
             "Your next drain or reboot adopts the lock; A cancel",
         ));
     }
+
     facts.extend(foreign_run_facts(model, lock));
     if let Some(failure) = crate::status::service::colleagues_run(model)
         .and_then(|run| run.decision_target().0.describe_failure())
@@ -95,6 +101,7 @@ fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
         let node = node.map(|node| format!(" {node}")).unwrap_or_default();
         Some(format!("{}{node}: {status}", view.step.kind.label()))
     };
+
     let pending = run.steps.iter().filter(|view| view.state == StepState::Pending).count();
     let mut facts = labeled_list(FactTone::Plain, "steps", run.steps.iter().filter_map(line));
     facts.push(Fact::with_tone(FactTone::Dim, "", format!("{} remaining", pluralize(pending, "step"))));
@@ -103,6 +110,7 @@ fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
         "take over",
         format!("{} requests a handover", pitstop_domain::cmd!("pitstop runs handover {}", run.id)),
     ));
+
     facts.push(Fact::with_tone(
         FactTone::Dim,
         "",

@@ -104,7 +104,8 @@ fn remedy_facts(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fa
     Some(facts)
 }
 
-/// Returns the line that a page shows in place of content that is still loading, could not be loaded or is empty.
+/// Returns the line that a page shows in place of content that is still loading, could not be loaded or is
+/// empty.
 fn placeholder(model: &Model, subject: &Subject) -> Fact {
     match (model.page.content(subject), subject) {
         (Some(Err(failure)), _) => {
@@ -121,16 +122,19 @@ fn unfinished_run_facts(model: &Model) -> Vec<Fact> {
     let Some(run) = all.get(model.unfinished_at.min(all.len().saturating_sub(1))) else {
         return vec![Fact::plain("", "No interrupted runs")];
     };
+
     let mut facts = leftover_facts(run);
     facts.push(Fact::plain("run", format!("{}: {}", run.run, run.description)));
     facts.push(Fact::plain("started", format_ago(model, run.at)));
     facts.push(Fact::plain("", ""));
     facts.extend(unfinished_run_actions(model, run));
+
     if all.len() > 1 {
         let text = format!("next run ({} of {})", model.unfinished_at + 1, all.len());
         facts.push(Fact::plain("Tab", text));
     }
     facts.push(Fact::plain("", ""));
+
     let id = &run.run;
     let _target = pitstop_domain::base::command::CommandTarget::current().for_context(&run.context).enter();
     facts.push(Fact::with_tone(FactTone::Dim, "command", pitstop_domain::cmd!("pitstop runs resume {}", id)));
@@ -173,6 +177,7 @@ fn log_line_facts(model: &Model, line: &LogLine) -> Vec<Fact> {
         Level::Warn => FactTone::Attention,
         Level::Error => FactTone::Bad,
     };
+
     let origin = match line.origin {
         Origin::Operation => "a run in this console",
         Origin::Event => "a Kubernetes Event",

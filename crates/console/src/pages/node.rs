@@ -32,6 +32,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.extend(row.heartbeat.map(|at| Fact::plain("heartbeat", format_ago(model, at))));
     facts.extend(cordon_facts(model, row));
     facts.extend(labeled_list(FactTone::Attention, "pressure", row.pressure.iter().cloned()));
+
     let (active, informational): (Vec<_>, Vec<_>) =
         row.foreign_locks.iter().partition(|mark| mark.meaning.is_in_use());
     facts.extend(labeled_list(FactTone::Attention, "in use by", active.into_iter().map(ToString::to_string)));
@@ -40,6 +41,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
         "annotated by",
         informational.into_iter().map(ToString::to_string),
     ));
+
     facts.extend(labeled_list(FactTone::Plain, "taints", row.taints.iter().cloned()));
     facts.extend(etcd_member_facts(model, row));
     facts.push(
@@ -48,6 +50,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     );
     facts.extend(usage::requested(model, row).map(|load| load_fact("requests", load)));
     facts.extend(eviction_facts(model, row));
+
     let subject = Subject::Node(row.name.clone());
     facts.extend(describe::status_facts(model, &subject));
     facts.push(Fact::plain("kubelet", &*row.version));
@@ -55,6 +58,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.extend(row.platform().map(|platform| Fact::plain("platform", platform.limit())));
     facts.extend(row.address.iter().map(|address| Fact::plain("address", &**address)));
     facts.extend(row.created.map(|at| Fact::plain("created", format_ago(model, at))));
+
     facts.push(match boot_time(model, row) {
         Some(at) => Fact::plain("booted", format_ago(model, at)),
         None => Fact::with_tone(FactTone::Dim, "booted", "unknown"),
@@ -65,6 +69,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.push(Fact::with_tone(FactTone::Dim, "boot ID", &*row.boot_id));
     facts.push(Fact::with_tone(FactTone::Dim, "machine ID", &*row.machine_id));
     facts.push(Fact::with_tone(FactTone::Dim, "UID", &*row.uid));
+
     facts.extend(pod_facts(model, row));
     facts.extend(labeled_list(
         FactTone::Dim,
@@ -91,6 +96,7 @@ fn eviction_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
                 .push(pod.key.to_string());
         }
     }
+
     let stay = pods.len() - evictions.values().map(Vec::len).sum::<usize>();
     let stay =
         (stay > 0).then(|| format!("{} until the node recovers or is deleted", pluralize(stay, "pod")));
@@ -100,6 +106,7 @@ fn eviction_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
         let more = and_more(more);
         format!("{}Z {names}{more}", at.time_of_day())
     });
+
     labeled_list(
         FactTone::Attention,
         "evictions",
@@ -189,6 +196,7 @@ fn reboot_needed_fact(model: &Model, row: &NodeRow) -> Fact {
     let Some(check) = crate::status::needs::current(model, row) else {
         return Fact::with_tone(FactTone::Dim, "needs reboot", "unknown; press b to check");
     };
+
     let at = format_ago(model, check.at);
     match &check.need {
         RebootRequirement::Needed(reasons) => {
@@ -260,6 +268,7 @@ fn describe_pod(model: &Model, pod: &PodRow) -> String {
     if let Some(reason) = &pod.waiting {
         text.push_str(&format!(" ({reason})"));
     }
+
     if let Some(end) = pod.deleting {
         let remaining = end.since(model.now);
         text.push_str(&if remaining.is_zero() {
@@ -268,6 +277,7 @@ fn describe_pod(model: &Model, pod: &PodRow) -> String {
             format!(", terminating within {}", format_duration(remaining))
         });
     }
+
     if let Some(owner) = &pod.owner {
         text.push_str(&format!(", {} {}", owner.kind, owner.name));
     } else if !pod.mirror {

@@ -19,6 +19,7 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
         phase if phase.is_active() => FactTone::Attention,
         _ => FactTone::Plain,
     };
+
     let mut facts = vec![Fact::with_tone(tone, "phase", describe_phase(track, model))];
     let waits = rolling_update.status_detail(track, now);
     if !waits.is_empty() {
@@ -26,10 +27,12 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
             .push(Fact::plain(if track.phase == NodePhase::Done { "changed" } else { "waiting for" }, waits));
     }
     facts.extend(block_facts(track, model));
+
     if let Some(entered) = track.entered.filter(|_| track.phase.is_unfinished()) {
         facts.push(Fact::plain("started", format_ago(model, entered)));
     }
     facts.extend(track.took.map(|took| Fact::plain("duration", format_duration(took))));
+
     let typical = |phase: NodePhase| {
         let typical = rolling_update.phase_duration(phase);
         typical
@@ -38,6 +41,7 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
             })
             .unwrap_or_default()
     };
+
     let spent = track.spent.iter();
     facts.extend(labeled_list(
         FactTone::Plain,
@@ -45,10 +49,12 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
         spent.map(|(phase, duration)| format!("{phase} {}{}", format_duration(*duration), typical(*phase))),
     ));
     facts.extend(track.replaces.iter().map(|old| Fact::plain("replaces", old.as_str())));
+
     if track.flaps > 0 {
         let text = format!("unexpectedly NotReady {} times", track.flaps);
         facts.push(Fact::with_tone(FactTone::Attention, "flaps", text));
     }
+
     let lines = rolling_update.timeline.iter().filter(|line| line.node.as_ref() == Some(name));
     facts.extend(labeled_list(
         FactTone::Dim,
@@ -56,6 +62,7 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
         lines.map(|line| format!("{}: {}", format_ago(model, line.at), line.text)),
     ));
     facts.push(Fact::plain("", ""));
+
     match model.known.cluster.nodes.get(name) {
         Some(row) => facts.extend(node::facts(model, row)),
         None => facts.push(Fact::with_tone(FactTone::Attention, "node", "Node object deleted")),
@@ -85,6 +92,7 @@ fn block_facts(track: &NodeTracker, model: &Model) -> Vec<Fact> {
             .iter()
             .map(|reason| Fact::with_tone(FactTone::Bad, "", format!("Waiting will not help: {reason}"))),
     );
+
     facts.extend(labeled_list(
         FactTone::Attention,
         "blocked pods",

@@ -1,4 +1,5 @@
-//! The details page for a pod. Cached data is shown immediately, and further details once the API server responds.
+//! The details page for a pod. Cached data is shown immediately, and further details once the API server
+//! responds.
 
 use super::state::Subject;
 use super::{describe, format_ago};
@@ -22,6 +23,7 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
         None if row.mirror => Fact::plain("owner", "kubelet (static pod)"),
         None => Fact::with_tone(FactTone::Attention, "owner", "no controller; will not be recreated"),
     });
+
     let budgets = model.known.cluster.budgets_covering(row).map(|budget| {
         let tone = if budget.allows_disruption() { FactTone::Plain } else { FactTone::Attention };
         let text = format!(
@@ -31,20 +33,24 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
         );
         Fact::with_tone(tone, "PDB", text)
     });
+
     let before = facts.len();
     facts.extend(budgets);
     if facts.len() == before {
         facts.push(Fact::with_tone(FactTone::Dim, "PDB", "none"));
     }
+
     let inspected = model.inspected.as_ref().filter(|inspected| inspected.pod == *key);
     match inspected.and_then(|inspected| inspected.found.as_ref()) {
         None => facts.push(Fact::with_tone(FactTone::Dim, "containers", "loading")),
         Some(Err(failure)) => facts.push(Fact::with_tone(FactTone::Bad, "containers", failure.to_line())),
         Some(Ok(detail)) => facts.extend(detail_facts(model, detail)),
     }
+
     let subject = Subject::Pod(key.clone());
     facts.extend(describe::status_facts(model, &subject));
     facts.extend(row.created.map(|at| Fact::plain("created", format_ago(model, at))));
+
     let requests = &row.requests;
     let text = format!("cpu {}m, memory {}", requests.cpu_milli, format_bytes(requests.memory));
     facts.push(Fact::plain("requests", text));
@@ -55,6 +61,7 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
     ));
     facts.extend(labeled_list(FactTone::Plain, "PVCs", row.claims.iter().cloned()));
     facts.extend(labeled_list(FactTone::Attention, "finalizers", row.finalizers.iter().cloned()));
+
     let labels = row.labels.iter().map(|(name, value)| format!("{name}={value}"));
     facts.extend(labeled_list(FactTone::Dim, "labels", labels));
     facts.extend(describe::field_facts(model, &subject));
@@ -70,10 +77,12 @@ fn state_fact(model: &Model, row: &PodRow) -> Fact {
         Health::Ready => FactTone::Good,
         Health::Completed => FactTone::Plain,
     };
+
     let mut text = status.to_owned();
     if let Some(reason) = row.waiting.as_ref().filter(|reason| **reason != status) {
         text.push_str(&format!(": {reason}"));
     }
+
     if let Some(end) = row.deleting {
         let remaining = end.since(model.now);
         text.push_str(&if remaining.is_zero() {
@@ -82,6 +91,7 @@ fn state_fact(model: &Model, row: &PodRow) -> Fact {
             format!(", terminates within {}", format_duration(remaining))
         });
     }
+
     if row.restarts > 0 {
         text.push_str(&format!(", {}", pluralize(usize::try_from(row.restarts).unwrap_or(0), "restart")));
     }
@@ -109,6 +119,7 @@ fn container_fact(model: &Model, label: &str, container: &ContainerDetails) -> F
     let since = container
         .since
         .map(|at| format!(" for {}", pitstop_domain::base::time::format_age(model.now.since(at))));
+
     let ready = if is_healthy || container.state != "running" { "" } else { ", not ready" };
     let restarts = if container.restarts > 0 {
         format!(", {}", pluralize(usize::try_from(container.restarts).unwrap_or(0), "restart"))

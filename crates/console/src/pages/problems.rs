@@ -22,6 +22,7 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
     if problems.is_empty() {
         out.line(Tone::Good, &format!("No problems found; {}", crate::status::alarm::not_covered(model)));
     }
+
     let mut explained = BTreeSet::new();
     for problem in &problems {
         let (tone, glyph) = match problem.urgency {
@@ -30,8 +31,10 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
             Urgency::Pending => (Tone::Unknown, glyphs.unknown),
             Urgency::Expected => (Tone::Busy, glyphs.rebooting),
         };
+
         out.gap();
         out.hanging(vec![(tone, format!("{glyph} "))], tone, &problem.text);
+
         // Its details already have the error that a chain would show.
         if problem.kind != ProblemKind::Unobservable && (problem.is_of_nodes() || problem.nodes.len() == 1) {
             let chains = &model.known.startups.chains;
@@ -46,6 +49,7 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
                 }
             }
         }
+
         for step in &problem.next_steps {
             indented(out, "Next: ", Tone::Text, step);
         }
@@ -53,6 +57,7 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
             indented(out, "", Tone::Muted, detail);
         }
     }
+
     if !problems.is_empty() && source_state(model, Source::Etcd) == SourceState::Absent {
         out.gap();
         out.line(Tone::Muted, "etcd is not checked");

@@ -1,4 +1,5 @@
-//! Lays out pages as screen rows. Key handling and drawing share this, so that scrolling and searching are exact.
+//! Lays out pages as screen rows. Key handling and drawing share this, so that scrolling and searching are
+//! exact.
 
 use super::fetch::Content;
 use super::state::Subject;
@@ -12,8 +13,8 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 /// The maximum width of a page that does not fill the screen.
 const MAX_BOX_WIDTH: u16 = 106;
 
-/// Returns the outer width of a page. Pages that load content fill the screen, so that they do not resize when it
-/// arrives.
+/// Returns the outer width of a page. Pages that load content fill the screen, so that they do not resize
+/// when it arrives.
 pub fn frame_width(subject: &Subject, columns: u16) -> u16 {
     if subject.request().is_some() { columns } else { columns.min(MAX_BOX_WIDTH) }
 }
@@ -34,6 +35,7 @@ pub fn rows<'m>(model: &'m Model, subject: &Subject, width: usize) -> Cow<'m, [C
     if let Some((_, rows)) = cached.filter(|(cached_width, _)| *cached_width == width) {
         return Cow::Borrowed(rows);
     }
+
     let mut out = Rows { width, rows: Vec::new() };
     match (subject, model.page.content(subject)) {
         (Subject::Yaml(_), Some(Ok(Content::Text(text)))) => document::yaml(&mut out, text),
@@ -79,11 +81,13 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// Appends `prefix` followed by `text`. Wrapped rows are indented to the end of the prefix, unless it is long.
+    /// Appends `prefix` followed by `text`. Wrapped rows are indented to the end of the prefix, unless it is
+    /// long.
     pub fn hanging(&mut self, prefix: Cell, tone: Tone, text: &str) {
         let mut used = row_text(&prefix).width();
         let indent = used.min(self.width * 2 / 5);
-        let (mut row, mut rest) = (prefix, text);
+        let mut row = prefix;
+        let mut rest = text;
         loop {
             let (head, tail) = split_to_fit(rest, self.width.saturating_sub(used));
             row.push((tone, head.to_owned()));
@@ -91,7 +95,9 @@ impl Rows {
             if tail.is_empty() {
                 return;
             }
-            (row, rest, used) = (vec![(Tone::Text, " ".repeat(indent))], tail, indent);
+            row = vec![(Tone::Text, " ".repeat(indent))];
+            rest = tail;
+            used = indent;
         }
     }
 
@@ -123,8 +129,8 @@ impl Rows {
     }
 }
 
-/// Splits `text` at the last space that fits in `columns`, or inside a longer word. The first part has at least one
-/// character.
+/// Splits `text` at the last space that fits in `columns`, or inside a longer word. The first part has at
+/// least one character.
 pub(super) fn split_to_fit(text: &str, columns: usize) -> (&str, &str) {
     let mut used = 0;
     let overflow = text.char_indices().find(|(index, ch)| {

@@ -26,6 +26,7 @@ pub(super) fn facts(model: &Model, source: Source) -> Vec<Fact> {
         }
         Some(Liveness::Live(at)) => vec![Fact::plain("last response", format_ago(model, *at))],
     };
+
     let access =
         model.known.cluster.etcd.as_ref().filter(|_| source == Source::Etcd).map(|view| view.access.as_str());
     facts.extend(access.filter(|text| !text.is_empty()).map(|text| Fact::plain("access", text)));

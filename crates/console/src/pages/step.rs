@@ -19,11 +19,13 @@ pub(super) fn write(out: &mut Rows, model: &Model, op: OpId, index: usize) {
     };
     let mut summary = vec![Fact::plain("step", view.step.kind.label())];
     summary.extend(state_facts(model, view));
+
     let is_pending = |name: &&GateId| view.gates.iter().all(|gate| gate.name != **name);
     let pending: Vec<&GateId> = view.step.gates.iter().filter(is_pending).collect();
     if view.gates.is_empty() && pending.is_empty() {
         return out.facts(&[summary, details].concat());
     }
+
     out.facts(&summary);
     checks::checklist(out, model, &view.gates, &pending, model.now);
     out.gap();
@@ -41,6 +43,7 @@ pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     facts.push(Fact::with_tone(FactTone::Dim, "command", &*step.command));
     facts.push(Fact::plain("undo", step.undo.as_deref().unwrap_or("nothing to undo")));
     facts.push(Fact::plain("skippable", if step.may_skip { "yes" } else { "no" }));
+
     if !step.timeout.is_zero() {
         facts.push(Fact::plain("timeout", format_duration(step.timeout)));
     }
@@ -110,6 +113,7 @@ fn progress_facts(model: &Model, view: &StepView) -> Vec<Fact> {
     if let (Some(done), Some(total)) = (progress.done, progress.total) {
         text.push_str(&format!(" ({done} of {total})"));
     }
+
     let mut facts = vec![Fact::plain("progress", text)];
     let is_running = matches!(view.state, StepState::Running(_));
     if let Some(deadline) = progress.deadline.filter(|_| is_running) {
@@ -118,6 +122,7 @@ fn progress_facts(model: &Model, view: &StepView) -> Vec<Fact> {
     if let Some(log) = &progress.host_log {
         facts.extend(labeled_list(FactTone::Plain, "host", HostLogLines::reveal_labeled(log)));
     }
+
     facts.extend(labeled_list(FactTone::Plain, "waiting for", progress.items.iter().cloned()));
     facts.extend(labeled_list(FactTone::Plain, "finished", progress.ended.iter().cloned()));
     facts
@@ -137,6 +142,7 @@ fn probe_facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
         let baseline = reading.baseline.iter().map(compare::describe_baseline);
         facts.extend(baseline.map(|text| Fact::with_tone(FactTone::Dim, "", format!("baseline: {text}"))));
     }
+
     if matches!(view.step.kind, StepKind::Preflight | StepKind::Settle) {
         for component in &run.watched.components {
             let tone = if component.is_acceptable() { FactTone::Plain } else { FactTone::Attention };

@@ -21,6 +21,7 @@ pub(super) fn facts(model: &Model) -> Vec<Fact> {
         };
         Fact::with_tone(tone, &line.at.time_of_day(), line.text.clone())
     });
+
     let mut facts: Vec<Fact> = lines.collect();
     if facts.is_empty() {
         facts.push(Fact::plain("", "no events yet"));

@@ -88,10 +88,12 @@ fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) ->
         style.draw_line(buf, area, style.line(Tone::Muted, NO_MATCH));
         return (0..0, 0);
     }
+
     let blockers = &model.known.history.blockers;
     let (area, bottom) = layout::split_bottom(area, (!blockers.is_empty()).into());
     let ranking = pitstop_domain::base::text::join(blockers.iter().map(|total| total.describe()), ", ");
     style.draw_line(buf, bottom, style.line(Tone::Warn, format!("Most blocking PDBs: {ranking}")));
+
     let visible = visible_range(Some(selected), runs.len(), area.height.saturating_sub(1).into());
     let to_row = |index: usize| TableRow {
         cells: history::COLUMNS
@@ -101,6 +103,7 @@ fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) ->
         selected: index == selected,
         marked: false,
     };
+
     let headers: Vec<_> = history::COLUMNS.iter().map(|column| (column.title, column.width)).collect();
     table::draw(style, buf, area, &headers, &visible.clone().map(to_row).collect::<Vec<_>>(), true, None);
     for (rect, index) in layout::rows(area).skip(1).zip(visible.clone()) {
@@ -122,6 +125,7 @@ fn hint_line<'a>(style: &FrameStyle, search: &Search, subject: &Subject) -> Line
             count => style.span(Tone::Text, format!(" {} of {count}  ", search.current + 1)),
         });
     }
+
     let keys = match subject {
         _ if search.is_typing => "Enter apply, Esc clear",
         Subject::Runs if is_searching => "Enter report, Esc clear",
@@ -138,6 +142,7 @@ fn hint_line<'a>(style: &FrameStyle, search: &Search, subject: &Subject) -> Line
         Subject::Checks { hosts: true } => "r rerun, h skip SSH, j/k scroll, / search, c copy, Esc close",
         _ => "j/k scroll, / search, c copy, Esc close",
     };
+
     for (key, label) in keys.split(", ").filter_map(|hint| hint.split_once(' ')) {
         spans.extend([style.span(Tone::Accent, key), style.span(Tone::Muted, format!(" {label}  "))]);
     }

@@ -51,8 +51,8 @@ pub const COLUMNS: &[PdbColumn] = &[
 /// Counts the PDBs that block a drain or, if there are none, those that never allow a disruption.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let pdbs = model.known.cluster.budgets();
-    let (blocking, never) =
-        (model.blocking_pdbs.len(), pdbs.values().filter(|row| always_blocks(model, row)).count());
+    let blocking = model.blocking_pdbs.len();
+    let never = pdbs.values().filter(|row| always_blocks(model, row)).count();
     let verb = |number: usize| if number == 1 { "blocks" } else { "block" };
     let has_run = model.open_run().is_some_and(|run| !run.state.is_terminal());
     // The run counts blocked pods, and a different number next to it would only confuse.
@@ -62,6 +62,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         (_, true) => Some((Tone::Warn, "blockers of this drain first".to_owned())),
         (_, false) => Some((Tone::Warn, format!("{blocking} {} a drain", verb(blocking)))),
     };
+
     PaneSummary {
         source: Source::Api,
         table: Some((TableKind::Budgets, pdbs.len())),
@@ -114,8 +115,8 @@ fn cached_facts(model: &Model, budget: &BudgetRow) -> Option<BudgetFacts> {
     cluster.was_listed(TableKind::Pods).then(|| BudgetFacts::from_state(budget, cluster, model.now))
 }
 
-/// Briefly describes why a PDB blocks eviction, using cached rows. Returns `None` if it blocks nothing or the pods are
-/// not loaded.
+/// Briefly describes why a PDB blocks eviction, using cached rows. Returns `None` if it blocks nothing or the
+/// pods are not loaded.
 pub fn block_reason(model: &Model, budget: &BudgetRow) -> Option<String> {
     short_summary(&cached_facts(model, budget)?)
 }

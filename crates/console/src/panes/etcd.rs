@@ -158,6 +158,7 @@ pub(super) fn health_badge(model: &Model, row: &MemberRow) -> StatusBadge {
     if let Some(activity) = expected_outage(model, row) {
         return StatusBadge::new(glyphs.rebooting, activity, Tone::Busy);
     }
+
     let last_response =
         row.status.as_ref().map(|status| format!(" {}", format_duration(model.now.since(status.at))));
     match &row.health {
@@ -206,6 +207,7 @@ fn history_cell(model: &Model, row: &MemberRow) -> Cell {
         Some(HealthMark::Serviced) => (Tone::Busy, glyphs.rebooting),
         Some(HealthMark::Down) => (Tone::Bad, if model.setup.appearance.ascii { "x" } else { "×" }),
     };
+
     history
         .strip(model.now, STRIP_WIDTH)
         .into_iter()

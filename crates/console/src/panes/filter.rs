@@ -1,10 +1,10 @@
 //! Parses and applies row filters.
 //!
-//! All terms must match. `word` is a substring or a regular expression, `!word` negates a term, `^pattern$` matches a whole word, and
-//! `column:value` matches a named column.
+//! All terms must match. `word` is a substring or a regular expression, `!word` negates a term, `^pattern$`
+//! matches a whole word, and `column:value` matches a named column.
 //!
-//! For rows that have labels, a term can also be a label selector such as `app=web,zone in (a,b)`, and a word also
-//! matches a label with exactly that key. Everything after `-l` is one selector, exactly as for kubectl.
+//! For rows that have labels, a term can also be a label selector such as `app=web,zone in (a,b)`, and a word
+//! also matches a label with exactly that key. Everything after `-l` is one selector, exactly as for kubectl.
 
 use pitstop_domain::Labels;
 use pitstop_domain::base::selector::{self, Selector};
@@ -38,7 +38,8 @@ fn is_pattern(word: &str) -> bool {
 }
 
 impl Matcher {
-    /// Parses a term as a regular expression if it has an operator or a dot and is valid, and as a literal otherwise.
+    /// Parses a term as a regular expression if it has an operator or a dot and is valid, and as a literal
+    /// otherwise.
     fn parse(word: &str) -> Self {
         let pattern = (is_pattern(word) || word.contains('.'))
             .then(|| RegexBuilder::new(word).case_insensitive(true).build().ok())
@@ -103,6 +104,7 @@ fn split_terms(text: &str) -> Vec<String> {
                 || last.ends_with(['=', ','])
                 || last.matches('(').count() > last.matches(')').count()
         };
+
         match terms.last_mut().filter(continues) {
             Some(last) => last.extend([" ", word]),
             None => terms.push(word.to_owned()),
@@ -112,7 +114,8 @@ fn split_terms(text: &str) -> Vec<String> {
 }
 
 impl Filter {
-    /// Parses a filter. `keys` lists the column names that may precede a colon; any other colon is part of the word.
+    /// Parses a filter. `keys` lists the column names that may precede a colon; any other colon is part of
+    /// the word.
     pub fn parse(text: &str, keys: &[&str]) -> Self {
         let terms = text.split_whitespace().filter_map(|raw| Term::parse(raw, keys));
         Self { terms: terms.collect(), selectors: Vec::new() }
@@ -159,7 +162,8 @@ impl Filter {
         }
     }
 
-    /// Returns whether a row matches, like [`Filter::matches`]. `text` must be lowercase. Labels are case-sensitive.
+    /// Returns whether a row matches, like [`Filter::matches`]. `text` must be lowercase. Labels are
+    /// case-sensitive.
     pub fn matches_row<'t>(
         &self,
         text: impl Fn() -> &'t str,

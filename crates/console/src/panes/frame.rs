@@ -54,6 +54,7 @@ pub fn draw_title(
     style.add_click_target(area.rect, MouseTarget::Pane(area.pane));
     let focused = is_focused(model, area.pane);
     draw_border(style, buf, area, if focused { Tone::Accent } else { Tone::Faint });
+
     let row = inset(first_row(area.rect).0, 1);
     let number = format!(" {} ", number(area.pane));
     let name = title.name.unwrap_or_else(|| name(area.pane).to_owned());
@@ -66,10 +67,12 @@ pub fn draw_title(
     } else {
         vec![style.span(Tone::Muted, number), style.span(Tone::Strong, format!("{name} "))]
     };
+
     for (index, span) in title.after.into_iter().enumerate() {
         left.extend((index > 0).then(|| style.span(Tone::Faint, format!("{} ", style.glyphs.dot))));
         left.extend([span, Span::raw(" ")]);
     }
+
     let left = truncate_line(
         style.shorten_names(Line::from(left), row.width.into()),
         row.width.into(),
@@ -77,6 +80,7 @@ pub fn draw_title(
     );
     let mut available = usize::from(row.width.saturating_sub(saturating_u16(line_width(&left))));
     style.draw_line(buf, row, left);
+
     let fitting = title.right.into_iter().map_while(|item| {
         available = available.checked_sub(width(&item.content) + 2)?;
         Some([Span::raw(" "), item, Span::raw(" ")])
@@ -86,15 +90,18 @@ pub fn draw_title(
 }
 
 fn draw_border(style: &FrameStyle, buf: &mut Buffer, area: PaneArea, tone: Tone) {
-    let (glyphs, rect) = (style.glyphs, area.rect);
+    let glyphs = style.glyphs;
+    let rect = area.rect;
     let rule = glyphs.rule.repeat(usize::from(rect.width.saturating_sub(2)));
     if area.border != Border::Frame {
         return style.draw_line(buf, inset(rect, 1), style.line(tone, rule));
     }
+
     for row in rows(rect) {
         style.draw_line(buf, row, style.line(tone, glyphs.bar));
         style.draw_line_right(buf, row, style.line(tone, glyphs.bar));
     }
+
     let [top_left, top_right, bottom_left, bottom_right] = glyphs.corners;
     style.draw_line(
         buf,

@@ -1,14 +1,16 @@
 //! Computes the screen layout from the terminal size, the open run and the focus.
 //!
-//! From top to bottom, the screen shows the header, up to two banners, a status line if there is anything to report, the
-//! open run, the nodes, etcd and the PDBs, and the log. The run and the log always get the full width.
+//! From top to bottom, the screen shows the header, up to two banners, a status line if there is anything to
+//! report, the open run, the nodes, etcd and the PDBs, and the log. The run and the log always get the full
+//! width.
 //!
-//! From 120x30 every pane has a frame. From 80x24 only the run and the focused pane do, and the other tables lose their
-//! column headers while a run is open. Below that, one pane is shown with tabs, and below 60x15 only a message. The
-//! rolling update pane is shown while it has the focus, in place of the run from 120x40, and alone below that.
+//! From 120x30 every pane has a frame. From 80x24 only the run and the focused pane do, and the other tables
+//! lose their column headers while a run is open. Below that, one pane is shown with tabs, and below 60x15
+//! only a message. The rolling update pane is shown while it has the focus, in place of the run from 120x40,
+//! and alone below that.
 //!
-//! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is drawn, and
-//! paging moves by the visible rows.
+//! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is
+//! drawn, and paging moves by the visible rows.
 
 use crate::model::{Model, Pane};
 use ratatui::layout::Rect;
@@ -138,7 +140,8 @@ pub enum Border {
 }
 
 impl Border {
-    /// Returns the number of rows of `pane` that hold no content: the title, column headers and the bottom of the frame.
+    /// Returns the number of rows of `pane` that hold no content: the title, column headers and the bottom of
+    /// the frame.
     fn overhead(self, pane: Pane) -> u16 {
         let has_headers = self != Self::Compact && matches!(pane, Pane::Nodes | Pane::Etcd | Pane::Budgets);
         1 + u16::from(has_headers) + u16::from(self == Self::Frame)
@@ -187,6 +190,7 @@ pub fn compute_regions(area: Rect, input: &LayoutInput) -> Regions {
     let (banners, body) = split_top(body, input.banners);
     let (status, body) = split_top(body, input.has_status.into());
     let message = split_bottom(body, 1).1;
+
     let mut tabs = None;
     let panes = match (breakpoint_for(area), input.single_pane(area)) {
         (Breakpoint::TooSmall, _) => Vec::new(),
@@ -244,6 +248,7 @@ impl Grid<'_> {
         let pdbs = self.heights(Pane::Budgets, 1 + usize::from(is_pdb_focused), budgets.max(2));
         let log = self.heights(Pane::Log, 1 + usize::from(focus == Pane::Log), usize::MAX);
         let beside = |a: Heights, b: Heights| (a.0.max(b.0), a.1.max(b.1));
+
         let top = if focus == Pane::WatchedUpdate { focus } else { Pane::Run };
         let has_open_run = has_open_run || top == Pane::WatchedUpdate;
         let run = match (has_open_run, self.input.lists_steps) {
@@ -253,6 +258,7 @@ impl Grid<'_> {
             (true, false) => (self.input.run_height.min(7), self.input.run_height),
             (true, true) => (7, 28),
         };
+
         let rects = if self.is_compact() {
             let turns: &[usize] = match focus {
                 Pane::Nodes => &[0, 0, 0, 1, 0, 1, 3, 2],
@@ -282,18 +288,21 @@ impl Grid<'_> {
             let (etcd, pdbs) = split_left(pair, if is_etcd_narrow { narrow } else { body.width * 9 / 20 });
             [Rect::ZERO, nodes, etcd, pdbs, log]
         };
+
         let panes = [top, Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log].into_iter().zip(rects);
         let areas = panes.map(|(pane, rect)| PaneArea { pane, rect, border: self.border(pane) });
         areas.filter(|area| !area.rect.is_empty()).collect()
     }
 }
 
-/// Stacks bands in `area`. Each gets its minimum height, at the expense of the first if necessary. The spare rows are
-/// dealt to the bands whose indices `turns` lists, round after round, and the last band has no maximum.
+/// Stacks bands in `area`. Each gets its minimum height, at the expense of the first if necessary. The spare
+/// rows are dealt to the bands whose indices `turns` lists, round after round, and the last band has no
+/// maximum.
 fn stack<const N: usize>(area: Rect, bands: [Heights; N], turns: &[usize]) -> [Rect; N] {
     let mut heights = bands.map(|(min, _)| min);
     let needed: u16 = heights.iter().sum();
     heights[0] = heights[0].saturating_sub(needed.saturating_sub(area.height));
+
     let mut spare = area.height.saturating_sub(needed);
     for &band in turns.iter().cycle() {
         if spare == 0 {
@@ -304,6 +313,7 @@ fn stack<const N: usize>(area: Rect, bands: [Heights; N], turns: &[usize]) -> [R
             spare -= 1;
         }
     }
+
     let mut rest = area;
     heights.map(|height| {
         let (band, below) = split_top(rest, height);

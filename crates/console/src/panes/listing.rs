@@ -82,8 +82,11 @@ impl<'l, R> TablePane<'l, R> {
         area: PaneArea,
         info: PaneSummary<'_>,
     ) {
-        let (pane, len, has_headers) = (self.pane, self.rows.len(), area.border != Border::Compact);
+        let pane = self.pane;
+        let len = self.rows.len();
+        let has_headers = area.border != Border::Compact;
         let stale_label = source::stale_label(model, info.source).filter(|_| len > 0);
+
         // A cluster-wide warning takes the last row.
         let (body, bottom) = split_bottom(area.body(), u16::from(info.footnote.is_some() && len > 0));
         let title = title(
@@ -94,11 +97,13 @@ impl<'l, R> TablePane<'l, R> {
             stale_label.as_ref(),
             (self.visible_range(body, has_headers), len),
         );
+
         frame::draw_title(style, model, buf, area, title);
         if len == 0 {
             let (tone, text) = empty_message(model, pane, &info);
             return frame::draw_empty(style, buf, body, tone, &text);
         }
+
         if let Some(text) = info.footnote {
             style.draw_line(buf, bottom, style.line(Tone::Bad, format!("  {} {text}", style.glyphs.warn)));
         }
@@ -129,6 +134,7 @@ impl<'l, R> TablePane<'l, R> {
                 || self.pane != Pane::Nodes && ["ROLE", "LAST 5m", "NOTES"].contains(&column.title)
                 || is_version(column)
         };
+
         let columns: Vec<&Column<R>> = self.columns.iter().filter(is_shown).collect();
         let to_header = |column: &&Column<R>| {
             let rank = match column.width.drop_order {
@@ -136,6 +142,7 @@ impl<'l, R> TablePane<'l, R> {
                 0 => 0,
                 rank => rank + 1,
             };
+
             (
                 column.title,
                 ColumnWidth {
@@ -145,6 +152,7 @@ impl<'l, R> TablePane<'l, R> {
                 },
             )
         };
+
         let headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();
         let cursor = self.anchor.filter(|_| frame::is_focused(model, self.pane));
         let table_rows = range.clone().map(|index| TableRow {
@@ -155,12 +163,14 @@ impl<'l, R> TablePane<'l, R> {
             selected: cursor == Some(index),
             marked: (self.is_marked)(self.rows[index]),
         });
+
         let table_rows: Vec<TableRow<'_>> = table_rows.collect();
         let query = model.lists.query(self.pane);
         let sort_column =
             columns.iter().find(|column| column.name() == query.sort).filter(|_| !query.is_default());
         let sort_column = sort_column.map(|column| (column.title, query.descending));
         table::draw(style, buf, area, &headers, &table_rows, has_headers, sort_column);
+
         for (rect, index) in crate::panes::layout::rows(area).skip(has_headers.into()).zip(range) {
             style.add_click_target(rect, MouseTarget::Row(self.pane, index));
         }
@@ -183,16 +193,19 @@ fn title<'a>(
             (true, false) => style.span(Tone::Accent, format!("{len} of {total}")),
         });
     }
+
     after.extend(
         stale_label
             .map(|stale_label| style.span(Tone::Unknown, format!("{} {stale_label}", style.glyphs.unknown))),
     );
     after.extend(info.counts.iter().map(|(tone, text)| style.span(*tone, text.clone())));
+
     let mut right: Vec<Span<'a>> = Vec::new();
     let query = model.lists.query(pane);
     if !query.filter.is_empty() {
         right.push(style.span(Tone::Accent, format!("/{}", query.filter)));
     }
+
     if !query.is_default() {
         let direction = if query.descending { ", reversed" } else { "" };
         right.push(style.span(Tone::Muted, format!("by {}{direction}", query.sort)));
@@ -216,6 +229,7 @@ fn empty_message(model: &Model, pane: Pane, info: &PaneSummary<'_>) -> (Tone, St
     if let Some(error) = panes::filter_error(model, pane) {
         return (Tone::Warn, error);
     }
+
     let text = match table_kind {
         _ if !model.lists.query(pane).filter.is_empty() => NO_MATCH,
         Some(table_kind) if !model.known.cluster.was_listed(table_kind) => "not loaded yet",

@@ -108,8 +108,8 @@ pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
     model.lists.budget_order.visible(model, BUDGETS, &model.lists.budgets.query, all_budgets(model), None)
 }
 
-/// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
-/// maintenance.
+/// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were
+/// under maintenance.
 pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
     let roll = &model.watch.update;
     let rows: Vec<&NodeTracker> = if roll.is_recognized() {
@@ -117,6 +117,7 @@ pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
     } else {
         roll.touched_nodes().collect()
     };
+
     let by_name: fn(&NodeTracker, &NodeTracker) -> _ =
         |a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str()));
     let lists = &model.lists;
@@ -188,6 +189,7 @@ pub fn contains_term(model: &Model, pane: Pane, term: &str) -> bool {
     ) -> bool {
         rows.any(|row| order::searchable_text(model, columns, row).contains(term))
     }
+
     let cluster = &model.known.cluster;
     match pane {
         Pane::Nodes => model.lists.node_order.contains(model, node_columns(model), term, all_nodes(model)),

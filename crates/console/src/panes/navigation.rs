@@ -38,7 +38,8 @@ impl RowChanges {
         if !matches!(self, Self::None) {
             lists.track_order.clear();
         }
-        let (nodes, budgets) = (&mut lists.node_order, &mut lists.budget_order);
+        let nodes = &mut lists.node_order;
+        let budgets = &mut lists.budget_order;
         match self {
             Self::None | Self::Tracks => {}
             Self::Pods => [nodes, budgets].into_iter().for_each(OrderCache::pods_changed),
@@ -154,7 +155,8 @@ pub(crate) fn filter_mut(model: &mut Model, pane: Pane) -> Option<&mut String> {
     if pane == Pane::Run { None } else { Some(&mut model.lists.query_mut(pane).filter) }
 }
 
-/// Selects a row once a pane has rows or its filter has changed. After that, only the user moves the selection.
+/// Selects a row once a pane has rows or its filter has changed. After that, only the user moves the
+/// selection.
 pub(crate) fn ensure_selection(model: &mut Model, pane: Pane) {
     match pane {
         Pane::Nodes => {
@@ -214,6 +216,7 @@ pub(crate) fn copy_selection(model: &mut Model) -> Vec<Effect> {
             Some(step.step.command.clone())
         }),
     };
+
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         flash(model, Level::Warn, "nothing to copy");
         return Vec::new();

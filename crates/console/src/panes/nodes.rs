@@ -18,7 +18,8 @@ type NodeColumn = Column<NodeRow>;
 /// The labels that hold a node's zone, in order of preference.
 const ZONE_LABELS: &[&str] = &["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"];
 
-/// Returns the columns of the node table. The CPU and memory titles show whether the figures are usage or requests.
+/// Returns the columns of the node table. The CPU and memory titles show whether the figures are usage or
+/// requests.
 pub fn node_columns(model: &Model) -> &'static [NodeColumn] {
     const USAGE: &[NodeColumn] = &columns("CPU USE", "MEM USE");
     const REQUESTS: &[NodeColumn] = &columns("CPU REQ", "MEM REQ");
@@ -149,6 +150,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let count = |predicate: fn(&NodePhase, &NodeRow) -> bool| {
         observed.cluster.nodes.values().filter(|row| predicate(&node_phase(model, row), row)).count()
     };
+
     let mut counts = Vec::new();
     for (number, label, tone) in [
         (count(|phase, _| phase.is_down()), "down", Tone::Bad),
@@ -159,6 +161,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
             counts.push((tone, format!("{number} {label}")));
         }
     }
+
     PaneSummary {
         source: Source::Api,
         table: Some((TableKind::Nodes, observed.cluster.nodes.len())),
@@ -173,7 +176,8 @@ fn newest_first_key(at: Option<Stamp>) -> (i64, String) {
     (at.map_or(i64::MAX, |at| -at.0), String::new())
 }
 
-/// Returns the number of pods bound to a node, or `None` if the pods are not loaded. Finished pods are included.
+/// Returns the number of pods bound to a node, or `None` if the pods are not loaded. Finished pods are
+/// included.
 pub fn pod_count(model: &Model, node: &NodeName) -> Option<usize> {
     let observed = &model.known;
     observed.cluster.was_listed(TableKind::Pods).then(|| observed.cluster.pods().on_node(node).len())
@@ -184,6 +188,7 @@ fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
     if model.known.nodes_saved_at.is_some() {
         return StatusBadge::new(glyphs.unknown, "unknown", Tone::Unknown);
     }
+
     let extra = if row.cordoned { ", cordoned" } else { "" };
     let elapsed = |since: Option<Stamp>| {
         since.map(|at| format!(" {}", format_age(model.now.since(at)))).unwrap_or_default()
@@ -220,7 +225,8 @@ fn pods_cell(model: &Model, row: &NodeRow) -> Cell {
     }
 }
 
-/// Shows the role of the node's etcd member, or its health if it has a problem. Empty if the node has no member.
+/// Shows the role of the node's etcd member, or its health if it has a problem. Empty if the node has no
+/// member.
 fn etcd_cell(model: &Model, row: &NodeRow) -> Cell {
     let Some(view) = &model.known.cluster.etcd else {
         return if row.is_control_plane() {
@@ -229,6 +235,7 @@ fn etcd_cell(model: &Model, row: &NodeRow) -> Cell {
             Cell::new()
         };
     };
+
     let members = || view.clusters().filter_map(|cluster| Some((cluster, cluster.member_on(&row.name)?)));
     let is_unhealthy = |member: &MemberRow| !member.health.is_healthy() || member.is_lagging();
     let unhealthy = members().find(|(_, member)| is_unhealthy(member));
@@ -241,14 +248,17 @@ fn etcd_cell(model: &Model, row: &NodeRow) -> Cell {
 
 /// Shows whether the host needs a reboot. Empty until a check has been requested.
 fn reboot_needed_cell(model: &Model, row: &NodeRow) -> Cell {
-    let (observed, glyphs) = (&model.known, model.glyphs());
+    let observed = &model.known;
+    let glyphs = model.glyphs();
     if observed.pending_reboot_checks.contains(&row.name) {
         return text_cell(Tone::Unknown, "checking");
     }
+
     let Some(check) = crate::status::needs::current(model, row) else {
         let was_requested = !observed.reboot_needs.is_empty() || !observed.pending_reboot_checks.is_empty();
         return if was_requested { text_cell(Tone::Unknown, glyphs.unknown) } else { Cell::new() };
     };
+
     let age = model.now.since(check.at);
     let age_suffix =
         if age >= REBOOT_CHECK_STALE_AFTER { format!(" {}", format_duration(age)) } else { String::new() };
@@ -270,6 +280,7 @@ fn notes_cell(model: &Model, row: &NodeRow) -> Cell {
     if !row.pressure.is_empty() {
         notes.push((Tone::Warn, format!("{} {} pressure", glyphs.warn, row.pressure.join(", "))));
     }
+
     if let Some(note) = &row.cordon {
         let since = note
             .since
@@ -278,6 +289,7 @@ fn notes_cell(model: &Model, row: &NodeRow) -> Cell {
         let reason = note.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         notes.push((Tone::Text, format!("by {}{since}{reason}", note.holder)));
     }
+
     for mark in &row.foreign_locks {
         notes.push((if mark.meaning.is_in_use() { Tone::Warn } else { Tone::Muted }, mark.to_string()));
     }
@@ -285,6 +297,7 @@ fn notes_cell(model: &Model, row: &NodeRow) -> Cell {
     if let Some(age) = overdue_heartbeat_age(model, row) {
         notes.push((Tone::Unknown, format!("{} no heartbeat for {}", glyphs.unknown, format_duration(age))));
     }
+
     let gaps = notes.len().saturating_sub(1);
     notes.iter_mut().take(gaps).for_each(|(_, text)| text.push_str("  "));
     notes

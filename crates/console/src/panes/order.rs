@@ -1,4 +1,5 @@
-//! Filters and sorts the rows of a table, and caches the result so that frames and navigation keys do not repeat it.
+//! Filters and sorts the rows of a table, and caches the result so that frames and navigation keys do not
+//! repeat it.
 
 use super::Column;
 use super::filter::Filter;
@@ -47,8 +48,8 @@ impl OrderCache {
         cached.order.take_if(|(query, _)| !query.is_default());
     }
 
-    /// Returns the rows that match `query`, in its order. `table` must list all rows, always in the same order. If
-    /// that is not the order by name, `by_name` must establish it.
+    /// Returns the rows that match `query`, in its order. `table` must list all rows, always in the same
+    /// order. If that is not the order by name, `by_name` must establish it.
     pub(super) fn visible<'m, R>(
         &self,
         model: &Model,
@@ -57,7 +58,8 @@ impl OrderCache {
         table: (KeySetId, Vec<&'m R>),
         by_name: Option<fn(&R, &R) -> Ordering>,
     ) -> Vec<&'m R> {
-        let (mut cached, rows) = (self.lock(table.0, table.1.len()), table.1);
+        let mut cached = self.lock(table.0, table.1.len());
+        let rows = table.1;
         let CachedOrder { texts, order, .. } = &mut *cached;
         order.take_if(|(previous, _)| previous != query);
         let (_, indexes) = order.get_or_insert_with(|| {
@@ -130,10 +132,12 @@ fn ordered_indexes<R>(
         filter.is_empty()
             || filter.matches_row(text, column_values, labels.and_then(|labels| labels(model, row)))
     };
+
     let mut indexes: Vec<usize> = (0..rows.len()).filter(is_match).collect();
     if let Some(compare) = by_name {
         indexes.sort_by(|a, b| compare(rows[*a], rows[*b]));
     }
+
     match columns.iter().find(|column| column.name() == query.sort).and_then(|column| column.sort_key) {
         // The rows are already sorted by name.
         _ if query.sort == "name" && query.descending => indexes.reverse(),

@@ -59,6 +59,7 @@ fn collapses_repeated_events_unless_filtered_by_origin() {
         origin: pitstop_domain::base::log::Origin::Event,
         ..samples::log_line(level, "worker-1", text)
     };
+
     for (level, text) in [
         ("info", "NodeHasSufficientMemory worker-1: Node worker-1 status is now: NodeHasSufficientMemory"),
         ("warn", "BackOff shop/web-6d4cf-abcde: Back-off restarting failed container"),
@@ -67,6 +68,7 @@ fn collapses_repeated_events_unless_filtered_by_origin() {
     ] {
         model.log.push(event(level, text));
     }
+
     let shown: Vec<&str> =
         visible_log(&model).iter().skip(before).map(|(_, line)| &line.text[..18]).collect();
     assert_eq!(shown, ["BackOff shop/web-6", "BackOff shop/cart-"]);

@@ -1,7 +1,7 @@
 //! Reads and writes recordings as JSON Lines: a header, the initial model, then one line per message.
 //!
-//! Every string is passed through `redact` before it is written. String values whose key looks like a secret, such as a
-//! `db-password` label, are removed entirely.
+//! Every string is passed through `redact` before it is written. String values whose key looks like a secret,
+//! such as a `db-password` label, are removed entirely.
 
 use super::{Recorded, Recording};
 use crate::model::Model;
@@ -12,8 +12,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The version of the file format. Recordings with any other version are rejected, because another release's `update`
-/// may render the same messages differently.
+/// The version of the file format. Recordings with any other version are rejected, because another release's
+/// `update` may render the same messages differently.
 pub const VERSION: u32 = 1;
 
 /// Typed text with fewer characters than this is not redacted from other strings.
@@ -65,6 +65,7 @@ impl Recording {
             .next()
             .and_then(|(_, line)| serde_json::from_str(line).ok())
             .ok_or_else(|| invalid("not a pitstop recording".to_owned()))?;
+
         let program = env!("CARGO_PKG_VERSION");
         if header.pitstop_recording != VERSION {
             let message = format!(
@@ -74,6 +75,7 @@ impl Recording {
             );
             return Err(invalid(message).with_hint("replay it with the version that recorded it"));
         }
+
         let malformed =
             |index: usize, error: &serde_json::Error| invalid(format!("line {}: {error}", index + 1));
         let truncated = || invalid(format!("file is truncated (expected {} messages)", header.messages));
@@ -81,6 +83,7 @@ impl Recording {
         let start = migrate_actors_field(start).map_err(|error| malformed(index, &error))?;
         let start: StartLine<Model> =
             serde_json::from_slice(&start).map_err(|error| malformed(index, &error))?;
+
         let mut events = Vec::new();
         for (index, line) in lines {
             let event: Recorded =

@@ -1,8 +1,8 @@
 //! Masks typed and pasted text that might be a secret before it is recorded.
 //!
-//! Text is kept only while it matches something the recording contains anyway, such as a command, a node name or a word
-//! in a row. Every other character becomes `MASK_CHAR`. For a typed confirmation, only whether each character was
-//! correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
+//! Text is kept only while it matches something the recording contains anyway, such as a command, a node name
+//! or a word in a row. Every other character becomes `MASK_CHAR`. For a typed confirmation, only whether each
+//! character was correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
 
 use super::RecordedEvent;
 use crate::dialogs::Dialog;
@@ -125,8 +125,8 @@ fn next_expected_char(confirm: &ConfirmDialog, expected: &str) -> Option<char> {
     expected.strip_prefix(confirm.prompt.typed.as_str())?.chars().next()
 }
 
-/// Rebuilds the key message for a recorded confirmation character: the expected character if it was correct, and
-/// `MASK_CHAR` otherwise.
+/// Rebuilds the key message for a recorded confirmation character: the expected character if it was correct,
+/// and `MASK_CHAR` otherwise.
 pub(super) fn restore_confirm_key(model: &Model, is_correct: bool, at: Stamp) -> Msg {
     let expected_char = match focused_field(model) {
         Some(InputField::ConfirmName(confirm, expected)) if is_correct => {
@@ -172,9 +172,11 @@ pub(super) fn mask_model(model: &mut Model) {
             model.lists.query_mut(pane).filter = masked;
         }
     }
+
     model.page.search.text = mask_text(&model.page.search.text);
     model.page.fetch = None;
     model.searching = model.searching.as_deref().map(mask_text);
+
     let mut dialogs = std::mem::take(&mut model.dialogs);
     for dialog in &mut dialogs {
         match dialog {
@@ -242,8 +244,8 @@ const FILTER_COLUMNS: [&str; 15] = [
     "pool",
 ];
 
-/// Returns `true` if every term of `text` is filter syntax or occurs in the pane's rows, and is therefore safe to
-/// record.
+/// Returns `true` if every term of `text` is filter syntax or occurs in the pane's rows, and is therefore
+/// safe to record.
 fn is_known_filter(model: &Model, pane: Pane, text: &str) -> bool {
     const KEYWORDS: [&str; 11] = [
         "node:",
@@ -258,6 +260,7 @@ fn is_known_filter(model: &Model, pane: Pane, text: &str) -> bool {
         "from:system",
         "!",
     ];
+
     text.split_whitespace().all(|term| {
         let word = term.trim_start_matches('!').to_lowercase();
         let value =

@@ -1,11 +1,11 @@
 //! Records the console's messages so that a session can be saved and replayed.
 //!
-//! `update` is deterministic, so a model and the messages that followed it reproduce the same screens. To bound memory,
-//! messages are kept in two segments that each start with a copy of the model. The older segment is dropped when the
-//! newer one fills up.
+//! `update` is deterministic, so a model and the messages that followed it reproduce the same screens. To
+//! bound memory, messages are kept in two segments that each start with a copy of the model. The older
+//! segment is dropped when the newer one fills up.
 //!
-//! To keep secrets out of the file, typed and pasted text is masked as it is recorded, and all strings are scrubbed
-//! when they are written.
+//! To keep secrets out of the file, typed and pasted text is masked as it is recorded, and all strings are
+//! scrubbed when they are written.
 
 pub mod file;
 mod mask;
@@ -21,7 +21,8 @@ use std::sync::Arc;
 const MAX_SEGMENT_MESSAGES: usize = 4_096;
 /// A segment is full once its messages carry this many table rows. A pod row takes about 0.7 KiB.
 const MAX_SEGMENT_ROWS: usize = 12_000;
-/// In a larger cluster, no messages are kept, because each older copy of the model would take tens of megabytes.
+/// In a larger cluster, no messages are kept, because each older copy of the model would take tens of
+/// megabytes.
 const MAX_RECORDED_NODES: usize = 2_000;
 
 /// An event and the time at which it was recorded.
@@ -101,6 +102,7 @@ impl Recorder {
         if model.known.cluster.nodes.len() > MAX_RECORDED_NODES {
             return self.segments.clear();
         }
+
         if self.segments.back().is_none_or(|segment| {
             segment.events.len() >= MAX_SEGMENT_MESSAGES || segment.rows >= MAX_SEGMENT_ROWS
         }) {
@@ -109,6 +111,7 @@ impl Recorder {
                 self.segments.pop_front();
             }
         }
+
         if let Some(segment) = self.segments.back_mut() {
             segment.rows += message_row_count(msg);
             segment.events.push(Arc::new(Recorded { at, what: mask::mask_message(model, msg) }));

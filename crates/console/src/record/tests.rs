@@ -60,17 +60,20 @@ fn replay_reproduces_model() {
         Generation(1),
         Observation::Event(samples::log_line("warn", "cp-1", "a warning")),
     ));
+
     harness.send(Msg::Observed(
         Generation(1),
         Observation::Pods(vec![Delta::Upsert(samples::pod("team-b", "web", 4, "cp-1").into())]),
     ));
     harness.type_text("4k3s1gR");
     assert!(matches!(harness.model.dialog(), Some(Dialog::Confirm(_))), "the reboot dialog is open");
+
     harness.type_text("cp-");
     assert_eq!(replay(&harness.serialize()), harness.model, "in the middle of a typed name");
     harness.type_text("1");
     harness.press(Key::new(Code::Enter));
     assert_eq!(harness.model.starting.len(), 1, "the name was right");
+
     harness.type_text(":theme mono");
     harness.press(Key::new(Code::Enter));
     harness.send(Msg::Tick(Stamp(harness.model.now.0 + 60_000)));
@@ -127,11 +130,13 @@ fn recording_contains_no_secrets() {
         format!("x509: -----BEGIN CERTIFICATE----- {}", secret_for("certificate")),
         format!("kubeadm join 10.0.0.1:6443 --token {}", secret_for("join")),
     ];
+
     for text in texts {
         harness.send(Msg::Log(samples::log_line("info", "cp-1", &text)));
         harness
             .send(Msg::Observed(Generation(1), Observation::Event(samples::log_line("warn", "cp-1", &text))));
     }
+
     let mut node = samples::node("cp-1");
     node.labels.insert("ops/db-password".to_owned(), secret_for("label").to_owned());
     harness.send(Msg::Observed(Generation(1), Observation::Nodes(Delta::Upsert(node))));
@@ -140,6 +145,7 @@ fn recording_contains_no_secrets() {
     harness.type_text(secret_for("typed"));
     harness.press(Key::new(Code::Esc));
     harness.type_text(":");
+
     harness.send(Msg::Paste(secret_for("pasted").to_owned()));
     harness.type_text(secret_for("line"));
     harness.press(Key::new(Code::Enter));
@@ -147,6 +153,7 @@ fn recording_contains_no_secrets() {
     harness.type_text("/");
     harness.type_text(secret_for("filter"));
     harness.send(Msg::Paste(secret_for("pasted").to_owned()));
+
     // A later segment's initial model contains the same secrets.
     let mut later = Harness { recorder: Recorder::new(&harness.model), model: harness.model.clone() };
     later.send(Msg::Tick(NOW));
@@ -155,6 +162,7 @@ fn recording_contains_no_secrets() {
             assert!(!text.contains(secret), "{name} in the {source}");
         }
     }
+
     let typed: String = harness
         .serialize()
         .lines()
@@ -164,6 +172,7 @@ fn recording_contains_no_secrets() {
             key.as_str().map(str::to_owned)
         })
         .collect();
+
     for (name, secret) in SECRETS {
         assert!(!typed.contains(secret), "{name} key by key: {typed}");
     }
@@ -176,11 +185,13 @@ fn rejects_unsupported_and_truncated_files() {
     let parse_error = |text: &str| Recording::parse(text).unwrap_err();
     let newer = parse_error(&text.replacen("\"pitstop_recording\":1", "\"pitstop_recording\":2", 1));
     assert_eq!(newer.kind, FailureKind::Local);
+
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(
         newer.message,
         format!("recorded by pitstop {version} (format 2), but this is pitstop {version} (format 1)")
     );
+
     let other = text.replacen(&format!("\"program\":\"{version}\""), "\"program\":\"9.9.9\"", 1);
     assert_eq!(
         Recording::parse(&other).unwrap().0.program,
@@ -189,10 +200,12 @@ fn rejects_unsupported_and_truncated_files() {
     );
     assert!(parse_error("hello").message.contains("not a pitstop recording"));
     assert!(parse_error("").message.contains("not a pitstop recording"));
+
     let header = text.lines().next().unwrap();
     assert!(parse_error(header).message.contains("truncated"), "{header}");
     let mut harness = Harness::new();
     harness.type_text("jj");
+
     let complete = harness.serialize();
     let lines: Vec<&str> = complete.lines().collect();
     assert!(parse_error(&lines[..lines.len() - 1].join("\n")).message.contains("truncated"));

@@ -1,4 +1,5 @@
-//! Passes the console's observations to the assessment, and adds the key that leads on from its first problem.
+//! Passes the console's observations to the assessment, and adds the key that leads on from its first
+//! problem.
 
 use crate::dialogs::dead_node::is_dead;
 use crate::model::{Model, Pane};
@@ -79,16 +80,19 @@ pub fn pod_of(model: &Model, problem: &Problem) -> Option<PodKey> {
 
 fn key_hints(model: &Model, problem: &Problem) -> Vec<&'static str> {
     const DETAILS: &str = "! details";
+
     if problem.kind == ProblemKind::EtcdFull {
         return vec![if model.focus == Pane::Etcd { "D defragment" } else { "2 etcd" }];
     }
     if pod_of(model, problem).is_some() {
         return vec!["! open pod"];
     }
+
     let [node] = &problem.nodes[..] else { return vec![DETAILS] };
     if model.known.startups.broken(node).is_some() {
         return vec![DETAILS, "v log"];
     }
+
     let list = &model.lists.nodes;
     // A kubelet that gives a reason is running, and a reboot rarely removes that reason.
     let has_reason = model.known.cluster.nodes.get(node).is_some_and(|row| row.ready_message.is_some());
@@ -116,7 +120,8 @@ fn pod_name(offender: &Offender) -> Option<&str> {
 
 /// Returns the pod that `offender` is or blames, if it still exists.
 fn offending_pod(model: &Model, offender: &Offender) -> Option<PodKey> {
-    let (name, namespace) = (pod_name(offender)?, Text::from(offender.namespace.as_deref()?));
+    let name = pod_name(offender)?;
+    let namespace = Text::from(offender.namespace.as_deref()?);
     let mut pods = model.known.cluster.pods().in_namespace(&namespace);
     pods.find(|pod| pod.key.name == name).map(|pod| pod.key.clone())
 }
@@ -154,12 +159,15 @@ mod tests {
         let mut model = samples::model();
         let node = |name: &str| finding("workers", Offender::new(OffenderKind::Node, name, "is not Ready"));
         model.known.findings = vec![node("worker-2")];
+
         let key = |model: &Model| top_problem(model).map(|alarm| alarm.keys[0]);
         model.lists.nodes.selected = Some("cp-1".into());
         assert_eq!(key(&model), Some("1 select"));
+
         update(&mut model, Msg::Key(Key::char('1'), samples::NOW));
         assert_eq!(model.lists.nodes.selected, Some("worker-2".into()));
         assert_eq!(key(&model), Some("R reboot"));
+
         let unreachable = UnreachableHost {
             since: samples::NOW,
             report: Failure::new(FailureKind::Unreachable, "no response"),

@@ -14,10 +14,12 @@ pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
     if !run_pdbs.is_empty() {
         return run_pdbs;
     }
+
     let roll = &model.watch.update;
     let stalls = roll.stalls(model.now).into_iter().filter_map(|stall| stall.budget);
     let active =
         roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
+
     // A watched update records only the main block of each node.
     let blocked = roll.active_nodes().into_iter().filter(|track| track.load.block.is_some());
     let others = blocked.flat_map(|track| budgets_blocking(&model.known.cluster, &track.name));
@@ -86,8 +88,8 @@ pub fn nodes_ahead_of(model: &Model, budget: &BudgetKey) -> PendingNodes {
     model.watch.update.nodes_ahead_of(budget)
 }
 
-/// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking PDB of its
-/// own.
+/// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking
+/// PDB of its own.
 pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
     let lists = &model.lists;
     let first_blocking = pdbs_to_resolve(model).into_iter().next();
@@ -115,8 +117,8 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
     }
 }
 
-/// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict. Uses the
-/// open run or, failing that, a blocked one.
+/// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict.
+/// Uses the open run or, failing that, a blocked one.
 fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
     let run = current_run(model);
     let nodes = run.map(nodes_in_progress).unwrap_or_default();
@@ -182,8 +184,8 @@ pub fn blocked_node(model: &Model, budget: &BudgetKey) -> Option<NodeName> {
     own.into_iter().chain(watched).find(has_pods).cloned()
 }
 
-/// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started. A detached
-/// roll can also be unblocked at the nodes that it has postponed.
+/// Returns the nodes that `run` is working on. For a roll, these are only the nodes that have started. A
+/// detached roll can also be unblocked at the nodes that it has postponed.
 fn nodes_in_progress(run: &RunView) -> Vec<&NodeName> {
     match &run.roll {
         Some(_) if run.contact.is_some() => run.nodes_awaiting_drain(),

@@ -1,11 +1,13 @@
-//! Finds the pod whose state explains a blocked drain or a stuck rolling update. It is rarely the pod that has to be evicted.
+//! Finds the pod whose state explains a blocked drain or a stuck rolling update. It is rarely the pod that
+//! has to be evicted.
 
 use super::blocks;
 use crate::model::Model;
 use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
 use pitstop_domain::{BudgetKey, PodKey, PodRow, RunView};
 
-/// Returns the pod of `budget` that most likely keeps it from allowing a disruption: a failing one, or else one that is not Ready.
+/// Returns the pod of `budget` that most likely keeps it from allowing a disruption: a failing one, or else
+/// one that is not Ready.
 pub fn unhealthy_pod<'m>(model: &'m Model, budget: &BudgetKey) -> Option<&'m PodRow> {
     let pods = model.known.cluster.pods().covered_by(budget).iter().map(|pod| &**pod);
     let unready = pods.filter(|pod| !pod.ready && pod.is_active());
@@ -27,6 +29,7 @@ pub fn current(model: &Model) -> Option<PodKey> {
                 .map(|(pod, _)| pod))
         })
     };
+
     let replacement = || model.evicted_pods.get(&model.open?)?.waiting.first();
     of_budget
         .map(|pod| &pod.key)

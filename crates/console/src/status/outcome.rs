@@ -1,4 +1,5 @@
-//! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems remain.
+//! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems
+//! remain.
 
 use crate::model::Model;
 use pitstop_domain::base::text::pluralize;
@@ -38,6 +39,7 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
         problems.extend(step_warnings(run, &result, is_drain_known));
         problems.extend(other_warnings(&result, is_drain_known));
     }
+
     let readings = run.watched.ended.iter().filter(|reading| reading.verdict.is_worse());
     problems.extend(readings.map(|reading| format!("probe {}: {}", reading.name, reading.headline())));
     problems.extend(
@@ -79,6 +81,7 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
     if !model.known.cluster.was_listed(TableKind::Pods) {
         return Some("pod status is unknown".to_owned());
     }
+
     let pods = run.nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node));
     let is_later = |pod: &PodRow| {
         pod.created.map(|at| at.plus(Duration::from_secs(pod.unscheduled_secs.unwrap_or(0).into())))
@@ -87,6 +90,7 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
     let remaining: Vec<String> =
         pods.filter(|pod| pod.needs_eviction() && !is_later(pod)).map(|pod| pod.key.to_string()).collect();
     let is = if remaining.len() == 1 { "is" } else { "are" };
+
     let place = if run.nodes.len() == 1 { "the node" } else { "the nodes" };
     let more = if remaining.len() > MAX_LISTED_PODS { ", …" } else { "" };
     let names = remaining.iter().take(MAX_LISTED_PODS).map(String::as_str).collect::<Vec<_>>().join(", ");
@@ -95,7 +99,8 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
 }
 
 /// Lists the steps that ended with a warning, including those that the user has passed. A forecast is
-/// obsolete by now, and drain warnings are skipped if the evicted pods are known, because those are re-evaluated.
+/// obsolete by now, and drain warnings are skipped if the evicted pods are known, because those are
+/// re-evaluated.
 fn step_warnings(run: &RunView, result: &RunResult, is_drain_known: bool) -> Option<String> {
     let is_relevant = |kind: StepKind| match kind {
         _ if result.warnings.iter().any(|warning| warning.source == WarningSource::Step(kind)) => true,
@@ -108,7 +113,8 @@ fn step_warnings(run: &RunView, result: &RunResult, is_drain_known: bool) -> Opt
     (!names.is_empty()).then(|| format!("review the warnings from {}", names.join(", ")))
 }
 
-/// Returns the warnings that are not those of a step. Watching the evicted pods supersedes the caveat of their drain.
+/// Returns the warnings that are not those of a step. Watching the evicted pods supersedes the caveat of
+/// their drain.
 fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Item = String> {
     let warnings = result.warnings.iter().filter(move |warning| match warning.source {
         WarningSource::Step(_) => false,

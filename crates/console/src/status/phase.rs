@@ -68,7 +68,8 @@ impl NodePhase {
     }
 }
 
-/// Returns the display state of a node. A drain or reboot in progress takes precedence over the node's status.
+/// Returns the display state of a node. A drain or reboot in progress takes precedence over the node's
+/// status.
 pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
     // A roll can span thousands of nodes, but it cordons those that it works on.
     let may_be_serviced = |run: &&RunView| run.roll.is_none() || row.cordoned || !row.is_ready();
@@ -80,6 +81,7 @@ pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
         Some(phase) => return phase,
         None => {}
     }
+
     match row.readiness {
         Readiness::NotReady => NodePhase::NotReady(row.ready_since),
         Readiness::Unknown => NodePhase::Unknown(row.heartbeat.or(row.ready_since)),
@@ -97,12 +99,14 @@ fn phase_from_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     if run.state != RunState::Running {
         return None;
     }
+
     let applies_to_node = |view: &&StepView| view.step.node.as_ref().is_none_or(|name| name == node);
     let running = run.steps.iter().filter(applies_to_node).find_map(|view| match view.state {
         StepState::Running(since) => Some((view, since)),
         _ => None,
     });
     let (view, since) = running?;
+
     match view.step.kind {
         StepKind::Drain => {
             let progress = view.progress.as_ref();
@@ -135,12 +139,14 @@ pub fn planned_outage(model: &Model, node: &NodeName) -> Option<&'static str> {
     crate::status::alarm::with_observations(model, |seen| seen.expected_activity(node))
 }
 
-/// Returns whether no part of the cluster responds, which suggests a problem with this machine's own connection.
+/// Returns whether no part of the cluster responds, which suggests a problem with this machine's own
+/// connection.
 pub fn is_isolated(model: &Model) -> bool {
     pitstop_domain::health::assessment::is_isolated(&model.known.cluster, &model.known.sources, model.now)
 }
 
-/// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to extend.
+/// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to
+/// extend.
 pub fn extendable_step(model: &Model) -> Option<(pitstop_domain::base::ids::OpId, usize)> {
     let run = model.open_run()?;
     let index = run.current()?;
@@ -160,7 +166,8 @@ pub fn describe_quorum(model: &Model) -> Option<String> {
     quorum_summary(model, true)
 }
 
-/// Describes the quorum, lagging members and the last known state. Without `with_prefix`, the leading `etcd` is omitted.
+/// Describes the quorum, lagging members and the last known state. Without `with_prefix`, the leading `etcd`
+/// is omitted.
 pub fn quorum_summary(model: &Model, with_prefix: bool) -> Option<String> {
     let etcd = model.known.cluster.etcd.as_ref()?;
     let mut summary = etcd.summary(with_prefix)?;
@@ -168,6 +175,7 @@ pub fn quorum_summary(model: &Model, with_prefix: bool) -> Option<String> {
     if lagging > 0 {
         summary.push_str(&format!(", {lagging} lagging"));
     }
+
     let last_known = model.known.last_quorum.filter(|_| etcd.is_unreachable());
     Some(match last_known {
         None => summary,
@@ -204,7 +212,8 @@ pub fn quorum_tone(model: &Model) -> Tone {
 
 /// Returns the age of a Ready node's heartbeat if it is overdue.
 ///
-/// Returns `None` unless the API connection is live, because the heartbeat may otherwise just not have been observed.
+/// Returns `None` unless the API connection is live, because the heartbeat may otherwise just not have been
+/// observed.
 pub fn overdue_heartbeat_age(model: &Model, row: &NodeRow) -> Option<Duration> {
     let SourceState::Live(_) = source_state(model, Source::Api) else { return None };
     let age = model.now.since(row.heartbeat?);

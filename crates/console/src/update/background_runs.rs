@@ -56,14 +56,17 @@ mod tests {
         update(&mut model, Msg::Connected(Generation(2), "elsewhere".into()));
         assert!(model.runs.is_empty() && model.open.is_none() && model.has_active_runs());
         assert!(type_keys(&mut model, "N").is_empty(), "open the run first");
+
         emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
         let outcome = Outcome::Done("cordoned".into());
         emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5, caveat: None });
+
         let effects = emit(&mut model, RunChange::State { state: RunState::Failed, automatic: false });
         assert!(
             model.background_runs[0].needs_input()
                 && effects.iter().all(|effect| matches!(effect, Effect::Notify(_)))
         );
+
         update(&mut model, Msg::Connected(Generation(3), original_context));
         assert!(model.background_runs.is_empty());
         let run = model.open_run().expect("the run is open again");

@@ -42,13 +42,16 @@ pub(super) fn show(model: &mut Model, event: &RunEvent) -> bool {
         *shown = run;
         return true;
     }
+
     let is_requested = model.setup.attach.take_if(|id| *id == run.id).is_some();
     model.known.unfinished.retain(|unfinished| unfinished.run != run.id);
     model.shows_unfinished_banner &= !model.known.unfinished.is_empty();
     model.unfinished_at = 0;
     model.runs.retain(|earlier| earlier.id != run.id);
+
     if is_requested || model.open_run().is_none_or(|open| open.state.is_terminal()) {
-        (model.open, model.lists.run.selected) = (Some(run.op), None);
+        model.open = Some(run.op);
+        model.lists.run.selected = None;
     }
     if is_requested && model.dialogs.is_empty() {
         model.focus = Pane::Run;
@@ -70,7 +73,8 @@ pub(super) fn forget(model: &mut Model, op: OpId) -> Option<Effect> {
 pub(super) fn route(model: &mut Model, effect: Effect) -> Option<Effect> {
     let Effect::Command { op, command } = &effect else { return Some(effect) };
     let Some(run) = model.run(*op).filter(|run| run.contact.is_some()) else { return Some(effect) };
-    let (op, position) = (*op, run.position());
+    let op = *op;
+    let position = run.position();
     let given = match required_control_level(&model.setup.policy, command) {
         Ok(ConfirmLevel::TypeContext(context)) => match model.named_context.clone() {
             Some((named, typed)) if named == op => Confirmation::Typed(typed),

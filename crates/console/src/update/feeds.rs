@@ -13,23 +13,26 @@ use pitstop_domain::{
 
 /// Handles a new connection.
 ///
-/// Data for the same context is kept, with its age, until the new connection replaces it. Data for another context is
-/// discarded.
+/// Data for the same context is kept, with its age, until the new connection replaces it. Data for another
+/// context is discarded.
 pub(super) fn handle_connected(model: &mut Model, generation: Generation, context: String) -> Vec<Effect> {
     if generation <= model.known.generation {
         return Vec::new();
     }
+
     if context != model.setup.policy.context {
         let unfinished = std::mem::take(&mut model.known.unfinished);
         model.known = ClusterData { unfinished, ..ClusterData::default() };
         model.watch = UpdateWatch::default();
         reset_for_new_context(model);
     }
+
     model.known.generation = generation;
     model.known.has_kubeconfig = true;
     model.log.opened = model.now;
     model.known.cluster.clear_failures();
     model.known.probed_boots.clear();
+
     for source in [Source::Api, Source::Etcd, Source::Ssh] {
         model.known.sources.insert(source, Liveness::Connecting);
     }
@@ -40,8 +43,8 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     if model.watch.update.last_observed().is_none() { vec![Effect::LoadUpdate(context)] } else { Vec::new() }
 }
 
-/// Clears the state that belongs to the previous cluster. Its active runs continue in the background, and finished ones
-/// remain in their journals.
+/// Clears the state that belongs to the previous cluster. Its active runs continue in the background, and
+/// finished ones remain in their journals.
 fn reset_for_new_context(model: &mut Model) {
     background_runs::detach(model);
     model.open = None;
@@ -57,7 +60,8 @@ fn reset_for_new_context(model: &mut Model) {
     }
 }
 
-/// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to follow it.
+/// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to
+/// follow it.
 pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
     model.watch.has_pending_changes |= watch::needs_refresh_on_tick(model, &observation);
     model.known.rollouts.observe(&observation);
@@ -77,16 +81,19 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
                 .lock
                 .as_ref()
                 .is_some_and(|old| old.failure_note.is_some() && old.run == run);
+
             if was_left && lock.as_ref().is_some_and(|lock| lock.failure_note.is_none()) {
                 // Another process has resumed the run.
                 model.known.unfinished.retain(|entry| Some(&entry.run) != run.as_ref());
                 model.shows_unfinished_banner &= !model.known.unfinished.is_empty();
             }
+
             let acquired = lock.as_ref().and_then(|lock| lock.since);
             model.known.cluster.observe(Observation::Lock(lock));
             if let Some(run) = detached::run_with_lock(model) {
                 return detached::attach(model, run).into_iter().collect();
             }
+
             // A run of this console may have been resumed elsewhere since it ended.
             let has_moved = |own: &RunView| own.ended.is_some() && own.ended < acquired;
             let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run || has_moved(own));
@@ -99,8 +106,8 @@ pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> 
     Vec::new()
 }
 
-/// Logs the progress of rollouts in `kube-system`. They are warnings while one of this console's runs is active, unless
-/// it is an upgrade, which causes them.
+/// Logs the progress of rollouts in `kube-system`. They are warnings while one of this console's runs is
+/// active, unless it is an upgrade, which causes them.
 pub(super) fn log_rollouts(model: &mut Model) {
     let lines = model.known.rollouts.poll(model.now, model.known.cluster.pods());
     let is_upgrade = |run: &RunView| run.steps.iter().any(|view| view.step.kind == StepKind::Versions);
@@ -118,6 +125,7 @@ fn apply_node_delta(model: &mut Model, delta: Delta<NodeRow>) {
         model.known.saved_nodes.clear();
         model.known.nodes_saved_at = None;
     }
+
     model.known.cluster.mark_listed(TableKind::Nodes);
     match delta {
         Delta::Reset(rows) => {
@@ -162,8 +170,8 @@ fn handle_node_removed(model: &mut Model, name: NodeName) {
     push_log(model, Level::Warn, Some(name), text);
 }
 
-/// Keeps the boot time across updates and sets it when the boot ID changes, because the API does not report when a node
-/// booted.
+/// Keeps the boot time across updates and sets it when the boot ID changes, because the API does not report
+/// when a node booted.
 fn carry_over_boot_time(old: &NodeRow, row: &mut NodeRow, now: Stamp) {
     if old.boot_id == row.boot_id {
         row.booted = row.booted.or(old.booted);
@@ -184,10 +192,12 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
         };
         lines.push((Level::Info, text));
     }
+
     if !old.boot_id.is_empty() && old.boot_id != row.boot_id {
         let boot = pitstop_domain::base::text::short_boot_id(&row.boot_id);
         lines.push((Level::Info, format!("{name} rebooted (boot ID {boot})")));
     }
+
     if old.readiness != row.readiness {
         let (level, status) = match row.readiness {
             Readiness::Ready => (Level::Info, "is Ready"),
@@ -196,6 +206,7 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
         };
         lines.push((level, format!("{name} {status}")));
     }
+
     for pressure in row.pressure.iter().filter(|kind| !old.pressure.contains(*kind)) {
         lines.push((Level::Warn, format!("{name} is under pressure: {pressure}")));
     }
@@ -210,17 +221,21 @@ pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect
             .map(|cluster| cluster.quorum().map(pitstop_domain::cluster::etcd::Quorum::margin))
             .collect()
     };
+
     let mut lines = Vec::new();
     if let Some(quorum) = view.quorum().filter(|_| !view.is_unreachable()) {
         model.known.last_quorum = Some((quorum, view.at));
     }
+
     if let Some(old) = &model.known.cluster.etcd {
         if let (Some(before), Some(current)) = (leader(old), view.leader())
             && before != current.id
         {
             lines.push((Level::Info, format!("etcd: {} is the new leader", current.name)));
         }
-        let (before, after) = (margin(old), margin(&view));
+
+        let before = margin(old);
+        let after = margin(&view);
         if old.quorum().is_some()
             && let Some(quorum) = view.quorum()
             && before != after
@@ -234,10 +249,12 @@ pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect
             lines.push((level, view.describe_clusters().unwrap_or_else(|| quorum.describe())));
         }
     }
+
     let mut history = std::mem::take(&mut model.known.etcd_history);
     history.record(&view, |member| is_serviced(model, member));
     model.known.etcd_history = history;
     model.known.cluster.etcd = Some(view);
+
     for (level, text) in lines {
         push_log(model, level, None, text);
     }
@@ -263,6 +280,7 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
         Source::Etcd => "etcd",
         Source::Ssh => "SSH",
     };
+
     let line = match (model.known.sources.get(&source), &liveness) {
         (Some(Liveness::Failing { report: old, .. }), Liveness::Failing { report: failure, .. })
             if old.kind == failure.kind =>
@@ -275,6 +293,7 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
                 Source::Ssh => model.known.unreachable.keys().map(NodeName::as_str).collect(),
                 Source::Api | Source::Etcd => Vec::new(),
             };
+
             let failure_text = failure.to_line();
             match &unreachable[..] {
                 [] => Some((Level::Info, "reachable again".to_owned())),
@@ -289,6 +308,7 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
         (_, Liveness::Absent(reason)) => Some((Level::Info, reason.as_str().to_owned())),
         _ => None,
     };
+
     // Once SSH has worked, each host's failure has a line of its own.
     let is_repeat = source == Source::Ssh && !model.known.hosts.is_empty();
     if let Some((level, text)) = line.filter(|_| !is_repeat) {
@@ -296,6 +316,7 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
             && model.known.cluster.control_planes().any(|row| planned_outage(model, &row.name).is_some());
         push_log(model, if is_planned { Level::Info } else { level }, None, format!("{name}: {text}"));
     }
+
     model.known.sources.insert(source, liveness);
     show_saved_nodes(model);
     if !model.known.has_kubeconfig {
@@ -323,10 +344,13 @@ pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<Unfinis
             ),
         );
     }
-    // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
+
+    // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no
+    // alert.
     model.shows_unfinished_banner |= !model.known.has_kubeconfig && !unfinished.is_empty();
     // A handover is addressed to this user, so it does.
     model.shows_unfinished_banner |= unfinished.iter().any(|entry| entry.handed_over);
+
     let is_new = |existing: &UnfinishedRun| unfinished.iter().all(|added| added.run != existing.run);
     let existing = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
     unfinished.extend(existing);
@@ -340,7 +364,8 @@ fn sort_unfinished(model: &mut Model) {
     model.known.unfinished.sort_by_key(|entry| entry.context != *context);
 }
 
-/// Stores the verified state of an unfinished run's leftover changes. The journal only records their state at the time.
+/// Stores the verified state of an unfinished run's leftover changes. The journal only records their state at
+/// the time.
 pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<LeftoverChange>) -> Vec<Effect> {
     // A later run has taken over all of them.
     if leftovers.is_empty() {
@@ -348,12 +373,14 @@ pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<Lef
         model.unfinished_at = 0;
         model.shows_unfinished_banner &= !model.known.unfinished.is_empty();
     }
+
     let Some(entry) = model.known.unfinished.iter_mut().find(|entry| entry.run == *run) else {
         return Vec::new();
     };
     if entry.now == leftovers {
         return Vec::new();
     }
+
     let verified = leftovers.iter().filter(|leftover| leftover.now.is_some());
     let lines: Vec<String> = verified.map(LeftoverChange::line).collect();
     entry.now = leftovers;
@@ -379,6 +406,7 @@ pub(super) fn handle_recording_saved(
         ),
         Err(failure) => (Level::Error, format!("could not save the recording: {}", failure.to_line())),
     };
+
     super::flash(model, level, text.clone());
     push_log(model, level, None, text);
     Vec::new()

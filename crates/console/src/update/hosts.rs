@@ -94,6 +94,7 @@ pub(super) fn handle_shell_exit(
         let message = format!("delete the kubectl debug pod left on {node}: {command}");
         feeds::push_log(model, Level::Warn, Some(node.clone()), message);
     }
+
     match result {
         Ok(()) => flash(model, Level::Info, format!("shell on {node} exited")),
         Err(failure) => {
@@ -119,7 +120,8 @@ pub(super) fn handle_power_reading(model: &mut Model, node: NodeName, reading: P
     Vec::new()
 }
 
-/// Stores the pending SSH prompts and logs new ones. They are shown in the header and never open a dialog on their own.
+/// Stores the pending SSH prompts and logs new ones. They are shown in the header and never open a dialog on
+/// their own.
 pub(super) fn handle_prompts(model: &mut Model, prompts: Vec<SshPrompt>) -> Vec<Effect> {
     for prompt in &prompts {
         if !model.known.ssh_prompts.contains(prompt) {

@@ -30,6 +30,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     if key.is_same_key(Key::ctrl('c')) {
         return quit::quit(model);
     }
+
     let is_typing = model.editing.is_some()
         || model.searching.is_some()
         || model.page.search.is_typing
@@ -40,6 +41,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     if !model.dialogs.is_empty() {
         return dialogs::handle_key(model, key);
     }
+
     if swallow_after_cancel(model, key) {
         return Vec::new();
     }
@@ -47,6 +49,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         edit_filter(model, pane, key);
         return Vec::new();
     }
+
     match command_for_key(model.setup.preset, model.focus, key) {
         // A `y` that is still held after a confirmation must not open a page.
         Some(Command::Yaml) if key.repeat => Vec::new(),
@@ -55,15 +58,15 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     }
 }
 
-/// Handles a key while the terminal is too small to draw. The only possible action is to quit, and only if no run is
-/// active.
+/// Handles a key while the terminal is too small to draw. The only possible action is to quit, and only if no
+/// run is active.
 fn handle_key_when_too_small(model: &mut Model, key: Key) -> Vec<Effect> {
     let is_quit = key.is_same_key(Key::ctrl('c')) || key.is_same_key(Key::char('q'));
     if is_quit && !model.has_active_runs() { quit::quit_now(model) } else { Vec::new() }
 }
 
-/// Returns `true` if the character continues a word whose first letter canceled a dialog, and must therefore be
-/// ignored.
+/// Returns `true` if the character continues a word whose first letter canceled a dialog, and must therefore
+/// be ignored.
 fn swallow_after_cancel(model: &mut Model, key: Key) -> bool {
     let is_letter = matches!(key.code, Code::Char(_)) && !key.ctrl;
     let follows = model.cancelled_at.is_some_and(|index| model.now.since(index) < TYPING_BURST_GAP);
@@ -71,13 +74,15 @@ fn swallow_after_cancel(model: &mut Model, key: Key) -> bool {
     model.cancelled_at.is_some()
 }
 
-/// Handles a key that is bound in another pane. On an etcd member, node keys act on the member's node. Otherwise a hint
-/// names the right pane.
+/// Handles a key that is bound in another pane. On an etcd member, node keys act on the member's node.
+/// Otherwise a hint names the right pane.
 fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
     use Command as C;
+
     let matched =
         bindings(model.setup.preset).find(|binding| binding.keys.iter().any(|bound| bound.is_same_key(key)));
     let Some(command) = matched.map(|binding| binding.command) else { return Vec::new() };
+
     let targets_node = matches!(command, C::Run(kind) if kind.rules().nodes != NodeScope::None);
     if targets_node
         && model.focus == Pane::Etcd
@@ -85,6 +90,7 @@ fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
     {
         return execute(model, command, Some(node));
     }
+
     let (object, pane) = match command {
         C::Timeline => ("the rolling update", 6),
         _ if targets_node || matches!(command, C::Mark | C::Needs | C::RollNeeded | C::Power | C::Shell) => {
@@ -123,6 +129,7 @@ fn edit_filter(model: &mut Model, pane: Pane, key: Key) {
         model.editing = None;
         return;
     };
+
     match key.code {
         _ if typing::edit(filter, key) => navigation::ensure_selection(model, pane),
         Code::Esc => {
@@ -139,6 +146,7 @@ fn edit_filter(model: &mut Model, pane: Pane, key: Key) {
 /// Executes a command from a key binding or the command line, which may name a `target` node.
 pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeName>) -> Vec<Effect> {
     use Command as C;
+
     if let Some(reason) = rejection_reason(model, command) {
         flash(model, Level::Warn, reason);
         if let Some(flash) = &mut model.flash {
@@ -146,9 +154,11 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         }
         return Vec::new();
     }
+
     if let Some(node) = dead_node::menu_target(model, command, target.as_ref()) {
         return dead_node::open(model, node);
     }
+
     match command {
         C::Unfinished => open_unfinished(model),
         C::Focus(Pane::Run) if model.shows_unfinished() => open_unfinished(model),
@@ -226,6 +236,7 @@ pub(crate) fn focus(model: &mut Model, pane: Pane) {
             navigation::select(model, pane, index);
         }
     }
+
     if pane == Pane::Budgets && model.focus != pane {
         remedies::select_blocking(model);
     }
@@ -268,8 +279,8 @@ fn cycle_focus(model: &mut Model, offset: isize) {
     focus(model, next);
 }
 
-/// Handles Esc by clearing the first of these that applies: the filter, the marks, the list of steps or nodes, everything that a
-/// banner offers to hide or close, the zoom, the log selection and the focus.
+/// Handles Esc by clearing the first of these that applies: the filter, the marks, the list of steps or
+/// nodes, everything that a banner offers to hide or close, the zoom, the log selection and the focus.
 fn go_back(model: &mut Model) {
     let pane = model.focus;
     let is_run_over = model.open_run().is_some_and(|run| run.state.is_terminal());
@@ -284,7 +295,8 @@ fn go_back(model: &mut Model) {
     } else if pane == Pane::WatchedUpdate && model.lists_tracks() {
         model.lists.rolling_update = crate::model::list::ListState::default();
     } else if model.shows_unfinished_banner || model.watch.shows_banner || is_run_over {
-        (model.shows_unfinished_banner, model.watch.shows_banner) = (false, false);
+        model.shows_unfinished_banner = false;
+        model.watch.shows_banner = false;
         model.open.take_if(|_| is_run_over);
         if pane == Pane::Run && is_run_over {
             model.focus = Pane::Nodes;
@@ -313,6 +325,7 @@ fn open_page(model: &mut Model) {
     {
         return pod_list::open_list(model, BrowseScope::Node(node));
     }
+
     let subject = match model.focus {
         Pane::Nodes => None,
         Pane::Etcd => {
@@ -330,6 +343,7 @@ fn open_page(model: &mut Model) {
             index.and_then(|index| panes::track_keys(model).into_iter().nth(index)).map(Subject::NodeRun)
         }
     };
+
     let is_filtered = navigation::filter_mut(model, model.focus).is_some_and(|filter| !filter.is_empty());
     let source = match model.focus {
         Pane::Nodes | Pane::Budgets | Pane::WatchedUpdate => Some(Source::Api),

@@ -195,6 +195,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     advance_clock(model, at);
     feeds::log_rollouts(model);
     runs::refresh(model);
+
     let mut effects = notices::send_due(model);
     effects.extend(remedies::refresh(model));
     effects.extend(crate::dialogs::confirm::preflight::refresh(model));
@@ -278,8 +279,8 @@ pub(crate) fn flash(model: &mut Model, level: Level, text: impl Into<String>) {
     model.flash = Some(Flash { level, text: text.into(), at: model.now, refuses: None });
 }
 
-/// Clears a flash message whose reason for refusing a command no longer holds, and selects a row in panes that have
-/// none selected.
+/// Clears a flash message whose reason for refusing a command no longer holds, and selects a row in panes
+/// that have none selected.
 fn reconcile(model: &mut Model) {
     let refusal = model.flash.as_ref().and_then(|flash| Some((flash.refuses?, &flash.text)));
     if refusal.is_some_and(|(command, text)| rejection_reason(model, command).as_ref() != Some(text)) {

@@ -1,7 +1,7 @@
 //! Handles clicks and the scroll wheel.
 //!
-//! A click selects and focuses, and a double click opens. The mouse can cancel a dialog and toggle its options. It can
-//! confirm one only if a key would be enough, never if a name must be typed.
+//! A click selects and focuses, and a double click opens. The mouse can cancel a dialog and toggle its
+//! options. It can confirm one only if a key would be enough, never if a name must be typed.
 
 use super::keys;
 use super::msg::Effect;
@@ -39,6 +39,7 @@ fn handle_click(model: &mut Model, target: MouseTarget) -> Vec<Effect> {
         // A third click starts a new sequence.
         model.clicked = None;
     }
+
     match target {
         MouseTarget::Pane(pane) => keys::focus(model, pane),
         MouseTarget::Row(pane, index) => {

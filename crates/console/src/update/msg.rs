@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedRun {
     pub run: RunId,
-    /// A short summary of its leftover changes, starting with the node. Empty if they are known only from requests in
-    /// the journal.
+    /// A short summary of its leftover changes, starting with the node. Empty if they are known only from
+    /// requests in the journal.
     pub brief: String,
     #[serde(rename = "words")]
     pub description: String,
@@ -59,23 +59,26 @@ impl UnfinishedRun {
         states.peek().is_some() && states.all(|state| *state == LeftoverState::PutBack)
     }
 
-    /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is included if
-    /// it differs from `current_context`, because node names can repeat across clusters.
+    /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is
+    /// included if it differs from `current_context`, because node names can repeat across clusters.
     pub fn summary(&self, current_context: &str) -> String {
         let mut kind = self.request.kind.to_string();
         if let Some(first) = kind.get_mut(..1) {
             first.make_ascii_uppercase();
         }
+
         let target = match self.request.nodes.as_slice() {
             [] => String::new(),
             [node] => format!(" of {node}"),
             nodes => format!(" of {} nodes", nodes.len()),
         };
+
         let context =
             if self.context == current_context { String::new() } else { format!(" in {}", self.context) };
         if self.handed_over {
             return format!("{kind}{target}{context} was handed over by {}", self.holder);
         }
+
         let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
             (true, _) => "no changes remain".to_owned(),
             (false, true) => self.left.join(", "),
@@ -143,7 +146,8 @@ pub enum Msg {
     /// The current state of an unfinished run's leftover changes.
     #[serde(rename = "stands")]
     LeftoversChecked(RunId, Vec<LeftoverChange>),
-    /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
+    /// The run of another console or machine that holds the maintenance lock, read from its copy in the
+    /// cluster.
     #[serde(rename = "theirs")]
     ForeignRun(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),

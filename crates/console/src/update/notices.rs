@@ -34,6 +34,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
             model.pending_notifications.remove(&op);
             continue;
         };
+
         let notice = Notice::about(run, context, cause, &text);
         match urgency.delay(Attendance::User, idle).filter(|_| model.setup.notify_on.contains(&cause)) {
             Some(Duration::ZERO) => due.push(notice),
@@ -61,7 +62,8 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
 
 /// Sends the deferred notifications whose delay has passed.
 pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
-    let (now, delay) = (model.now, model.setup.notify_after);
+    let now = model.now;
+    let delay = model.setup.notify_after;
     let is_due = |pending: &PendingNotification| now.since(pending.since) >= pending.delay.unwrap_or(delay);
     let due: Vec<_> = model
         .pending_notifications
@@ -69,6 +71,7 @@ pub(super) fn send_due(model: &mut Model) -> Vec<Effect> {
         .filter(|(_, pending)| is_due(pending))
         .map(|(op, _)| *op)
         .collect();
+
     let mut effects = Vec::new();
     for op in due {
         if let Some(pending) = model.pending_notifications.remove(&op) {

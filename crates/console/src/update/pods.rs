@@ -45,10 +45,12 @@ pub(super) fn handle_details(
         return Vec::new();
     };
     cached.found = Some(result.clone());
+
     let Some(Dialog::ContainerLog(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
     if viewer.pod != *pod || viewer.container.is_some() {
         return Vec::new();
     }
+
     match result {
         Ok(detail) => {
             viewer.container = Some(detail.main);
@@ -69,7 +71,8 @@ pub(crate) fn open_page(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     vec![effect]
 }
 
-/// Opens the log of a pod that explains a blocker. If it has never run, opens its description and Events instead.
+/// Opens the log of a pod that explains a blocker. If it has never run, opens its description and Events
+/// instead.
 pub(crate) fn open_cause(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     let row = model.known.cluster.pods().rows().get(&pod);
     let has_run =

@@ -78,6 +78,7 @@ pub(crate) fn handle_page_key(model: &mut Model, subject: &Subject, key: Key) ->
         Subject::Startup(node) | Subject::HostLog(node, _) => Some(node.clone()),
         _ => return None,
     };
+
     match key.code {
         Code::Char('v') if !matches!(subject, Subject::HostLog(..)) => {
             let effects = node.and_then(|node| open_log(model, &node));

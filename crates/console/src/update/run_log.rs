@@ -14,6 +14,7 @@ pub(super) fn log_event(model: &mut Model, event: &RunEvent) {
         .filter(|entries| should_log(event, entries))
         .map(|entries| to_log_line(source_run, &entries, event))
         .collect();
+
     if let (RunChange::Finished { state, .. }, [line]) = (&event.change, lines.as_mut_slice()) {
         let ending = summarize_run(model, run);
         let is_healthy = *state == RunState::Done && ending.problems.is_empty();

@@ -24,27 +24,31 @@ fn is_unblocked_by(run: &RunView, remedy_run: &RunView) -> bool {
 
 /// Applies a run event to the model.
 ///
-/// A new run is opened, because the user has just started it, unless it is a remedy for the open run. Step-by-step runs
-/// and remedies also take the focus.
+/// A new run is opened, because the user has just started it, unless it is a remedy for the open run.
+/// Step-by-step runs and remedies also take the focus.
 pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     // The event may open a dialog, whose arming delay must not start at the previous tick.
     super::advance_clock(model, event.at);
+
     let is_last = matches!(event.change, RunChange::Finished { .. });
     let is_settled =
         matches!(event.change, RunChange::Finished { state: RunState::Done | RunState::Aborted, .. });
     let takeover = is_last.then(|| detached::forget(model, event.op)).flatten().filter(|_| !is_settled);
+
     if let Some(effects) = background_runs::handle_event(model, event) {
         return effects;
     }
     if detached::show(model, event) {
         return notices::handle_event(model, event);
     }
+
     if let Some(run) = RunView::from_first_event(event) {
         model.starting.remove(&event.op);
         // A resumed run is reported only by its new process.
         model.known.unfinished.retain(|unfinished| unfinished.run != run.id);
         model.unfinished_at = 0;
         model.runs.retain(|existing| existing.id != run.id);
+
         let is_remedy_for_open_run =
             run.kind == Kind::Resolve && model.open_run().is_some_and(|open| is_unblocked_by(open, &run));
         let is_aside = model.is_quiet(&run)
@@ -67,6 +71,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
             announce_quiet_result(model, event.op);
         }
     }
+
     super::needs::handle_run_event(model, event);
     run_log::log_event(model, event);
     notices::handle_event(model, event).into_iter().chain(takeover).collect()
@@ -93,6 +98,7 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
     else {
         return;
     };
+
     let mut lines = vec![
         "To resume it from any machine, run:".to_owned(),
         crate::status::handover::resume_command(run),
@@ -101,6 +107,7 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
     ];
     let changes = summarize_changes(run);
     lines.extend((!changes.is_empty()).then(|| format!("Until it is resumed: {changes}.")));
+
     let message = Message { level: Level::Info, title: "Run handed over".to_owned(), lines };
     // Keys that are being typed into another dialog must stay there.
     model.dialogs.insert(0, Dialog::Message(message));
@@ -186,6 +193,7 @@ pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec
         .map(|background_runs| &background_runs.context);
     let _target = context
         .map(|context| pitstop_domain::base::command::CommandTarget::current().for_context(context).enter());
+
     let mut all =
         runs.iter_mut().chain(background_runs.iter_mut().map(|background_runs| &mut background_runs.run));
     if let Some(run) = all.find(|run| run.op == op && !run.state.is_terminal()) {
@@ -195,9 +203,11 @@ pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec
     } else if !was_starting {
         return Vec::new();
     }
+
     let message = if was_starting { "failed to start" } else { "stopped unexpectedly" };
     let text = format!("{op} {message}: {}", failure.to_line());
     flash(model, Level::Error, text.clone());
+
     let at = model.now;
     model.log.push(LogLine {
         at,
@@ -216,6 +226,7 @@ pub(super) fn handle_lost(model: &mut Model, op: OpId, failure: &Failure) -> Vec
 pub(super) fn handle_command(model: &mut Model, command: Command) -> Vec<Effect> {
     // The command acts on the current step, so show that one.
     model.lists.run.selected = None;
+
     let Some(run) = model.open_run() else { return Vec::new() };
     let step = run.current();
     let changes = step.and_then(|step| run.steps.get(step)).is_some_and(|view| view.step.kind.is_mutating());

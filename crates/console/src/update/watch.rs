@@ -19,8 +19,8 @@ pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Ve
     if is_needed { refresh(model) } else { Vec::new() }
 }
 
-/// Returns `true` if the observation must be evaluated right away. Changes of a large cluster wait for the next tick,
-/// and so do pod and PDB changes unless a node is being updated.
+/// Returns `true` if the observation must be evaluated right away. Changes of a large cluster wait for the
+/// next tick, and so do pod and PDB changes unless a node is being updated.
 pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) -> bool {
     match observation {
         _ if model.watch.update.can_defer(&model.known.cluster, observation) => false,
@@ -33,8 +33,8 @@ pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) 
     }
 }
 
-/// Returns `true` if the next tick must evaluate the observation. While idle, only nodes and the lock can start a
-/// rolling update.
+/// Returns `true` if the next tick must evaluate the observation. While idle, only nodes and the lock can
+/// start a rolling update.
 pub(super) fn needs_refresh_on_tick(model: &Model, observation: &Observation) -> bool {
     match observation {
         Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
@@ -85,9 +85,11 @@ fn log_timeline(model: &mut Model) {
     if !model.watch.update.is_recognized() {
         return;
     }
+
     let end = model.watch.update.timeline.next_index();
     let lines: Vec<_> = model.watch.update.timeline.since(model.watch.logged_entries).cloned().collect();
     model.watch.logged_entries = end;
+
     for line in lines {
         let level = match line.event {
             TimelineEvent::Blocked
@@ -110,6 +112,7 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::Ended => Level::Info,
             _ => continue,
         };
+
         let text = match line.event {
             TimelineEvent::Ended => format!("rolling update ended: {}", line.text),
             _ => line.text,
@@ -125,6 +128,7 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     if due == before {
         return Vec::new();
     }
+
     let has_resumed =
         matches!(before, Announcement::Stuck | Announcement::WillBlock) && due == Announcement::Found;
     // Do not announce a rolling update that ended before this process started.
@@ -134,6 +138,7 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     let is_noteworthy = due != Announcement::Nothing && !has_resumed && !ended_before_start && !is_own;
     model.watch.shows_banner =
         due == Announcement::Stuck || is_noteworthy && model.focus != Pane::WatchedUpdate;
+
     let cause = match (due, model.watch.update.stage) {
         (Announcement::Stuck, _) => Cause::NeedsYou,
         (Announcement::Ended, UpdateStage::Ended { how: UpdateEnd::Complete, .. }) if !ended_before_start => {
@@ -142,10 +147,12 @@ fn announce(model: &mut Model) -> Vec<Effect> {
         (Announcement::Ended, _) if !ended_before_start => Cause::Failed,
         _ => return Vec::new(),
     };
+
     // An active run of this console sends its own notifications.
     if model.live_runs().next().is_some() || !model.setup.notify_on.contains(&cause) {
         return Vec::new();
     }
+
     let message = model.watch.headline(model.now).unwrap_or_default();
     let text = redact(&sanitize(&format!("{}: {message}", model.setup.policy.context)));
     vec![Effect::Notify(Notice { cause, text })]

@@ -1,7 +1,7 @@
 //! Draws up to two banner lines across the screen, with the worst news first.
 //!
-//! Each starts with its subject and has key hints on the right. A run that needs the user gets a style that nothing else
-//! uses, so that it stands out most.
+//! Each starts with its subject and has key hints on the right. A run that needs the user gets a style that
+//! nothing else uses, so that it stands out most.
 
 use crate::input::keymap::{self, Command};
 use crate::model::{Model, Pane, history};
@@ -58,14 +58,15 @@ impl Banner {
     }
 }
 
-/// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs no attention
-/// and its pane is on screen.
+/// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs
+/// no attention and its pane is on screen.
 pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> Vec<Banner> {
     let problem = top_problem(model).map(|TopProblem { is_critical, text, keys }| {
         let (tone, glyph) =
             if is_critical { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
         Banner::new(tone, format!("{glyph} {text}"), keys.into_iter().map(str::to_owned).collect())
     });
+
     let shown = model.open.filter(|_| single_pane.is_none_or(|pane| pane == Pane::Run));
     let active = featured_run(model).filter(|run| !model.is_quiet(run)).and_then(|run| {
         let can_abort =
@@ -73,6 +74,7 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
         let abort = key_hints(model, &[(Command::Abort, "abort")]).pop().filter(|_| can_abort);
         Some(Banner { abort, ..run_banner(style, model, run, shown == Some(run.op))? })
     });
+
     let finished = model
         .open_run()
         .filter(|run| !model.is_quiet(run))
@@ -101,6 +103,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banne
         let abort = banner.abort.map(|hint| format!("  {hint}")).unwrap_or_default();
         // The text takes precedence over all hints but the first, which the footer repeats.
         let spare = row_width.saturating_sub(width(&banner.text) + 3).max(row_width / 4);
+
         let mut keys = String::new();
         for key in &banner.keys {
             if !keys.is_empty() && width(&keys) + width(key) + 2 + width(&abort) > spare {
@@ -109,6 +112,7 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banne
             keys.push_str(&format!("  {key}"));
         }
         keys.push_str(&abort);
+
         let text_width = row_width.saturating_sub(width(&keys) + 3);
         let text = style.names.fit_sentence(&shorten_uuids(&banner.text), text_width);
         let tone = if banner.urgent { Tone::Call } else { banner.tone };
@@ -131,18 +135,21 @@ fn featured_run(model: &Model) -> Option<&RunView> {
     open.filter(urgent).or_else(|| model.live_runs().find(urgent)).or(open)
 }
 
-/// Builds the banner for unfinished runs until it is viewed or dismissed. A run that needs the user takes precedence.
+/// Builds the banner for unfinished runs until it is viewed or dismissed. A run that needs the user takes
+/// precedence.
 fn unfinished_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     let mut open = model.known.unfinished.iter().filter(|earlier_run| !earlier_run.is_reverted());
     let first = open.next().filter(|_| model.shows_unfinished_banner)?;
     if featured_run(model).is_some_and(|run| is_urgent(model, run)) {
         return None;
     }
+
     let more = match open.count() {
         0 => String::new(),
         more => format!(" (and {more} more)"),
     };
     let text = format!("{} {}{more}", style.glyphs.warn, first.summary(&model.setup.policy.context));
+
     Some(
         Banner::new(
             Tone::Warn,
@@ -153,14 +160,16 @@ fn unfinished_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     )
 }
 
-/// Builds the banner for a rolling update that was detected, is stuck or has ended, until it is viewed or dismissed. Its
-/// own pane shows only that it is stuck.
+/// Builds the banner for a rolling update that was detected, is stuck or has ended, until it is viewed or
+/// dismissed. Its own pane shows only that it is stuck.
 pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     // A surge that is kept for the update lasts about as long as the update does.
     if featured_run(model).is_some_and(|run| !run.keeps_surge() || is_urgent(model, run)) {
         return None;
     }
-    let (roll, is_open) = (&model.watch.update, model.focus == Pane::WatchedUpdate);
+
+    let roll = &model.watch.update;
+    let is_open = model.focus == Pane::WatchedUpdate;
     let message = model.watch.banner(model.now).filter(|_| !is_open);
     let hints = [(Command::Focus(Pane::WatchedUpdate), "open"), (Command::Back, "hide")];
     if (is_open || message.is_some())
@@ -177,12 +186,14 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         let hints: Vec<_> = resolve.into_iter().chain(hints.into_iter().filter(|_| !is_open)).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
+
     if let Some(outage) = model.watch.outage().filter(|_| message.is_some()) {
         let (tone, glyph) =
             if outage.is_down() { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
         let text = format!("{glyph} {} {}", outage.app.path(), outage.status());
         return Some(Banner::new(tone, text, key_hints(model, &hints)));
     }
+
     if let Some(loss) = model.watch.lasting_loss().filter(|_| message.is_some()) {
         return Some(Banner::new(
             Tone::Warn,
@@ -190,12 +201,14 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
             key_hints(model, &hints),
         ));
     }
+
     if let Some(block) = roll.expected_blocks().first().filter(|_| is_open || message.is_some()) {
         let text = format!("{} {}", style.glyphs.warn, block.headline(model.now));
         let others = hints.into_iter().filter(|_| !is_open);
         let hints: Vec<_> = std::iter::once((Command::Block, "resolve")).chain(others).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
+
     let tone = match roll.stage {
         UpdateStage::Ended { how: UpdateEnd::Complete, at, .. }
             if model.now.since(roll.timeline.last_timestamp().unwrap_or(at)) > SUCCESS_DURATION =>
@@ -209,7 +222,8 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
     Some(Banner::new(tone, message?, key_hints(model, &hints)))
 }
 
-/// Builds the banner for an active run. There is none if the run is progressing normally and its pane `is_shown`.
+/// Builds the banner for an active run. There is none if the run is progressing normally and its pane
+/// `is_shown`.
 fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) -> Option<Banner> {
     let step = run.current().and_then(|index| run.steps.get(index));
     let subject =
@@ -218,6 +232,7 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
     let badge = labels::run_state_badge(style, run.state);
     let make_banner =
         |text: String| Banner::new(badge.tone, format!("{} {text}", badge.glyph), run_key_hints(model, run));
+
     if let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) {
         let text =
             format!("{} {}: {}", style.glyphs.unknown, run.operation_name(), contact.describe(model.now));
@@ -226,12 +241,14 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
     if let Some(text) = describe_stop(run).filter(|_| run.state == RunState::Running) {
         return Some(Banner::new(Tone::Warn, format!("{} {subject}: {text}", badge.glyph), Vec::new()));
     }
+
     if run.state == RunState::Running && model.stalled_drains.contains_key(&run.op) {
         return Some(blocked_banner(style, model, run, &subject));
     }
     if let Some(banner) = roll_banner(style, model, run) {
         return (!is_shown || run.state != RunState::Running).then_some(banner);
     }
+
     Some(match run.state {
         RunState::Waiting => {
             let description =
@@ -260,6 +277,7 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
             let activity = describe_activity(&step?.step);
             let is_explained =
                 run.single_node().is_some_and(|node| model.known.startups.broken(node).is_some());
+
             // A held run finishes its current step but does not continue on its own.
             match (history::slow_step_warning(model, run, step?).filter(|_| !is_explained), &run.held) {
                 (Some(warning), _) => {
@@ -294,12 +312,14 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
             Vec::new(),
         );
     }
+
     let held = model.stalled_drains.get(&run.op);
     let text = format!(
         "{} {subject}: {}",
         style.glyphs.waiting,
         held.map(BlockedDrain::describe).unwrap_or_default()
     );
+
     let remedy = match held {
         Some(held) if !held.budgets.is_empty() => (Command::Block, "resolve"),
         _ if model.focus == Pane::Run => (Command::Details, "details"),
@@ -310,8 +330,8 @@ fn blocked_banner(style: &FrameStyle, model: &Model, run: &RunView, subject: &st
         .urgent()
 }
 
-/// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong. Good
-/// news expires.
+/// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong.
+/// Good news expires.
 fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) -> Option<Banner> {
     let ended = run.ended.filter(|_| run.state.is_terminal())?;
     let badge = labels::run_state_badge(style, run.state);
@@ -321,6 +341,7 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: b
     if let Some(text) = describe_stop(run) {
         return Some(Banner::new(Tone::Warn, text, Vec::new()));
     }
+
     let (tone, text) = match run.state {
         RunState::Interrupted => {
             let is_half_done =
@@ -330,6 +351,7 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: b
             } else {
                 "no partial steps; can be resumed"
             };
+
             (
                 badge.tone,
                 format!(
@@ -396,7 +418,8 @@ fn roll_banner(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Banne
     }
 }
 
-/// Extracts the cause from a failure message, such as `the disk is full`. A bare name does not count as a cause.
+/// Extracts the cause from a failure message, such as `the disk is full`. A bare name does not count as a
+/// cause.
 fn short_cause(message: &str) -> &str {
     match message.split_once(": ") {
         Some((action, cause)) if action.starts_with("could not ") => cause,
@@ -429,11 +452,13 @@ fn key_hints(model: &Model, commands: &[(Command, &str)]) -> Vec<String> {
         .collect()
 }
 
-/// Returns hints for the commands that apply to `run` now, such as `T retry`, except for pausing and aborting.
+/// Returns hints for the commands that apply to `run` now, such as `T retry`, except for pausing and
+/// aborting.
 fn run_key_hints(model: &Model, run: &RunView) -> Vec<String> {
     if model.open != Some(run.op) {
         return key_hints(model, &[(Command::NextRun, "open")]);
     }
+
     let is_blocked =
         run.contact.is_some() && run.state != RunState::Paused && !model.blocking_pdbs.is_empty();
     let resolve = key_hints(model, &[(Command::Block, "resolve")]).into_iter().filter(|_| is_blocked);

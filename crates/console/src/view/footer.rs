@@ -28,6 +28,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         style.draw_line(buf, area, line);
         return;
     }
+
     // An open dialog shows its own key hints.
     if model.dialogs.is_empty() && area.width >= MIN_HINTS_WIDTH {
         draw_hints(style, buf, area, &keymap::footer_hints(model));
@@ -67,6 +68,7 @@ fn draw_hints(style: &FrameStyle, buf: &mut Buffer, area: Rect, hints: &[Hint]) 
         draw_hint(style, buf, rect, hint);
         rest = Rect { width: before.width.saturating_sub(3), ..before };
     }
+
     for hint in hints {
         let hint_width = saturating_u16(line_width(&self::hint_line(style, hint)));
         if hint_width > rest.width {

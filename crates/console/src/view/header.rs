@@ -1,4 +1,5 @@
-//! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active runs.
+//! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active
+//! runs.
 
 use super::banner;
 use crate::model::{Model, Pane};
@@ -27,7 +28,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     style.draw_line_right(buf, area, indicators);
 }
 
-/// Renders the status line, with the state and the active runs that no pane shows. Returns `None` if there are none.
+/// Renders the status line, with the state and the active runs that no pane shows. Returns `None` if there
+/// are none.
 pub fn status_line<'a>(
     style: &FrameStyle,
     model: &Model,
@@ -43,6 +45,7 @@ pub fn status_line<'a>(
         runs[0].spans.push(more);
     }
     items.splice(items.len().min(1)..items.len().min(1), runs);
+
     let mut line = join_items(items, max_width.saturating_sub(2));
     (!line.spans.is_empty()).then(|| {
         line.spans.insert(0, Span::raw(" "));
@@ -62,10 +65,12 @@ fn identity_line<'a>(style: &FrameStyle, model: &'a Model, max_width: usize) -> 
         badges.push(style.line(Tone::Warn, if fits { format!("[{demo}]") } else { "[demo]".to_owned() }));
     }
     badges.extend(version);
+
     let total_width = |facts: &[Line<'_>]| -> usize { facts.iter().map(|line| line_width(line) + GAP).sum() };
     while width(context).min(MAX_CONTEXT_WIDTH) + 1 + total_width(&badges) > max_width
         && badges.pop().is_some()
     {}
+
     let context = match context {
         "" => style.line(Tone::Unknown, " no context"),
         context => {
@@ -82,6 +87,7 @@ fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Li
     let mut facts: Vec<Line<'a>> = ssh_prompt_item(style, model).into_iter().collect();
     facts.extend((!has_etcd).then(|| quorum_item(style, model)));
     facts.extend(rolling_update_item(style, model));
+
     // Omit unfinished runs while the banner shows them.
     let unfinished = Some(model.known.unfinished.len())
         .filter(|unfinished| *unfinished > 0 && !model.shows_unfinished_banner);
@@ -90,6 +96,7 @@ fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Li
         style.line(Tone::Warn, format!("{}: {key} open", pluralize(unfinished, "interrupted run")))
     }));
     facts.extend(lock_item(style, model));
+
     facts.extend(model.background_runs.iter().map(|background| {
         let tone = if background.needs_input() { Tone::Warn } else { Tone::Busy };
         let key = if model.runs.is_empty() && !model.shows_colleagues_run() && !model.shows_unfinished() {
@@ -153,6 +160,7 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     if lease.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id)) {
         return None;
     }
+
     let holder = &lease.holder;
     let text = match (&lease.failure_note, lease.is_stale(model.now)) {
         (Some(_), _) => crate::status::handover::describe_lock(model)
@@ -167,6 +175,7 @@ fn lock_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>> {
             format!("{holder}: {}{node}{state}", run.unwrap_or_else(|| "maintenance".to_owned()))
         }
     };
+
     let key = if model.shows_colleagues_run() && !model.shows_unfinished() { "  5 open" } else { "  l open" };
     let text = truncate_middle(
         &style.names.shorten_in(&text),

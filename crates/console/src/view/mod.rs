@@ -69,6 +69,7 @@ fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Re
     let input =
         LayoutInput { banners: text::saturating_u16(banners.len()), has_status: status.is_some(), ..input };
     let regions = layout::compute_regions(area, &input);
+
     if layout::is_large_enough((area.width, area.height)) {
         banner::draw(style, buf, regions.banners, banners);
         style.draw_lines(buf, regions.status, status);
@@ -84,6 +85,7 @@ fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Re
     } else {
         draw_too_small(style, buf, area);
     }
+
     if model.setup.appearance.ascii {
         replace_non_ascii(buf, area);
     }
@@ -110,6 +112,7 @@ fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &R
     if let Some(area) = regions.tabs {
         draw_tabs(style, model, buf, area);
     }
+
     for area in &regions.panes {
         match area.pane {
             Pane::Nodes | Pane::Etcd | Pane::Budgets => listing::draw(style, model, buf, *area),
@@ -135,6 +138,7 @@ fn draw_tabs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         if !is_available {
             continue;
         }
+
         let label = format!("{} {}", frame::number(pane), pane.label());
         let offset: usize = spans.iter().map(|span| text::width(&span.content)).sum();
         let rect = Rect {
@@ -143,6 +147,7 @@ fn draw_tabs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
             ..area
         };
         style.add_click_target(rect, MouseTarget::Pane(pane));
+
         spans.push(if is_focused {
             style.span(Tone::Accent, format!("[{label}]"))
         } else {

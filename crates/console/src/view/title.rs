@@ -4,7 +4,8 @@ use crate::model::Model;
 use pitstop_domain::run::notice::headline;
 use pitstop_domain::{RunState, RunView};
 
-/// Returns a title with the status of the most urgent run, or else of the rolling update, followed by the context.
+/// Returns a title with the status of the most urgent run, or else of the rolling update, followed by the
+/// context.
 pub fn window_title(model: &Model) -> String {
     let context = &model.setup.policy.context;
     let suffix = if context.is_empty() { "pitstop".to_owned() } else { format!("pitstop {context}") };
@@ -15,6 +16,7 @@ pub fn window_title(model: &Model) -> String {
         RunState::Paused => 2,
         _ => 3,
     };
+
     let live = model.live_runs().min_by_key(urgency);
     // A finished run stays in the title while it is open.
     let Some(run) = live.or_else(|| model.open_run()) else {
@@ -27,12 +29,14 @@ pub fn window_title(model: &Model) -> String {
     if let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) {
         return format!("? {}: {} - {suffix}", run.operation_name(), contact.label());
     }
+
     let marker = match run.state {
         RunState::Failed => "! ",
         RunState::Waiting | RunState::Paused => "? ",
         RunState::Running if model.stalled_drains.contains_key(&run.op) => "? ",
         _ => "",
     };
+
     let blocked = model
         .stalled_drains
         .get(&run.op)

@@ -32,9 +32,11 @@ pub fn render<'a>(style: &FrameStyle, facts: &[Fact], max_width: usize) -> Vec<L
                 .map(|part| Line::from(Span::styled(part, verdict_style))),
         );
     }
+
     if !verdicts.is_empty() {
         lines.push(Line::default());
     }
+
     for fact in facts {
         let text = wrap(&fact.text, max_width.saturating_sub(indent).max(1));
         for (index, part) in text.into_iter().enumerate() {

@@ -154,6 +154,7 @@ mod tests {
             glyphs.down,
             glyphs.dot,
         ];
+
         all.extend(glyphs.corners);
         all.extend(glyphs.spark);
         all

@@ -14,6 +14,7 @@ fn is_undoing(run: &RunView) -> bool {
 pub fn step_badge(style: &FrameStyle, run: &RunView, index: usize, view: &StepView) -> StatusBadge {
     let glyphs = style.glyphs;
     let is_current = run.current() == Some(index);
+
     // A roll's step shows the state of its node run if that is stuck.
     let stuck =
         run.roll.as_ref().and_then(|roll| roll.node_run(index)).filter(|node_run| node_run.is_stuck());
@@ -23,6 +24,7 @@ pub fn step_badge(style: &FrameStyle, run: &RunView, index: usize, view: &StepVi
             _ => StatusBadge::new(glyphs.waiting, "waiting", Tone::Call),
         };
     }
+
     match (&view.state, run.state) {
         (StepState::Pending, RunState::Waiting) if is_current => {
             StatusBadge::new(glyphs.waiting, "waiting", Tone::Call)

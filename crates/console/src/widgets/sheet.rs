@@ -50,12 +50,14 @@ impl Sheet<'_> {
         };
         style.add_click_target(rect, MouseTarget::Dialog);
         draw_frame(style, buf, rect, &self.title, self.tone);
+
         let inner = Rect {
             x: rect.x + 1.min(rect.width),
             y: rect.y + 1.min(rect.height),
             width: rect.width.saturating_sub(2),
             height: rect.height.saturating_sub(2),
         };
+
         // When space is short, the blank rows at the top and bottom are dropped first.
         let needed = saturating_u16(self.body.len()).saturating_add(bottom + gap);
         let padding = u16::from(inner.height >= needed.saturating_add(2));
@@ -65,6 +67,7 @@ impl Sheet<'_> {
         let (body, pinned) = split_bottom(inner, bottom);
         let (body, _) = split_bottom(body, gap.min(body.height.saturating_sub(1)));
         let first_line = draw_body(style, buf, body, self.body, self.scroll, self.is_prompt);
+
         style.draw_lines(buf, pinned, self.bottom);
         if !self.is_prompt && bottom > 0 {
             style.add_click_target(
@@ -87,7 +90,8 @@ pub struct SheetLayout {
     pub pinned: Rect,
 }
 
-/// Draws the lines that fit, with an indicator if some are hidden. Returns the index of the first visible line.
+/// Draws the lines that fit, with an indicator if some are hidden. Returns the index of the first visible
+/// line.
 fn draw_body(
     style: &FrameStyle,
     buf: &mut Buffer,
@@ -106,6 +110,7 @@ fn draw_body(
     if height == 0 || (below == 0 && first_line == 0) {
         return first_line;
     }
+
     let last = Rect { y: area.bottom() - 1, height: 1, ..area };
     if scroll.is_some() && !is_prompt {
         // Draw the position above the body so that it hides no text.
@@ -114,6 +119,7 @@ fn draw_body(
         style.draw_line_right(buf, above, style.line(Tone::Muted, indicator));
         return first_line;
     }
+
     clear_area(buf, last);
     let hidden = total.saturating_sub((first_line + height).saturating_sub(1));
     let indicator = match (is_prompt, hidden) {
@@ -131,16 +137,19 @@ pub fn draw_frame(style: &FrameStyle, buf: &mut Buffer, rect: Rect, title: &str,
     if rect.width < 4 || rect.height < 2 {
         return;
     }
+
     let [top_left, top_right, bottom_left, bottom_right] = style.glyphs.corners;
     let horizontal = style.glyphs.rule.repeat(usize::from(rect.width - 2));
     let edge = |left: &str, right: &str| style.line(tone, format!("{left}{horizontal}{right}"));
     style.draw_line(buf, rect, edge(top_left, top_right));
     style.draw_line(buf, Rect { y: rect.bottom() - 1, ..rect }, edge(bottom_left, bottom_right));
+
     for y in rect.y + 1..rect.bottom() - 1 {
         for x in [rect.x, rect.right() - 1] {
             style.draw_line(buf, Rect { x, y, width: 1, height: 1 }, style.line(tone, style.glyphs.bar));
         }
     }
+
     let title = Line::from(vec![
         Span::raw(" "),
         style.span(tone, style.names.fit_sentence(title, usize::from(rect.width).saturating_sub(6))),
@@ -153,8 +162,10 @@ pub fn draw_frame(style: &FrameStyle, buf: &mut Buffer, rect: Rect, title: &str,
 
 /// Fills the border around `frame` with red, which only the dialog for an irreversible action uses.
 pub fn mark_dangerous(style: &FrameStyle, buf: &mut Buffer, frame: Rect) {
-    let (right, bottom) = (frame.right().saturating_sub(1), frame.bottom().saturating_sub(1));
-    let (row, column) = (Rect { height: 1, ..frame }, Rect { width: 1, ..frame });
+    let right = frame.right().saturating_sub(1);
+    let bottom = frame.bottom().saturating_sub(1);
+    let row = Rect { height: 1, ..frame };
+    let column = Rect { width: 1, ..frame };
     for edge in [row, Rect { y: bottom, ..row }, column, Rect { x: right, ..column }] {
         buf.set_style(edge, style.theme.danger());
     }

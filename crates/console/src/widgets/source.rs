@@ -17,8 +17,8 @@ fn name(source: Source) -> &'static str {
     }
 }
 
-/// Renders a source's name and status glyph, such as `api ●`. Ages appear in the panes, so that the badge keeps its
-/// width.
+/// Renders a source's name and status glyph, such as `api ●`. Ages appear in the panes, so that the badge
+/// keeps its width.
 pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>; 2] {
     let glyphs = style.glyphs;
     let (tone, glyph) = match source_state(model, source) {

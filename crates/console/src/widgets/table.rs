@@ -24,11 +24,13 @@ pub struct TableRow<'a> {
     pub marked: bool,
 }
 
-/// Distributes `max_width` among the columns by rank. Returns each column's width, or `None` if it is dropped.
+/// Distributes `max_width` among the columns by rank. Returns each column's width, or `None` if it is
+/// dropped.
 pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) -> Vec<Option<u16>> {
     let mut widths = vec![None; headers.len()];
     let mut order: Vec<usize> = (0..headers.len()).collect();
     order.sort_by_key(|&index| (!headers[index].1.is_major, headers[index].1.drop_order));
+
     let preferred = |index: usize| natural[index].min(headers[index].1.max);
     let mut remaining = max_width;
     for &index in &order {
@@ -36,6 +38,7 @@ pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) ->
         if natural[index] == 0 && headers[index].1.drop_order > 0 {
             continue;
         }
+
         let gap = if widths.iter().any(Option::is_some) { GAP } else { 0 };
         let min_width = preferred(index).min(headers[index].1.min);
         if min_width + gap <= remaining {
@@ -46,6 +49,7 @@ pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) ->
             remaining = 0;
         }
     }
+
     for &index in &order {
         if let Some(assigned) = &mut widths[index] {
             let more = preferred(index).saturating_sub(*assigned).min(remaining);
@@ -106,7 +110,8 @@ fn names_in<'a>(body: &'a [TableRow<'_>], column: usize) -> Vec<&'a str> {
     spans.map(|span| span.map_or("", |span| &*span.content)).collect()
 }
 
-/// Widens the columns of names as far as the major columns allow: for the whole names, or else for the short ones.
+/// Widens the columns of names as far as the major columns allow: for the whole names, or else for the short
+/// ones.
 fn widen_name_columns(
     style: &FrameStyle,
     headers: &[ColumnHeader],

@@ -18,7 +18,8 @@ pub fn line_width(line: &Line<'_>) -> usize {
 
 /// Returns the longest prefix of `text` that fits in `columns`, and its width.
 fn fitting_prefix(text: &str, columns: usize) -> (&str, usize) {
-    let (mut end, mut used) = (0, 0);
+    let mut end = 0;
+    let mut used = 0;
     for (index, ch) in text.char_indices() {
         let item_width = ch.width().unwrap_or(0);
         if used + item_width > columns {
@@ -32,7 +33,8 @@ fn fitting_prefix(text: &str, columns: usize) -> (&str, usize) {
 
 /// Returns the longest suffix of `text` that fits in `columns`.
 fn fitting_suffix(text: &str, columns: usize) -> &str {
-    let (mut start, mut used) = (text.len(), 0);
+    let mut start = text.len();
+    let mut used = 0;
     for (index, ch) in text.char_indices().rev() {
         let item_width = ch.width().unwrap_or(0);
         if used + item_width > columns {
@@ -56,7 +58,8 @@ pub fn truncate<'a>(text: &'a str, columns: usize, ellipsis: &str) -> Cow<'a, st
     Cow::Owned(format!("{}{ellipsis}", fitting_prefix(text, available).0))
 }
 
-/// Truncates `text` to `columns` by removing its middle, because context, node and pod names differ at both ends.
+/// Truncates `text` to `columns` by removing its middle, because context, node and pod names differ at both
+/// ends.
 pub fn truncate_middle<'a>(text: &'a str, columns: usize, ellipsis: &str) -> Cow<'a, str> {
     if width(text) <= columns {
         return Cow::Borrowed(text);
@@ -74,6 +77,7 @@ pub fn truncate_line<'a>(line: Line<'a>, columns: usize, ellipsis: &str) -> Line
     if line_width(&line) <= columns {
         return line;
     }
+
     let style = line.style;
     let mut remaining = columns;
     let mut spans = Vec::new();
@@ -87,6 +91,7 @@ pub fn truncate_line<'a>(line: Line<'a>, columns: usize, ellipsis: &str) -> Line
             spans.push(span);
             continue;
         }
+
         let mut text = fitting_prefix(&span.content, remaining.saturating_sub(width(ellipsis))).0.to_owned();
         if remaining > 0 {
             text.push_str(ellipsis);
@@ -127,7 +132,8 @@ pub fn saturating_u16(count: usize) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }
 
-/// Wraps `text` at spaces into lines of at most `columns`, splitting longer words. Always returns at least one line.
+/// Wraps `text` at spaces into lines of at most `columns`, splitting longer words. Always returns at least
+/// one line.
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     let columns = columns.max(1);
     let mut lines = vec![String::new()];
@@ -143,6 +149,7 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
             used += blank + item_width;
             continue;
         }
+
         let mut rest = word;
         loop {
             let (front, front_width) = fitting_prefix(rest, columns);
@@ -150,12 +157,14 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
             if front.is_empty() {
                 break;
             }
+
             match lines.last_mut() {
                 Some(line) if line.is_empty() => line.push_str(front),
                 _ => lines.push(front.to_owned()),
             }
             used = front_width;
             rest = &rest[front.len()..];
+
             if rest.is_empty() {
                 break;
             }
@@ -164,8 +173,8 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// Shortens each word that is a UUID, such as a boot ID, to its first eight characters. Names that only contain a UUID
-/// stay complete.
+/// Shortens each word that is a UUID, such as a boot ID, to its first eight characters. Names that only
+/// contain a UUID stay complete.
 pub fn shorten_uuids(text: &str) -> String {
     let is_uuid = |word: &str| {
         word.split('-').map(str::len).eq([8, 4, 4, 4, 12])

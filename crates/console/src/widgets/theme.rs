@@ -1,9 +1,9 @@
 //! Maps each semantic `Tone` to a terminal style.
 //!
-//! States are conveyed by glyph and label first, and color only reinforces them. Good is teal, bad is vermilion and
-//! warnings are amber, so nothing depends on distinguishing red from green. The monochrome theme uses only text
-//! attributes and loses no information. Colors come from the 256-color palette, which also works over old SSH
-//! connections.
+//! States are conveyed by glyph and label first, and color only reinforces them. Good is teal, bad is
+//! vermilion and warnings are amber, so nothing depends on distinguishing red from green. The monochrome
+//! theme uses only text attributes and loses no information. Colors come from the 256-color palette, which
+//! also works over old SSH connections.
 
 use super::cell::Tone;
 use ratatui::style::{Color, Modifier, Style};

@@ -28,14 +28,17 @@ pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Con
     let budget = |way: &Request| way.resolve.as_ref().map(|resolution| resolution.budget.clone());
     let mut choices = super::resolve::choices(model, &remedies);
     choices.extend(skip_pods_choice(node, &skip_requests, skip_pods));
+
     if skip_pods {
         remedies.extend(skip_requests);
     } else {
         unresolved.extend(skip_requests.iter().filter_map(budget));
     }
+
     let lock = foreign_lock(model, LockChoice::Take);
     let level =
         required_batch_level(&model.setup.policy, node, &remedies, guard_input(model, lock.as_deref()))?;
+
     let mut facts: Vec<Fact> = remedies.iter().flat_map(|way| remedy_facts(model, way)).collect();
     facts.extend(unresolved.iter().enumerate().map(|(index, budget)| {
         let label = if index == 0 { "unresolved" } else { "" };
@@ -45,6 +48,7 @@ pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Con
         };
         Fact::with_tone(FactTone::Attention, label, text)
     }));
+
     let title = format!("Resolve {} on {node}?", pluralize(remedies.len(), "blocking PDB"));
     let mut remedies = remedies.into_iter();
     let request = remedies
@@ -116,8 +120,8 @@ pub fn bulk_remedy(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
 
 /// Builds one dialog that applies the recommended remedy to every blocking PDB.
 ///
-/// If `skips` is set, pods whose PDB has no safe remedy stay on the node. Fails if a diagnosis is still pending or
-/// there is nothing to apply.
+/// If `skips` is set, pods whose PDB has no safe remedy stay on the node. Fails if a diagnosis is still
+/// pending or there is nothing to apply.
 pub(crate) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, Failure> {
     let denied = |message: String| Failure::new(FailureKind::Denied, message);
     let budgets = unresolved_budgets(model);
@@ -134,6 +138,7 @@ pub(crate) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, F
         skip_pods: skips,
         unresolved: Vec::new(),
     };
+
     // The safe remedies come first, so that they select the node.
     let mut without_remedy = Vec::new();
     for budget in budgets {
@@ -145,6 +150,7 @@ pub(crate) fn confirm_all(model: &Model, skips: bool) -> Result<ConfirmDialog, F
             without_remedy.push(budget);
         }
     }
+
     for budget in without_remedy {
         match batch.request(model, &budget, Remedy::SkipPod) {
             Some(request) => plan.skip_requests.push(request),

@@ -22,7 +22,8 @@ use pitstop_domain::{
 /// Builds the request for a run of `kind` on `nodes` from the current cluster state.
 pub fn build_request(model: &Model, kind: Kind, nodes: Vec<NodeName>, drain: DrainOptions) -> Request {
     let rules = kind.rules();
-    // Without permission to use Leases, the run must proceed without the lock, which requires stronger confirmation.
+    // Without permission to use Leases, the run must proceed without the lock, which requires stronger
+    // confirmation.
     let is_unlocked = rules.confirms_each_step && access::lock_denial_reason(&model.known.access).is_some();
     let lock = match (is_unlocked, is_exclusive(kind)) {
         (true, _) => LockChoice::Without,
@@ -43,12 +44,14 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
     if let Some(failure) = access::denial_failure(&model.known.access, request.kind) {
         return Err(failure);
     }
+
     let tally = match &request.roll {
         Some(roll) => super::roll::summarize(model, &request, roll),
         None => summarize_drain(model, listed_nodes(&request), &request.drain),
     };
     // A roll checks each node again before it starts that node.
     request.blocked |= request.kind.rules().drains && request.roll.is_none() && tally.is_blocked();
+
     let lock = foreign_lock(model, request.lock);
     let level = required_level(&model.setup.policy, &request, guard_input(model, lock.as_deref()))?;
     Ok(ConfirmDialog {
@@ -111,8 +114,8 @@ pub fn describe_target_change(before: &[NodeSnapshot], now: &[NodeSnapshot]) -> 
     Some(format!("{} {change}; review and confirm again", old.node))
 }
 
-/// Returns whether a run of this kind excludes other such runs, which limits maintenance to one node at a time. Power
-/// actions are exempt because they are used to recover a stuck run.
+/// Returns whether a run of this kind excludes other such runs, which limits maintenance to one node at a
+/// time. Power actions are exempt because they are used to recover a stuck run.
 fn is_exclusive(kind: Kind) -> bool {
     kind.rules().lock != LockUse::None && !kind.rules().cuts_power
 }
@@ -124,8 +127,10 @@ pub(super) fn deny_conflicting_run(model: &Model, request: &Request) -> Result<(
     if let Some(resolution) = &request.resolve {
         return deny_second_resolution(model, resolution);
     }
+
     for run in model.live_runs() {
-        // Cutting the power is the remedy for a node that does not come back, whose failed run is awaiting a decision.
+        // Cutting the power is the remedy for a node that does not come back, whose failed run is awaiting a
+        // decision.
         if request.kind.rules().cuts_power && run.state == RunState::Failed {
             continue;
         }
@@ -133,6 +138,7 @@ pub(super) fn deny_conflicting_run(model: &Model, request: &Request) -> Result<(
             let message = format!("cannot {} {node}: in use by {} {}", request.kind, run.kind, run.op);
             return denied(message, "finish or abort that run first".to_owned());
         }
+
         if is_exclusive(run.kind) && is_exclusive(request.kind) {
             let node = run.nodes.first().map_or("", NodeName::as_str);
             let message =
@@ -140,6 +146,7 @@ pub(super) fn deny_conflicting_run(model: &Model, request: &Request) -> Result<(
             return denied(message, "only one node at a time; finish or abort that run first".to_owned());
         }
     }
+
     match model.starting.iter().find(|(_, other)| is_exclusive(other.kind) && is_exclusive(request.kind)) {
         Some((op, other)) => denied(
             format!("cannot start {}: {} {op} is starting", request.kind, other.kind),
@@ -149,8 +156,8 @@ pub(super) fn deny_conflicting_run(model: &Model, request: &Request) -> Result<(
     }
 }
 
-/// Fails if another resolution is working on the same PDB. A resolution may run concurrently with the run that it
-/// unblocks.
+/// Fails if another resolution is working on the same PDB. A resolution may run concurrently with the run
+/// that it unblocks.
 fn deny_second_resolution(model: &Model, resolution: &Resolution) -> Result<(), Failure> {
     let is_same =
         |other: &Option<Resolution>| other.as_ref().is_some_and(|other| other.budget == resolution.budget);
@@ -219,6 +226,7 @@ fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
         None => facts.push(impact_fact(request)),
     }
     facts.extend(stale_data_fact(model).filter(|_| request.kind.rules().changes_cluster));
+
     if let Some(lock) = &model.known.cluster.lock
         && foreign_lock(model, request.lock).is_none()
         && request.kind.rules().lock != LockUse::None
@@ -227,6 +235,7 @@ fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
         let text = format!("the maintenance lock {state}: {}", lock.describe(model.now));
         facts.push(Fact::with_tone(FactTone::Attention, "lock", text));
     }
+
     if request.kind != Kind::Query {
         facts.push(Fact::with_tone(FactTone::Dim, COMMAND, equivalent_command(model, request)));
     }
@@ -300,6 +309,7 @@ fn uncordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mu
                 format!("{} is already schedulable", row.name),
             ));
         }
+
         for mark in row.foreign_locks.iter().filter(|mark| mark.meaning.is_in_use()) {
             facts.push(Fact::with_tone(FactTone::Attention, "in use", format!("{}: {mark}", row.name)));
         }
@@ -310,11 +320,13 @@ fn uncordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mu
 fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
     facts.push(tally.impact_fact());
     facts.extend(tally.verdict_fact());
+
     let is_cordoned = |node: &&NodeName| model.known.cluster.nodes.get(*node).is_some_and(|row| row.cordoned);
     let (cordoned, schedulable): (Vec<&NodeName>, Vec<&NodeName>) =
         request.nodes.iter().partition(is_cordoned);
     let names =
         |nodes: Vec<&NodeName>| nodes.into_iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+
     let mut sentences = Vec::new();
     if !schedulable.is_empty() {
         let (it, stays) = if schedulable.len() == 1 { ("it", "it stays") } else { ("them", "they stay") };
@@ -325,6 +337,7 @@ fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &m
         sentences.push(format!("{} {is} already cordoned and {stays} cordoned", names(cordoned)));
     }
     facts.push(Fact::plain("", sentences.join("; ")));
+
     if request.drain.disable_eviction {
         facts.push(Fact::with_tone(FactTone::Bad, "", "Pods are deleted, not evicted, which bypasses PDBs"));
     }
@@ -338,6 +351,7 @@ fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &
     facts.push(Fact::plain("", request.kind.rules().consequence));
     facts.extend(request.nodes.iter().filter_map(|node| host::unreachable_fact(model, node)));
     facts.extend(outage_fact(request));
+
     if let (LockChoice::Without, Some(reason)) =
         (request.lock, access::lock_denial_reason(&model.known.access))
     {
@@ -365,14 +379,17 @@ fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     match observed.cluster.etcd.as_ref().filter(|etcd| etcd.quorum().is_some()) {
         Some(etcd) => {
             let without = etcd.clusters().filter_map(|cluster| {
-                let (member, quorum) = (cluster.member_on(node)?, cluster.quorum()?);
+                let member = cluster.member_on(node)?;
+                let quorum = cluster.quorum()?;
                 let remaining = quorum.healthy_without(member);
                 Some(format!("{remaining} of {}, {} needed", quorum.voters, quorum.needed()))
             });
+
             let without: Vec<String> = without.collect();
             if without.is_empty() {
                 return facts;
             }
+
             let observed = describe_quorum(model).unwrap_or_default();
             let text = format!("{observed}; without {node}: {}", without.join("; "));
             facts.push(Fact::plain("quorum", text));
@@ -426,6 +443,7 @@ fn equivalent_command(model: &Model, request: &Request) -> String {
             )
         }
     };
+
     if rules.drains {
         command.push_str(&request.drain.flags());
     }
@@ -442,6 +460,7 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
     if !request.kind.rules().drains {
         return Vec::new();
     }
+
     let drain = &request.drain;
     [
         (Toggle::IgnoreDaemonsets, "--ignore-daemonsets", drain.ignore_daemonsets),
@@ -475,6 +494,7 @@ pub fn with_option_toggled(
         toggled.set_remedy_option(toggle, !is_on);
         return Ok(toggled);
     }
+
     let mut drain = confirm.request.drain.clone();
     match toggle {
         Toggle::SkipPods => return Ok(confirm.clone()),
@@ -486,6 +506,7 @@ pub fn with_option_toggled(
             drain.wait = drain.wait.is_none().then(pitstop_domain::forecast::pod_wait::PodWait::auto);
         }
     }
+
     let previous = &confirm.request;
     let request = build_request(model, previous.kind, previous.nodes.clone(), drain);
     let rebuilt = build(model, Request { lock: previous.lock, roll: previous.roll.clone(), ..request })?;

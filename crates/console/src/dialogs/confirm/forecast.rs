@@ -1,5 +1,5 @@
-//! Summarizes a drain forecast for a confirmation dialog: how many pods are evicted, stay, wait or are blocked, and
-//! why.
+//! Summarizes a drain forecast for a confirmation dialog: how many pods are evicted, stay, wait or are
+//! blocked, and why.
 //!
 //! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
@@ -18,7 +18,8 @@ use pitstop_domain::{
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_ITEMS: usize = 4;
-/// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open at once.
+/// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open
+/// at once.
 const ROLL_FORECAST_PODS: usize = 150_000;
 
 /// The aggregated forecast for draining a set of nodes.
@@ -78,6 +79,7 @@ impl DrainSummary {
                 "Pods are not loaded yet; cannot check for blocked pods",
             );
         }
+
         let waits: usize = self.waiting.values().map(|(pods, _)| pods).sum();
         let moves = self.evictable + waits + self.unclear.len();
         let mut text = format!("evicts {}, skips {}", pluralize(moves, "pod"), self.skipped);
@@ -91,7 +93,8 @@ impl DrainSummary {
         Fact::plain(IMPACT, text)
     }
 
-    /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not loaded.
+    /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not
+    /// loaded.
     pub fn verdict_fact(&self) -> Option<Fact> {
         let tone = match (&self.verdict, self.is_unknown) {
             (_, true) => return None,
@@ -100,6 +103,7 @@ impl DrainSummary {
             (DrainVerdict::Waits { .. } | DrainVerdict::Unclear { .. }, _) => FactTone::Attention,
             (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
         };
+
         let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
         let is = if blocked == 1 { "is" } else { "are" };
         let text = match &self.verdict {
@@ -124,15 +128,18 @@ impl DrainSummary {
                 abbreviate(&self.outages, MAX_LISTED_ITEMS),
             ));
         }
+
         for (index, (budget, (pods, reason))) in self.blocked.iter().enumerate() {
             let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
             let label = if index == 0 { "PDB blocks" } else { "" };
             facts.push(Fact::with_tone(FactTone::Attention, label, format!("{budget}{pods}: {reason}")));
         }
+
         let format_pods = |list: &[(PodKey, String)]| -> Vec<String> {
             list.iter().map(|(pod, reason)| format!("{pod}: {reason}")).collect()
         };
         facts.extend(truncated_facts(FactTone::Bad, "blocked", &format_pods(&self.refused)));
+
         for (tone, is_protected) in [(FactTone::Bad, true), (FactTone::Attention, false)] {
             let victims = self.victims.iter().filter(|victim| victim.violates.is_some() == is_protected);
             facts.extend(truncated_facts(
@@ -141,11 +148,13 @@ impl DrainSummary {
                 &victims.map(|victim| format!("possibly {victim}")).collect::<Vec<_>>(),
             ));
         }
+
         for (reason, pods) in &self.unschedulable {
             let text = format!("{} Pending until the node is back: {reason}", pluralize(*pods, "pod"));
             facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
         }
         facts.extend(truncated_facts(FactTone::Attention, "uncertain", &format_pods(&self.unclear)));
+
         for (budget, (pods, reason)) in &self.waiting {
             let text = format!("{} will wait for PDB {budget}: {reason}", pluralize(*pods, "pod"));
             facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
@@ -190,6 +199,7 @@ impl DrainSummary {
                 required.into_iter().filter_map(|(is_required, toggle)| is_required.then_some(toggle));
             self.required_options.extend(required);
         }
+
         if matches!(class, PodClass::Evict | PodClass::Refuse(_)) {
             self.local_data += usize::from(!pod.empty_dirs.is_empty());
             self.unmanaged += usize::from(pod.owner.is_none());
@@ -222,6 +232,7 @@ impl DrainSummary {
                     None => reason,
                     Some(when) => format!("{reason}. Waiting helps only if {when}"),
                 };
+
                 match budget {
                     Some(budget) => {
                         let (pods, last_reason) = self.blocked.entry(budget).or_default();
@@ -233,16 +244,19 @@ impl DrainSummary {
             }
             Expectation::Unclear { why: reason, .. } => self.unclear.push((key.clone(), reason)),
         }
+
         let is_unschedulable = matches!(expected.replacement, Replacement::Nowhere { .. });
         let duplicate_warning = expected.replacement.warning().filter(|_| is_unschedulable);
         if let Replacement::Nowhere { why: reason, tied_to, .. } = expected.replacement {
             let reason = tied_to.map_or(reason, |node| format!("pinned to {node}"));
             *self.unschedulable.entry(reason).or_default() += 1;
         }
+
         let warnings = expected.warnings.into_iter().filter(|warning| {
             duplicate_warning.as_ref() != Some(&warning.text)
                 && !matches!(warning.kind, WarningKind::Preemption | WarningKind::Outage)
         });
+
         self.victims.extend(expected.preempts);
         self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));
     }
@@ -281,6 +295,7 @@ pub fn summarize_roll(
             first.chunks(1).flat_map(|node| forecast(input, node, options)).collect()
         })
     };
+
     summary.later_nodes = later.len();
     for pod in later.iter().flat_map(|node| pods.on_node(node)) {
         summary.count_for_options(pod, &classify(pod, options, true, model.now), options);
@@ -300,6 +315,7 @@ fn summarize(
     {
         return DrainSummary { is_unknown: true, ..DrainSummary::default() };
     }
+
     // The run's forecast step checks whether DaemonSets still exist and which pods serve webhooks.
     let input = ForecastInput::from_state(&observed.cluster, model.now);
     let forecasts = predict(&input);
@@ -308,6 +324,7 @@ fn summarize(
         has_blockers: blocking_findings(&forecasts).next().is_some(),
         ..DrainSummary::default()
     };
+
     for pod_forecast in forecasts.into_iter().flat_map(|node| node.pods) {
         if let Some(pod) = observed.cluster.pods().rows().get(&pod_forecast.pod) {
             summary.add_pod(pod, pod_forecast, options);

@@ -6,8 +6,8 @@ use pitstop_domain::NodeName;
 
 /// Returns a warning if the node cannot be rebooted because SSH fails.
 ///
-/// If the node is Ready, SSH is probably not configured, so no power action is suggested. Otherwise the warning lists
-/// the alternatives.
+/// If the node is Ready, SSH is probably not configured, so no power action is suggested. Otherwise the
+/// warning lists the alternatives.
 pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
     let uses_ssh = model.known.cluster.nodes.get(node).is_none_or(|row| row.platform().is_none());
     let unreachable = model.known.unreachable.get(node).filter(|_| uses_ssh)?;
@@ -55,6 +55,7 @@ pub(super) fn power_facts(model: &Model, request: &pitstop_domain::run::guard::R
             None => Fact::with_tone(FactTone::Dim, "power", "unknown; press p to query the BMC"),
         });
         facts.extend(crate::dialogs::etcd_facts::without_node(model, node, false));
+
         let row = model.known.cluster.nodes.get(node);
         if row.is_some_and(pitstop_domain::cluster::node::NodeRow::is_ready) {
             facts.push(Fact::with_tone(
@@ -64,6 +65,7 @@ pub(super) fn power_facts(model: &Model, request: &pitstop_domain::run::guard::R
             ));
         }
     }
+
     facts.push(Fact::with_tone(FactTone::Attention, IMPACT, request.kind.rules().consequence));
     facts
 }

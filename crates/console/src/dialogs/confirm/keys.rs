@@ -17,7 +17,8 @@ pub(crate) enum Action {
     StartAnew(Box<Request>),
     /// Runs `pitstop rehearse` with these arguments.
     Simulate(Vec<String>),
-    /// A letter has cancelled the dialog. It may be the start of a word, whose other letters must not act as commands.
+    /// A letter has cancelled the dialog. It may be the start of a word, whose other letters must not act as
+    /// commands.
     CancelByLetter,
 }
 
@@ -35,6 +36,7 @@ impl ConfirmDialog {
         {
             return Reply::Act(Action::StartAnew(request));
         }
+
         match key.code {
             Code::Esc => return Reply::Close,
             Code::Enter => return self.on_enter(key, now),
@@ -63,7 +65,8 @@ impl ConfirmDialog {
         self.level == ConfirmLevel::Key && self.prompt.typed.is_empty()
     }
 
-    /// The name is always accepted, so its first letter is no shortcut. If that letter is `y`, Enter must follow it.
+    /// The name is always accepted, so its first letter is no shortcut. If that letter is `y`, Enter must
+    /// follow it.
     fn is_shortcut(&self, letter: char) -> bool {
         self.prompt.typed.is_empty() && self.name_starting_with(&letter.to_string()).is_none()
     }
@@ -75,10 +78,12 @@ impl ConfirmDialog {
         {
             return Reply::Act(Action::Simulate(args));
         }
+
         if !self.awaits_single_key() {
             self.edit(key);
             return Reply::Stay;
         }
+
         match letter {
             'y' => self.submit_if_armed(key, now),
             'n' | 'q' => Reply::Act(Action::CancelByLetter),
@@ -89,7 +94,8 @@ impl ConfirmDialog {
         }
     }
 
-    /// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and otherwise shows a hint.
+    /// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and
+    /// otherwise shows a hint.
     fn on_enter(&mut self, key: Key, now: Stamp) -> Reply<Action> {
         let name = self.confirmation_name().unwrap_or_default();
         let typed = self.typed_name();
@@ -97,10 +103,12 @@ impl ConfirmDialog {
         if (is_key_enough && typed == "y") || (!name.is_empty() && typed == name) {
             return self.submit_if_armed(key, now);
         }
+
         let is_no = is_key_enough && matches!(typed, "" | "n" | "no");
         if is_no && self.at.is_none() {
             return Reply::Close;
         }
+
         let name = self.short_name.as_deref().unwrap_or(name);
         self.notice = Some(if is_no {
             "Press y to confirm, Space to toggle the option".to_owned()

@@ -62,7 +62,8 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Returns whether the option is required, removes a protection, or is offered for these pods in particular.
+    /// Returns whether the option is required, removes a protection, or is offered for these pods in
+    /// particular.
     fn matters(&self) -> bool {
         match self.toggle {
             Toggle::WaitForPods | Toggle::SkipPods => true,
@@ -112,8 +113,8 @@ pub struct ConfirmDialog {
 }
 
 impl ConfirmDialog {
-    /// Returns the name that can be typed to confirm: the required name or, if a key press is enough, the name of the
-    /// only node.
+    /// Returns the name that can be typed to confirm: the required name or, if a key press is enough, the
+    /// name of the only node.
     pub fn confirmation_name(&self) -> Option<&str> {
         match (&self.level, self.request.nodes.as_slice()) {
             (ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name), _) => Some(name),
@@ -189,8 +190,8 @@ pub struct ResumeAction {
     pub instead_of: Option<Box<Request>>,
 }
 
-/// Opens the confirmation dialog for `kind` on the given node or the current selection, or shows why it is not
-/// possible.
+/// Opens the confirmation dialog for `kind` on the given node or the current selection, or shows why it is
+/// not possible.
 pub(crate) fn open(model: &mut Model, kind: Kind, on: Option<NodeName>) {
     let resolved = if kind.rules().nodes == NodeScope::None {
         Ok((kind, Vec::new(), None))
@@ -204,11 +205,13 @@ pub(crate) fn open(model: &mut Model, kind: Kind, on: Option<NodeName>) {
             return;
         }
     };
+
     let drain = model.setup.drain.clone();
     let mut request = build_request(model, kind, nodes, drain);
     if let (Some(roll), Some(action)) = (&mut request.roll, action) {
         roll.action = action;
     }
+
     match resume::offer_or_build(model, request) {
         Ok(confirm) if kind == Kind::Uncordon && !confirm.targets.iter().any(|target| target.cordoned) => {
             let nodes: Vec<&str> = confirm.targets.iter().map(|target| target.node.as_str()).collect();

@@ -19,7 +19,8 @@ const REFRESH_WHILE_BLOCKED: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PreflightResult {
-    /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be checked.
+    /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be
+    /// checked.
     Passed {
         checks: usize,
         warnings: Vec<String>,
@@ -70,7 +71,8 @@ fn applies(confirm: &ConfirmDialog) -> bool {
     confirm.earlier.is_none() && confirm.request.resolve.is_none() && confirm.request.kind.rules().needs_api
 }
 
-/// Starts a preflight if the open dialog has no recent one, and discards the result once the dialog is closed.
+/// Starts a preflight if the open dialog has no recent one, and discards the result once the dialog is
+/// closed.
 pub fn refresh(model: &mut Model) -> Option<Effect> {
     let open = model.dialogs.iter().rev().find_map(|dialog| match dialog {
         Dialog::Confirm(confirm) if applies(confirm) => Some(&confirm.request),
@@ -78,12 +80,14 @@ pub fn refresh(model: &mut Model) -> Option<Effect> {
     });
     let previous = model.preflight.take().filter(|preflight| Some(&preflight.request) == open);
     let request = open?.clone();
+
     if previous.as_ref().is_some_and(|preflight| {
         preflight.finished.is_none_or(|at| model.now.since(at) < preflight.lifetime())
     }) {
         model.preflight = previous;
         return None;
     }
+
     let result = previous.and_then(|preflight| preflight.result);
     model.preflight = Some(Preflight { request: request.clone(), result, finished: None });
     Some(Effect::Prepare(Box::new(request)))
@@ -92,17 +96,20 @@ pub fn refresh(model: &mut Model) -> Option<Effect> {
 /// Stores `result` unless the dialog has changed since the preflight started.
 pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
     if let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) {
-        (preflight.result, preflight.finished) = (Some(result), Some(model.now));
+        preflight.result = Some(result);
+        preflight.finished = Some(model.now);
     }
 }
 
-/// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the preflight has passed.
+/// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the
+/// preflight has passed.
 ///
 /// `suspected` is a failure that the watches already show; it is shown until the result arrives.
 pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {
     if !applies(confirm) {
         return;
     }
+
     let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
         (Some(PreflightResult::Passed { checks, warnings, block }), _) => {
@@ -136,6 +143,7 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
         }
         (None, None) => return,
     };
+
     facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
     let hint = hint.map(|hint| Fact::with_tone(FactTone::Attention, HINT, hint));
     facts.splice(0..0, std::iter::once(Fact::with_tone(tone, VERDICT, text)).chain(hint));

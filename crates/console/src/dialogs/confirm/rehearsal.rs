@@ -1,5 +1,5 @@
-//! Simulates a requested run on a copy of the cluster: builds the `pitstop rehearse` arguments and summarizes the
-//! result.
+//! Simulates a requested run on a copy of the cluster: builds the `pitstop rehearse` arguments and summarizes
+//! the result.
 
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone};
@@ -26,6 +26,7 @@ fn result_fact(rehearsal: &Rehearsal) -> Fact {
         .iter()
         .find(|block| !block.ended)
         .map(|block| format!("blocked by PDB {}", block.budget));
+
     let intervention = simulation.person.first().map(|entry| entry.why.clone());
     let pod =
         simulation.unplaced.iter().find(|pod| !pod.ended).map(|pod| format!("{} is unschedulable", pod.pod));
@@ -46,6 +47,7 @@ pub fn rehearse_args(request: &Request) -> Option<Vec<String>> {
     if !request.kind.rules().drains {
         return None;
     }
+
     let mut args = vec!["rehearse".to_owned(), request.kind.to_string()];
     match request.roll.as_ref().map(|roll| &roll.action) {
         Some(RollAction::Command(_)) => return None,
@@ -57,12 +59,14 @@ pub fn rehearse_args(request: &Request) -> Option<Vec<String>> {
         Some(RollAction::Reboot) | None => {}
     }
     args.extend(request.nodes.iter().map(ToString::to_string));
+
     let plain = DrainOptions { pod_selector: String::new(), wait: None, ..request.drain.clone() };
     args.extend(plain.flags().split_whitespace().map(str::to_owned));
     if !request.drain.pod_selector.is_empty() {
         args.push(format!("--pod-selector={}", request.drain.pod_selector));
     }
     args.extend(request.drain.wait.iter().flat_map(|wait| wait.args()));
+
     if request.outage {
         args.push("--accept-outage".to_owned());
     }

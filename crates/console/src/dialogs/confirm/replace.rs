@@ -12,8 +12,8 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     request.nodes.iter().flat_map(|node| node_facts(model, node)).collect()
 }
 
-/// Returns when a host became unreachable. Uses the time when the node stopped being Ready if that is earlier, because
-/// a new console has only its own attempts to go by.
+/// Returns when a host became unreachable. Uses the time when the node stopped being Ready if that is
+/// earlier, because a new console has only its own attempts to go by.
 pub(super) fn unreachable_since(model: &Model, node: &NodeName) -> Option<Stamp> {
     let first_failure = model.known.unreachable.get(node)?.since;
     let row = model.known.cluster.nodes.get(node).filter(|row| !row.is_ready());
@@ -29,7 +29,9 @@ fn node_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
             format!("host unreachable for {}", format_duration(model.now.since(since))),
         ));
     }
-    let (mut label, mut quorum_facts) = ("irreversible", Vec::new());
+
+    let mut label = "irreversible";
+    let mut quorum_facts = Vec::new();
     for cluster in observed.cluster.etcd.iter().flat_map(|etcd| etcd.clusters()) {
         let (Some(member), Some(quorum)) = (cluster.member_on(node), cluster.quorum()) else { continue };
         let text = format!("removes its {} member {:x}", cluster.label(), member.id);
@@ -37,16 +39,19 @@ fn node_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
         let text = quorum.describe_removal(member);
         quorum_facts.push(Fact::plain("quorum", text));
     }
+
     facts.push(Fact::with_tone(
         FactTone::Bad,
         label,
         "deletes its Node object and all data on its local volumes",
     ));
     facts.extend(quorum_facts);
+
     if let Some(pods) = pod_count(model, node) {
         let text = format!("{} will be deleted and rescheduled if possible", pluralize(pods, "pod"));
         facts.push(Fact::plain("pods", text));
     }
+
     facts.push(Fact::with_tone(
         FactTone::Attention,
         "warning",

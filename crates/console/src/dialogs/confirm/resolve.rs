@@ -6,8 +6,8 @@ use crate::widgets::fact::{Fact, FactTone, IMPACT};
 use pitstop_domain::remedy::{Met, Offer};
 use pitstop_domain::{Remedy, Request};
 
-/// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only explains have
-/// none.
+/// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only
+/// explains have none.
 pub fn shortcut_key(remedy: Remedy) -> Option<char> {
     Some(match remedy {
         Remedy::Wait => '1',
@@ -27,8 +27,8 @@ pub fn shortcut_key(remedy: Remedy) -> Option<char> {
     })
 }
 
-/// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard, `Attention` if it weakens one or could
-/// not be verified, and otherwise `Good`.
+/// Rates a remedy: `Bad` if it causes downtime or bypasses a safeguard, `Attention` if it weakens one or
+/// could not be verified, and otherwise `Good`.
 pub fn risk(offer: &Offer) -> FactTone {
     if offer.downtime || !offer.needs.risks.is_empty() || offer.remedy >= Remedy::DeleteHealthy {
         FactTone::Bad
@@ -153,6 +153,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     if resolution.awaits_cordon {
         facts.push(Fact::plain("starts", "when you have confirmed the cordon"));
     }
+
     match offer {
         Some(offer) => facts.extend(offer_facts(offer)),
         None => {
@@ -162,8 +163,8 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     facts
 }
 
-/// Describes a remedy's impact, its unmet or unknown preconditions and its warnings. Satisfied preconditions are only
-/// counted.
+/// Describes a remedy's impact, its unmet or unknown preconditions and its warnings. Satisfied preconditions
+/// are only counted.
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
     let mut facts = vec![Fact::with_tone(tone, IMPACT, &*offer.effect)];
@@ -174,6 +175,7 @@ pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     if let Some(undo) = offer.undo() {
         facts.push(Fact::plain("undo", undo));
     }
+
     let (met, unmet): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
     for condition in unmet {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
@@ -182,6 +184,7 @@ pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
             _ => Fact::with_tone(FactTone::Attention, "unverified", format!("{}{reason}", condition.what)),
         });
     }
+
     if !met.is_empty() {
         facts.push(Fact::with_tone(FactTone::Dim, "checks", format!("{} passed", met.len())));
     }

@@ -45,6 +45,7 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
     if let Some(reason) = run.obstacle.as_ref().filter(|_| !aborts) {
         return denied(format!("{} cannot be resumed: {reason}", run.run));
     }
+
     let context = &model.setup.policy.context;
     if run.context != *context {
         return denied(format!(
@@ -52,11 +53,13 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
             run.run, run.context
         ));
     }
+
     deny_conflicting_run(model, &run.request)?;
     let lock = conflicting_lock(model, run);
     let input = guard_input(model, lock.as_deref());
     let level = required_level_for(permit_purpose(run, aborts), &model.setup.policy, &run.request, input)?;
     let name = run.request.nodes.first().map_or("", |node| node.as_str());
+
     let review = run.reviews.as_ref().map(|reviews| reviews.get(aborts));
     let verb = match (review.is_some_and(|review| !review.unapproved.is_empty()), aborts) {
         (false, true) => "Undo",
@@ -64,6 +67,7 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
         (true, true) => "Approve these commands and undo",
         (true, false) => "Approve these commands and resume",
     };
+
     let title = format!("{verb} the {} of {name}?", run.request.kind);
     let approval = review.map(|review| review.digest.clone());
     Ok(ConfirmDialog {
@@ -90,6 +94,7 @@ fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
         facts.extend(labeled_list(FactTone::Bad, "approve", review.unapproved.clone()));
         facts.extend(labeled_list(FactTone::Attention, "journal", review.details.clone()));
     }
+
     if aborts {
         facts.extend(labeled_list(FactTone::Plain, "action", run.undo.clone()));
         if run.undo.is_empty() {
@@ -103,6 +108,7 @@ fn facts(run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
         };
         facts.push(Fact::plain("action", action));
     }
+
     // The journal's list is shown until the cluster has been read.
     let leftovers = if run.now.is_empty() {
         run.left.clone()

@@ -54,8 +54,10 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
     let in_group = |group: RollGroup| {
         roll_nodes.iter().filter(move |roll_node| roll_node.group == group).collect::<Vec<_>>()
     };
-    let (control_planes, canary, workers) =
-        (in_group(RollGroup::ControlPlane), in_group(RollGroup::Canary), in_group(RollGroup::Workers));
+    let control_planes = in_group(RollGroup::ControlPlane);
+    let canary = in_group(RollGroup::Canary);
+    let workers = in_group(RollGroup::Workers);
+
     let mut facts = Vec::new();
     if !control_planes.is_empty() {
         let text = format!(
@@ -65,10 +67,12 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
         );
         facts.push(Fact::plain("first", text));
     }
+
     if let Some(first) = canary.first() {
         let text = format!("{} only, then pause for confirmation", first.node);
         facts.push(Fact::plain("canary", text));
     }
+
     if !workers.is_empty() {
         let text = format!(
             "{}: max {} unavailable, {} pause",
@@ -78,10 +82,12 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
         );
         facts.push(Fact::plain("workers", text));
     }
+
     facts.extend(super::content::outage_fact(request));
     facts.push(Fact { label: "pods".to_owned(), ..tally.impact_fact() });
     facts.extend(tally.verdict_fact());
     facts.extend(tally.obstacle_facts());
+
     let impact = match options.action {
         RollAction::Reboot => "Drains, reboots and verifies each node in sequence",
         RollAction::DrainOnly => "Drains each node in sequence and leaves it cordoned",
@@ -89,6 +95,7 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
         RollAction::Command(_) => "Runs the command for each node in sequence",
     };
     facts.insert(0, Fact::plain(IMPACT, impact));
+
     let undo = match options.action {
         RollAction::Reboot => "Aborting does not undo evictions or reboots",
         RollAction::DrainOnly => "Aborting uncordons the nodes; evicted pods do not move back",
@@ -96,6 +103,7 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
         RollAction::Upgrade(_) => "No rollback; fix the cause, then rerun",
     };
     facts.push(Fact::with_tone(FactTone::Attention, "undo", undo));
+
     if let RollAction::Upgrade(upgrade) = &options.action {
         let context = &model.setup.policy.context;
         let text = describe_previous_upgrade(&model.known.history.upgrades, context, upgrade.to, model.now);
@@ -111,6 +119,7 @@ pub(super) fn equivalent_command(request: &Request) -> String {
         let reboots = if upgrade.reboots { " --reboot" } else { "" };
         return pitstop_domain::cmd!("pitstop upgrade --to {} {}", upgrade.to, ..nodes) + reboots;
     }
+
     let action =
         request.roll.as_ref().map(|roll| &roll.action).filter(|action| **action != RollAction::Reboot);
     match action {

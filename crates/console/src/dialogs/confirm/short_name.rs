@@ -1,4 +1,5 @@
-//! Finds the part of a long name that is enough to confirm it, because no other object of its kind has that part.
+//! Finds the part of a long name that is enough to confirm it, because no other object of its kind has that
+//! part.
 
 use crate::model::Model;
 use pitstop_domain::ConfirmLevel;
@@ -60,6 +61,7 @@ mod tests {
             ("same-in-two-namespaces", None),
             ("same-in-two-namespaces", None),
         ];
+
         for (name, expected) in cases {
             assert_eq!(unique_part(name, cases.iter().map(|(name, _)| *name)).as_deref(), expected);
         }

@@ -27,6 +27,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     } else {
         rebuild_request(model, &confirm).and_then(|request| build(model, request))
     };
+
     let fresh = match rebuilt {
         Ok(fresh) => fresh.with_remedy_options_of(&confirm),
         Err(failure) => {
@@ -34,6 +35,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
             return Vec::new();
         }
     };
+
     if let Some(notice) = reason_to_confirm_again(model, &confirm, &fresh) {
         model.dialogs.push(Dialog::Confirm(Box::new(ConfirmDialog { notice: Some(notice), ..fresh })));
         return Vec::new();
@@ -42,6 +44,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
         model.dialogs.push(Dialog::Confirm(confirm));
         return Vec::new();
     }
+
     match confirm.earlier.clone() {
         None => start(model, *confirm),
         Some(takeover) => take_over(model, *confirm, takeover),
@@ -54,6 +57,7 @@ fn reason_to_confirm_again(model: &Model, shown: &ConfirmDialog, fresh: &Confirm
     if let Some(change) = describe_target_change(&shown.targets, &targets) {
         return Some(change);
     }
+
     // A takeover keeps the pods and the options of its run.
     let is_new_run = shown.earlier.is_none();
     let has_other_pods = if shown.is_bulk_resolve() {
@@ -87,10 +91,12 @@ fn take_over(model: &mut Model, confirm: ConfirmDialog, takeover: ResumeAction) 
             return Vec::new();
         }
     };
+
     let op = OpId(model.next_op);
     model.next_op += 1;
     model.starting.insert(op, confirm.request);
     model.dialogs.retain(|dialog| !matches!(dialog, Dialog::Page(_)));
+
     let message = if takeover.aborts { "Undo started" } else { "Resumed" };
     flash(model, Level::Info, message.to_owned());
     vec![Effect::TakeOver {
@@ -118,6 +124,7 @@ fn start_all(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
     let typed = confirm.typed_name().to_owned();
     let ConfirmDialog { request, also, .. } = confirm;
     let Some(node) = request.nodes.first().cloned() else { return Vec::new() };
+
     let requests: Vec<Request> = std::iter::once(request).chain(also).collect();
     let lock = foreign_lock(model, LockChoice::Take);
     let world = guard_input(model, lock.as_deref());
@@ -128,6 +135,7 @@ fn start_all(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
             return Vec::new();
         }
     };
+
     model.dialogs.clear();
     let start = |(request, permit): (Request, Permit)| {
         let op = OpId(model.next_op);
@@ -142,10 +150,12 @@ fn start(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
     if confirm.is_bulk_resolve() {
         return start_all(model, confirm);
     }
+
     let confirmation = confirm.confirmation();
     let request = confirm.request;
     // The lock choice applies to a single run.
     model.lock_choice = LockChoice::Take;
+
     let lock = foreign_lock(model, request.lock);
     let permit = match grant(&model.setup.policy, &request, guard_input(model, lock.as_deref()), confirmation)
     {
@@ -155,15 +165,18 @@ fn start(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
             return Vec::new();
         }
     };
+
     let op = OpId(model.next_op);
     model.next_op += 1;
     model.starting.insert(op, request.clone());
     model.lists.nodes.marked.clear();
     model.dialogs.retain(|dialog| !matches!(dialog, Dialog::DeadNode(_)));
+
     if request.kind == Kind::Resolve {
         // Close the remedy page, because the run view shows the progress.
         model.dialogs.clear();
     }
+
     // The dialog confirms a single action completely. A reboot is confirmed step by step.
     let automatic = !request.kind.rules().confirms_each_step;
     vec![Effect::Start { op, request: Box::new(request), permit, automatic }]

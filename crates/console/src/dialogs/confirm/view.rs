@@ -80,6 +80,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
     let max_width = content_width(area, WIDTH);
     let armed = confirm.prompt.is_armed(model.now);
     let is_compact = area.height < COMPACT_HEIGHT;
+
     let mut bottom = notice_lines(style, confirm.notice.as_deref(), max_width);
     let first = bottom.len();
     let choices = if is_compact {
@@ -88,6 +89,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         option_lines(style, confirm, max_width)
     };
     bottom.extend(choices);
+
     let cancel_focused = confirm.at.is_none();
     let action = confirm_verb(confirm);
     let requires_name = confirm.level != ConfirmLevel::Key;
@@ -95,6 +97,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         .name_starting_with(&confirm.prompt.typed)
         .or_else(|| confirm.name_starting_with(""))
         .filter(|_| requires_name || !confirm.prompt.typed.is_empty());
+
     if preflight::blocks(model, confirm) {
         bottom.push(withdrawn_button_line(style, action));
     } else if let Some(name) = expected_name {
@@ -108,11 +111,13 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         let key = if is_ambiguous { "y Enter" } else { "y" };
         bottom.push(button_line(style, armed, cancel_focused, key, action));
     }
+
     let mut all_facts = confirm.facts.clone();
     preflight::annotate(model, confirm, reboot_obstacle(model, confirm), &mut all_facts);
     let rehearsed = simulation_fact(model, &confirm.request)
         .filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
     all_facts.splice(0..0, rehearsed);
+
     let SheetLayout { frame, pinned, .. } = Question {
         title: &confirm.title,
         facts: &all_facts,
@@ -121,6 +126,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         scroll: confirm.scroll,
     }
     .draw(style, model, buf, area);
+
     if is_irreversible(model, confirm) {
         mark_dangerous(style, buf, frame);
     }
@@ -165,6 +171,7 @@ fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usiz
             style.span(Tone::Muted, format!("{padding}  {text}")),
         ])
     };
+
     let mut lines: Vec<Line<'a>> = confirm.shown_choices().into_iter().map(line).collect();
     if !lines.is_empty() {
         let is_needed = confirm.at.is_none() && confirm.choices.iter().any(|choice| choice.is_needed);

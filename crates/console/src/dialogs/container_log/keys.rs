@@ -29,10 +29,12 @@ impl LogViewer {
             }
             return Reply::Stay;
         }
+
         if let Some(delta) = scroll_delta(key, page_height) {
             self.scroll(tail, delta);
             return Reply::Stay;
         }
+
         match key.code {
             Code::Esc if !self.filter.is_empty() => self.filter.clear(),
             Code::Esc | Code::Char('q') => return Reply::Act(Action::Close),

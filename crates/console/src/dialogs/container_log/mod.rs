@@ -169,15 +169,18 @@ mod tests {
     fn holds_position_until_scrolled_to_end() {
         let mut log = LogTail::default();
         log.apply(lines(0, 100));
+
         let mut viewer =
             LogViewer::new(PodKey { namespace: "a".into(), name: "b".into(), uid: "c".into() }, None);
         viewer.scroll(&log, -10);
         assert_eq!(viewer.last, Some(89));
+
         log.apply(lines(100, 200));
         viewer.scroll(&log, 1);
         assert_eq!(viewer.last, Some(90));
         viewer.scroll(&log, isize::MAX);
         assert_eq!(viewer.last, None);
+
         viewer.filter = "line 1".to_owned();
         viewer.scroll(&log, -1);
         assert_eq!(viewer.last, Some(198));

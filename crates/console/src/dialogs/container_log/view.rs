@@ -19,6 +19,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, vie
     let container = viewer.container.as_deref().map(|name| format!(", container {name}")).unwrap_or_default();
     let previous = if viewer.previous { " (previous)" } else { "" };
     draw_frame(style, buf, area, &format!("logs for {}{container}{previous}", viewer.pod), Tone::Accent);
+
     let inner = Rect {
         x: area.x + 1,
         y: area.y + 1,
@@ -27,11 +28,13 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, vie
     };
     let (body, keys) = split_bottom(inner, 1);
     draw_footer(style, buf, inset(keys, 1), viewer);
+
     let body = inset(body, 1);
     let lines = model.tail.visible(&viewer.filter);
     let (tone, state) = stream_status(model, viewer, lines.is_empty());
     let edge = Rect { y: area.bottom().saturating_sub(1), height: 1, ..inner };
     style.draw_line_right(buf, edge, style.line(tone, format!(" {state} ")));
+
     if lines.is_empty() {
         let message_lines = match &model.tail.state {
             TailState::Failed(report) => wrap(&report.to_line(), usize::from(body.width)),
@@ -39,6 +42,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, vie
         };
         return style.draw_lines(buf, body, message_lines.into_iter().map(|line| style.line(tone, line)));
     }
+
     let end = viewer.last.map_or(lines.len(), |last| lines.partition_point(|(number, _)| *number <= last));
     let visible = visible_lines(&lines, end, usize::from(body.width), usize::from(body.height));
     for (row, line) in rows(body).zip(visible) {
@@ -57,6 +61,7 @@ fn visible_lines(lines: &[(u64, &str)], end: usize, max_width: usize, height: us
             break;
         }
     }
+
     while visible.len() > height {
         visible.pop_front();
     }
@@ -93,10 +98,12 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, area: Rect, viewer: &LogVie
         ]);
         return style.draw_line(buf, area, line);
     }
+
     let mut spans = Vec::new();
     if !viewer.filter.is_empty() {
         spans.push(style.span(Tone::Accent, format!("/{}  ", viewer.filter)));
     }
+
     let previous = if viewer.previous { "p current" } else { "p previous" };
     let keys = format!("{previous}  d describe  c container  f follow  / filter  y copy  Esc close");
     spans.push(style.span(Tone::Muted, keys));

@@ -23,6 +23,7 @@ impl NodeMenu {
         if key.ctrl {
             return Reply::Stay;
         }
+
         let index = match key.code {
             Code::Esc | Code::Char('q') => return Reply::Close,
             Code::Down | Code::Char('j') => self.at + 1,
@@ -31,9 +32,11 @@ impl NodeMenu {
             Code::Char(digit @ '1'..='9') => digit as usize - '1' as usize,
             _ => return Reply::Stay,
         };
+
         if index >= ENTRIES {
             return Reply::Stay;
         }
+
         self.at = index;
         let is_chosen = matches!(key.code, Code::Enter | Code::Char('1'..='9')) && !key.repeat;
         if is_chosen { Reply::Act(Action { node: self.node.clone(), index }) } else { Reply::Stay }
@@ -54,7 +57,8 @@ pub(crate) fn act(model: &mut Model, Action { node, index }: Action) -> Vec<Effe
     Vec::new()
 }
 
-/// Opens the out-of-service dialog through a PDB whose remedy targets `node`. A PDB can also cover pods on other nodes.
+/// Opens the out-of-service dialog through a PDB whose remedy targets `node`. A PDB can also cover pods on
+/// other nodes.
 fn choose_out_of_service(model: &mut Model, node: &NodeName) {
     let budgets = dead_node::budgets(model, node);
     let targets_node = |budget: &&BudgetKey| {
@@ -67,6 +71,7 @@ fn choose_out_of_service(model: &mut Model, node: &NodeName) {
     if budgets.iter().any(|budget| !model.analyses.contains_key(budget)) {
         return flash(model, Level::Info, "Still checking the node's pods; retry in a moment");
     }
+
     let cause =
         budgets.iter().find_map(|budget| model.analyses.get(budget)?.as_ref().err().map(Failure::to_line));
     let cause =

@@ -20,7 +20,8 @@ use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::run::progress::RunState;
 use serde::{Deserialize, Serialize};
 
-/// The number of a dead node's PDBs that are diagnosed to find one through which it can be marked out of service.
+/// The number of a dead node's PDBs that are diagnosed to find one through which it can be marked out of
+/// service.
 const MAX_DIAGNOSES: usize = 3;
 const ENTRIES: usize = 5;
 
@@ -52,7 +53,8 @@ pub struct MenuEntry {
     pub unavailable: Option<String>,
 }
 
-/// Returns whether `node` has stopped reporting or responding, other than in a run of this console that expects it.
+/// Returns whether `node` has stopped reporting or responding, other than in a run of this console that
+/// expects it.
 pub fn is_dead(model: &Model, node: &NodeName) -> bool {
     let is_silent =
         model.known.cluster.nodes.get(node).is_some_and(|row| row.readiness == Readiness::Unknown);
@@ -93,6 +95,7 @@ pub fn facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     if let Some(host) = known.unreachable.get(node) {
         facts.push(Fact::plain("ssh", host.report.message.as_str()));
     }
+
     if let Some(link) = known.startups.broken(node) {
         let cause = format!("the host responds, but {}; Esc, then v shows its log", link.text);
         facts.push(Fact::with_tone(FactTone::Bad, "cause", cause));
@@ -102,6 +105,7 @@ pub fn facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     {
         facts.push(Fact::plain("power", state.to_string()));
     }
+
     let are_pods_known = panes::pod_count(model, node).is_some();
     let stranded = known.cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()).count();
     if are_pods_known && stranded > 0 {

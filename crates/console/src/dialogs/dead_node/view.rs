@@ -21,6 +21,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, men
     let body = fact_list::render(style, &dead_node::facts(model, &menu.node), max_width);
     let entries = dead_node::entries(model, &menu.node);
     let keys = || ('1'..='9').take(entries.len());
+
     let mut bottom = Vec::new();
     for (index, (key, entry)) in keys().zip(&entries).enumerate() {
         let (risk, text) = match &entry.unavailable {
@@ -30,6 +31,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, men
         bottom.push(menu_line(style, (key, entry.name), risk, &text, index == menu.at, max_width));
     }
     bottom.extend([Line::default(), style.line(Tone::Muted, "1-5 or Enter select   Esc close")]);
+
     let title = format!("Remedies for {}", menu.node);
     let sheet = Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: None, bottom, max_width };
     let layout = sheet.draw(style, buf, area);

@@ -53,8 +53,8 @@ impl PaletteDialog {
     }
 }
 
-/// Runs the selected suggestion, or else the typed line. Commands that make changes still open their own confirmation
-/// dialog.
+/// Runs the selected suggestion, or else the typed line. Commands that make changes still open their own
+/// confirmation dialog.
 fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Palette(mut palette)) = model.dialogs.pop() else { return Vec::new() };
     if let Some(suggestion) =
@@ -67,9 +67,11 @@ fn submit(model: &mut Model) -> Vec<Effect> {
             return Vec::new();
         }
     }
+
     if palette.text.trim().is_empty() {
         return Vec::new();
     }
+
     match parse(model, &palette.text) {
         Ok(line) => run_line(model, line),
         Err(notice) => {

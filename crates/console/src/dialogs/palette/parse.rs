@@ -159,10 +159,11 @@ fn resolve_alias(name: &str) -> &str {
     ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| *name)
 }
 
-/// Ranks how well `typed` matches `text`: 0 for a prefix, 1 for a substring and 2 for a subsequence. Returns `None` if
-/// it does not match.
+/// Ranks how well `typed` matches `text`: 0 for a prefix, 1 for a substring and 2 for a subsequence. Returns
+/// `None` if it does not match.
 fn match_rank(text: &str, typed: &str) -> Option<u8> {
-    let (text, typed) = (text.to_lowercase(), typed.to_lowercase());
+    let text = text.to_lowercase();
+    let typed = typed.to_lowercase();
     let mut letters = text.chars();
     match text.find(&typed) {
         Some(0) => Some(0),
@@ -264,7 +265,8 @@ fn parse_theme(text: &str) -> Result<Theme, String> {
     }
 }
 
-/// Suggests patch 0 of the minor version after the oldest kubelet's. The user should change it to the latest patch.
+/// Suggests patch 0 of the minor version after the oldest kubelet's. The user should change it to the latest
+/// patch.
 fn next_versions(model: &Model) -> Vec<String> {
     let versions = model.known.cluster.nodes.values().filter_map(|row| Version::parse_lenient(&row.version));
     versions
@@ -303,7 +305,8 @@ pub fn suggestions(model: &Model, text: &str) -> Vec<PaletteSuggestion> {
     completions.into_iter().take(MAX_SUGGESTIONS).collect()
 }
 
-/// Returns whether a key or another command does the same. Such a command is listed only once its name is being typed.
+/// Returns whether a key or another command does the same. Such a command is listed only once its name is
+/// being typed.
 fn is_duplicate(model: &Model, spec: &PaletteCommand) -> bool {
     let has_key = bindings(model.setup.preset).any(|binding| Some(binding.command) == spec.command);
     has_key && spec.argument == T::Nothing
@@ -326,9 +329,11 @@ fn complete_argument(model: &Model, spec: &PaletteCommand, rest: &str) -> Vec<Pa
         T::Version => next_versions(model),
         T::Nothing | T::Text => Vec::new(),
     };
+
     let mut ranked: Vec<(u8, String)> =
         choices.into_iter().filter_map(|choice| Some((match_rank(&choice, rest)?, choice))).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
+
     ranked
         .into_iter()
         .map(|(_, choice)| PaletteSuggestion {

@@ -27,6 +27,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pal
         _ => "Command".to_owned(),
     };
     draw_frame(style, buf, outer, &title, Tone::Accent);
+
     let inner = Rect { y: outer.y + 1, height: outer.height.saturating_sub(2), ..outer };
     let text_width =
         candidates.iter().map(|candidate| crate::widgets::text::width(&candidate.text)).max().unwrap_or(0);
@@ -41,15 +42,18 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pal
             style.span(Tone::Muted, format!("  {}", candidate.help)),
         ]));
     }
+
     if let Some(notice) = &palette.notice {
         lines.push(style.line(Tone::Warn, format!("{} {notice}", style.glyphs.warn)));
     }
+
     lines.push(Line::from(vec![
         style.span(Tone::Accent, ":"),
         Span::raw(palette.text.clone()),
         Span::styled(" ", style.theme.style(Tone::Call)),
         style.span(Tone::Muted, "   Tab complete, Enter run, Esc close"),
     ]));
+
     for (row, line) in rows(inset(inner, 2)).zip(lines) {
         style.draw_line(buf, row, line);
     }

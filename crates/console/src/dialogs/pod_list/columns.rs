@@ -82,7 +82,8 @@ pub fn pod_status(pod: &PodRow) -> (Health, &str) {
 }
 
 fn status_badge(model: &Model, pod: &PodRow) -> StatusBadge {
-    let (glyphs, (health, label)) = (model.glyphs(), pod_status(pod));
+    let glyphs = model.glyphs();
+    let (health, label) = pod_status(pod);
     let (tone, glyph) = match health {
         Health::Broken => (Tone::Bad, glyphs.bad),
         Health::Changing => (Tone::Warn, glyphs.warn),

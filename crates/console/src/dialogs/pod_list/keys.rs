@@ -34,10 +34,12 @@ impl PodBrowser {
             self.list.move_selection(&self.keys, delta);
             return Reply::Stay;
         }
+
         let selected = self.selected().cloned();
         if let Some(command) = pages::keys::object_command(key) {
             return Reply::Act(Action::Open(command, selected.map(ObjectRef::Pod)));
         }
+
         match (key.code, selected) {
             (Code::Esc, _) if !self.list.query.filter.is_empty() => self.list.query.filter.clear(),
             (Code::Char('s'), _) => self.cycle_sort(),

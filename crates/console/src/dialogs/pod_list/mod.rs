@@ -1,7 +1,7 @@
 //! The pod list overlay, which shows the pods of a node, a namespace or a run.
 //!
-//! The visible pods and their order are recomputed when the list is opened, filtered or sorted, and once per second,
-//! rather than on every frame.
+//! The visible pods and their order are recomputed when the list is opened, filtered or sorted, and once per
+//! second, rather than on every frame.
 
 pub mod columns;
 pub(crate) mod keys;
@@ -86,10 +86,12 @@ impl PodBrowser {
             let by_name = || natural_cmp(&a.key.name, &b.key.name);
             a.key.namespace.cmp(&b.key.namespace).then_with(by_name)
         });
+
         self.keys = filter_and_sort(model, COLUMNS, &self.list.query, rows)
             .into_iter()
             .map(|row| row.key.clone())
             .collect();
+
         let filter = Filter::parse(&self.list.query.filter, &[]);
         self.keys.extend(
             deleted.into_iter().filter(|key| filter.matches(|| format!("{key} gone"), |_| Vec::new())),
@@ -139,7 +141,8 @@ pub(crate) fn refresh(model: &mut Model) {
     model.dialogs.push(dialog);
 }
 
-/// Returns the evicted pods that still exist together with their replacements, and the keys of those that are gone.
+/// Returns the evicted pods that still exist together with their replacements, and the keys of those that are
+/// gone.
 fn rows_of_run(model: &Model, op: OpId) -> (Vec<&PodRow>, Vec<PodKey>) {
     let pods = model.known.cluster.pods();
     let Some(evicted) = model.evicted_pods.get(&op) else { return (Vec::new(), Vec::new()) };

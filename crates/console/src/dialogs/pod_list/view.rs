@@ -23,6 +23,7 @@ use ratatui::text::{Line, Span};
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, browse: &PodBrowser) {
     style.add_click_target(area, MouseTarget::Dialog);
     draw_frame(style, buf, area, &title(model, browse), Tone::Accent);
+
     let inner = Rect {
         x: area.x + 1,
         y: area.y + 1,
@@ -31,6 +32,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, bro
     };
     let (inner, keys) = split_bottom(inner, 1);
     draw_footer(style, buf, inset(keys, 1), browse);
+
     let summary = match &browse.scope {
         BrowseScope::Node(node) => model.known.cluster.nodes.get(node).map(|row| summary_facts(model, row)),
         _ => None,
@@ -56,6 +58,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
         BrowseScope::Affected => "unhealthy applications: ".to_owned(),
         BrowseScope::All => String::new(),
     };
+
     let number = if browse.keys.len() == browse.all {
         pitstop_domain::base::text::pluralize(browse.all, "pod")
     } else {
@@ -76,10 +79,12 @@ fn draw_footer(style: &FrameStyle, buf: &mut Buffer, rect: Rect, browse: &PodBro
         ]);
         return style.draw_line(buf, rect, line);
     }
+
     let mut spans = Vec::new();
     if !filter.is_empty() {
         spans.push(style.span(Tone::Accent, format!("/{filter}  ")));
     }
+
     let keys = "d describe  y YAML  l log  n node  B PDB  / filter  s sort  c copy  Esc back";
     spans.push(style.span(Tone::Muted, keys));
     style.draw_line(buf, rect, Line::from(spans));
@@ -95,8 +100,10 @@ fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, b
         };
         return style.draw_line(buf, inset(area, 2), style.line(Tone::Muted, message));
     }
+
     let selected = browse.list.position(&browse.keys);
     let range = visible_range(selected, browse.keys.len(), usize::from(area.height.saturating_sub(1)));
+
     // The NODE column is redundant when listing the pods of one node.
     let is_visible =
         |column: &&Column<PodRow>| column.title != "NODE" || !matches!(browse.scope, BrowseScope::Node(_));
@@ -118,9 +125,11 @@ fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, b
             TableRow { cells, selected: selected == Some(index), marked: false }
         })
         .collect();
+
     for (rect, index) in rows(area).skip(1).zip(range) {
         style.add_click_target(rect, MouseTarget::Item(index));
     }
+
     let query = &browse.list.query;
     let sort_column = columns.iter().find(|column| column.name() == query.sort);
     let headers: Vec<ColumnHeader> = columns.iter().map(|column| (column.title, column.width)).collect();

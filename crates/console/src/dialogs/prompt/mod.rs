@@ -60,7 +60,8 @@ pub(super) fn handle_yes_no_key(
 
 /// Returns `true` if a confirming key counts.
 ///
-/// A key that comes too early restarts the arming delay, so that a stray or held key cannot confirm just by continuing.
+/// A key that comes too early restarts the arming delay, so that a stray or held key cannot confirm just by
+/// continuing.
 pub(super) fn accept_confirm_key(
     prompt: &mut Prompt,
     notice: &mut Option<String>,

@@ -35,6 +35,7 @@ impl RemedyMenu {
         };
         let last = offers.len().saturating_sub(1);
         let is_deliberate = !key.repeat && !key.ctrl;
+
         match key.code {
             Code::Esc | Code::Char('q') if !key.ctrl => return Reply::Close,
             Code::Down | Code::Char('j') => self.at = (self.at + 1).min(last),

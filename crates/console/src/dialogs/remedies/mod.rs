@@ -38,6 +38,7 @@ pub(crate) fn select_blocking(model: &mut Model) {
 /// Opens the remedy page for `budget` and requests a new diagnosis.
 pub(crate) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
     model.diagnosing.remove(&budget);
+
     // Diagnose the other blocking PDBs too, so that one confirmation can resolve them all.
     let others: Vec<BudgetKey> = unresolved_budgets(model)
         .into_iter()
@@ -45,6 +46,7 @@ pub(crate) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
         .collect();
     let index = default_selection(model, &budget);
     model.dialogs.push(Dialog::Remedies(RemedyMenu { budget, node: None, at: index, scroll: 0 }));
+
     let mut effects = refresh(model);
     for other in others {
         model.diagnosing.insert(other.clone(), model.now);
@@ -109,12 +111,14 @@ pub(crate) fn handle_diagnosis(
         // The page folds the unavailable remedies into its last line.
         analysis.offers.sort_by_key(|offer| offer.first_unmet().is_some());
     }
+
     let remedies = |model: &Model| -> Vec<Remedy> {
         model.analysis(&budget).iter().flat_map(|it| &it.offers).map(|offer| offer.remedy).collect()
     };
     let before = remedies(model);
     let previous_default = default_selection(model, &budget);
     model.analyses.insert(budget.clone(), result);
+
     let after = remedies(model);
     let default_index = default_selection(model, &budget);
     let present =
@@ -144,12 +148,14 @@ pub(crate) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         model.dialogs.push(Dialog::Page(Page { subject, scroll: 0 }));
         return;
     }
+
     if remedy == Remedy::SkipPod && blocked_drain(model, budget).is_none() {
         let message = "cannot skip the pod: no drain in this console is waiting for it";
         let failure =
             Failure::new(FailureKind::Denied, message).with_hint("drain the node with --pod-selector");
         return message::show_denial(model, &failure);
     }
+
     if remedy == Remedy::SkipNode && prompt_skip_node(model, budget) {
         return;
     }
@@ -168,8 +174,8 @@ fn drain_on<'a>(model: &'a Model, node: &NodeName) -> Option<&'a RunView> {
     model.live_runs().find(|run| run.kind.rules().drains && run.nodes.contains(node))
 }
 
-/// Skips a node that this console is draining by prompting to abort the run, which shows its undo plan. Returns `false`
-/// if there is no such run.
+/// Skips a node that this console is draining by prompting to abort the run, which shows its undo plan.
+/// Returns `false` if there is no such run.
 fn prompt_skip_node(model: &mut Model, budget: &BudgetKey) -> bool {
     let Some(run) = blocked_drain(model, budget).cloned() else { return false };
     model.open = Some(run.op);
@@ -184,8 +190,8 @@ fn prompt_skip_node(model: &mut Model, budget: &BudgetKey) -> bool {
     true
 }
 
-/// Builds the request that applies `remedy` to `budget`. Fails if the diagnosis is pending or the remedy is not
-/// possible.
+/// Builds the request that applies `remedy` to `budget`. Fails if the diagnosis is pending or the remedy is
+/// not possible.
 pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -> Result<Request, Failure> {
     let denied = |message: String| Failure::new(FailureKind::Denied, message);
     let analysis =
@@ -215,7 +221,8 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
     })
 }
 
-/// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate dialog.
+/// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate
+/// dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemedyMenu {
     /// The blocking PDB. Its diagnosis is in `Model::analyses`.

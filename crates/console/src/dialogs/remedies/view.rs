@@ -25,7 +25,8 @@ const MAX_EVIDENCE_LINES: usize = 5;
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, page: &RemedyMenu) {
     let max_width = content_width(area, 110);
     let mut body = Vec::new();
-    let (mut selected_line, mut count) = (0, 0);
+    let mut selected_line = 0;
+    let mut count = 0;
     match model.analyses.get(&page.budget) {
         None => {
             let known = model.known.cluster.budgets().get(&page.budget);
@@ -53,6 +54,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
                 }
             }
             selected_line = body.len() + page.at;
+
             let lines = remedy_lines(style, &analysis.offers, page.at, max_width);
             count = lines.len();
             body.extend(lines);
@@ -60,11 +62,13 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
             for note in &analysis.notes {
                 body.extend(wrapped_lines(style, Tone::Muted, &format!("note: {note}"), max_width));
             }
+
             body.push(
                 style.line(Tone::Muted, format!("checked {} ago", format_age(model.now.since(analysis.at)))),
             );
         }
     }
+
     let keys = if count == 0 && model.analyses.contains_key(&page.budget) {
         "Tab next PDB   Esc close"
     } else if max_width >= 70 {
@@ -72,6 +76,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
     } else {
         "0-9 select   a resolve all   Esc close"
     };
+
     let cause = crate::status::cause::unhealthy_pod(model, &page.budget).map(|pod| {
         let text = format!("l logs   d describe and Events   of {}", pod.key.name);
         style.line(Tone::Accent, style.names.fit_sentence(&text, max_width))
@@ -80,6 +85,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
     // Keep the selected remedy visible.
     let height = usize::from(area.height).saturating_sub(5 + bottom.len()).max(1);
     let scroll = page.scroll.max((selected_line + 2).saturating_sub(height));
+
     let title = title(model, page);
     let sheet =
         Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(scroll), bottom, max_width };
@@ -124,6 +130,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
     if analysis.findings.is_empty() {
         lines.extend(wrapped_lines(style, Tone::Good, &analysis.summary, max_width));
     }
+
     let mut evidence_left = MAX_EVIDENCE_LINES;
     for (index, finding) in analysis.findings.iter().enumerate() {
         let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
@@ -131,6 +138,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
             BlockClass::StructuralZero => "The PDB requires all its pods".to_owned(),
             class => class.description().to_owned(),
         };
+
         let waiting = match finding.waiting {
             Waiting::Helps => "Waiting will help",
             Waiting::MayHelp => "Waiting may not help",
@@ -138,6 +146,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         };
         let head = if index == 0 { format!("{cause}. {waiting}") } else { cause };
         lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
+
         for text in finding.evidence.iter().take(2) {
             // The cause is often at the end of a long message, such as the scheduler's.
             let parts = style.wrap_sentence(text, max_width.saturating_sub(3).max(1));
@@ -148,6 +157,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
             lines.extend(parts.iter().map(|part| style.line(Tone::Text, format!("   {part}"))));
         }
     }
+
     if let Some(first) = analysis.targets.first() {
         let more = match analysis.targets.len() {
             1 => String::new(),
@@ -192,7 +202,8 @@ fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_wid
     menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
 }
 
-/// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is dimmed.
+/// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is
+/// dimmed.
 pub(crate) fn menu_line<'a>(
     style: &FrameStyle,
     (key, name): (char, &str),
@@ -208,6 +219,7 @@ pub(crate) fn menu_line<'a>(
         Some(FactTone::Attention) => (glyphs.warn, Tone::Warn, Tone::Warn),
         Some(_) => (glyphs.good, Tone::Good, Tone::Text),
     };
+
     let cursor = format!("{} {key} ", if is_selected { glyphs.selected } else { " " });
     let head = format!("{glyph} {name:<17}");
     let rest = max_width.saturating_sub(width(&cursor) + width(&head));
@@ -227,6 +239,7 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
         &offer.effect,
         max_width,
     ));
+
     if let Some(missing) = offer.first_unmet() {
         lines.extend(wrapped_lines(
             style,
@@ -235,6 +248,7 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             max_width,
         ));
     }
+
     for risk in &offer.needs.risks {
         lines.extend(wrapped_lines(
             style,
@@ -243,9 +257,11 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
             max_width,
         ));
     }
+
     if let Some(undo) = offer.undo() {
         lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards, {undo}"), max_width));
     }
+
     let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
     for condition in unknown {
         let text = format!("Could not verify that {} ({})", condition.what, condition.why);

@@ -1,4 +1,5 @@
-//! The confirmation dialog for a run command. It shows what the step does, how to undo it and what it does not check.
+//! The confirmation dialog for a run command. It shows what the step does, how to undo it and what it does
+//! not check.
 
 use super::StepDialog;
 use crate::dialogs::confirm::content::control_plane_down_fact;
@@ -29,12 +30,14 @@ pub fn build(model: &Model, run: &RunView, command: Command) -> StepDialog {
         Command::Abort => Wording::abort(model, run),
         _ => Wording::start(model, run, command, is_irreversible),
     };
+
     let obstacle = if starts_step { find_obstacle(model, run) } else { None };
     if let Some(obstacle) = &obstacle {
         // What has passed earlier no longer counts.
         facts.retain(|fact| fact.tone != FactTone::Good && fact.label != VERDICT);
         facts.insert(0, Fact::with_tone(FactTone::Bad, VERDICT, format!("Not safe now: {obstacle}")));
     }
+
     StepDialog {
         is_withdrawn: obstacle.is_some(),
         op: run.op,
@@ -101,9 +104,11 @@ impl Wording {
         if command == Command::Retry && !is_irreversible {
             return Self { title: format!("Retry \"{}\"?", action_name(run)), verb: "retry", facts };
         }
+
         let Some(prompt) = ActionPrompt::new(run) else {
             return Self { title: "Continue?".to_owned(), verb: "continue", facts: Vec::new() };
         };
+
         let title = if index.is_some_and(|index| moves_leader(model, target, index)) {
             format!("{} and move the etcd leader?", prompt.action)
         } else {
@@ -143,12 +148,14 @@ fn find_obstacle(model: &Model, run: &RunView) -> Option<String> {
         }
         _ => false,
     };
+
     let node = view.step.node.as_ref().filter(|_| disrupts && !view.is_undo)?;
     if let Some(obstacle) =
         crate::status::alarm::with_observations(model, |seen| seen.obstacle_to_disrupting(node))
     {
         return Some(obstacle);
     }
+
     let needs_cordon = !matches!(view.step.kind, StepKind::RemoveMember | StepKind::NodeRun);
     if needs_cordon && cluster.nodes.get(node).is_some_and(|row| !row.cordoned) {
         return Some(format!("{node} is no longer cordoned"));
@@ -164,8 +171,8 @@ fn moves_leader(model: &Model, run: &RunView, index: usize) -> bool {
         && node.is_some_and(|node| etcd_facts::is_leader(model, node))
 }
 
-/// Describes step `index` of `target`, which is `run` or one of its node runs: why it needs attention, what it does
-/// and what follows without another prompt.
+/// Describes step `index` of `target`, which is `run` or one of its node runs: why it needs attention, what
+/// it does and what follows without another prompt.
 fn action_facts(
     model: &Model,
     run: &RunView,
@@ -178,28 +185,33 @@ fn action_facts(
     if is_irreversible {
         facts.push(Fact::with_tone(FactTone::Bad, VERDICT, "This cannot be undone."));
     }
+
     let mut warnings: Vec<String> = target.held.iter().chain(&run.held).take(1).cloned().collect();
     if warnings.is_empty() {
         warnings
             .extend(target.recent_warnings(index).map(|(kind, text)| format!("{}: {text}", kind.label())));
     }
     warnings.extend((!run.window.is_open()).then(|| run.window.describe()));
+
     if view.request_sent && view.step.kind == StepKind::Reboot {
         warnings
             .push("A reboot was already requested; it is not repeated if the boot ID has changed".to_owned());
     }
     facts.extend(impact_facts(model, target, view, is_irreversible));
+
     // The forecast is usually also the warning.
     warnings.retain(|warning| {
         !facts.iter().any(|fact| fact.tone == FactTone::Attention && warning.ends_with(&fact.text))
     });
     facts.extend(warnings.into_iter().map(|text| Fact::with_tone(FactTone::Attention, "warning", text)));
+
     let previous = target.steps[..index].iter().rfind(|view| view.attempts > 0);
     if let Some(StepView { step, state: StepState::Ended(Outcome::Done(text), _), .. }) = previous
         && matches!(step.kind, StepKind::Preflight | StepKind::Recheck | StepKind::Verify)
     {
         facts.push(Fact::with_tone(FactTone::Good, "checks", text.as_str()));
     }
+
     facts.extend(step_facts(Some(view)).into_iter().filter(|fact| !is_irreversible || fact.label != UNDO));
     if model.setup.confirms_actions && view.step.kind != StepKind::NodeRun {
         facts.extend(following_facts(target, index));
@@ -207,7 +219,8 @@ fn action_facts(
     facts
 }
 
-/// Names the changes that follow step `index` without another prompt. The details list every step, with its timeout.
+/// Names the changes that follow step `index` without another prompt. The details list every step, with its
+/// timeout.
 fn following_facts(run: &RunView, index: usize) -> Vec<Fact> {
     let changes: Vec<&str> = run.unprompted_after(index).filter_map(change_name).collect();
     let mut facts = Vec::new();
@@ -268,17 +281,20 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
     let Some(predict) = run.steps.iter().find(|view| view.step.kind == StepKind::Predict) else {
         return Vec::new();
     };
+
     let (tone, text) = match &predict.state {
         StepState::Ended(Outcome::Done(text), _) => return vec![Fact::plain("forecast", text)],
         StepState::Ended(Outcome::Warned(text), _) => (FactTone::Attention, text.clone()),
         StepState::Ended(Outcome::Failed(failure), _) => (FactTone::Bad, failure.to_line()),
         _ => (FactTone::Attention, "unavailable; the drain may not finish".to_owned()),
     };
+
     let mut facts = vec![Fact::with_tone(tone, "forecast", text)];
     let items = predict.progress.as_ref().map_or(&[][..], |progress| &progress.items);
     facts.extend(
         items.iter().take(MAX_FORECAST_ITEMS).map(|item| Fact::with_tone(FactTone::Dim, "", item.clone())),
     );
+
     if items.len() > MAX_FORECAST_ITEMS {
         facts.push(Fact::with_tone(
             FactTone::Dim,
@@ -298,6 +314,7 @@ fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     }
     facts.push(Fact::with_tone(FactTone::Dim, COMMAND, &*step.command));
     facts.extend(step.undo.as_deref().map(|undo| Fact::with_tone(FactTone::Dim, UNDO, undo)));
+
     if !step.timeout.is_zero() {
         facts.push(Fact::with_tone(
             FactTone::Dim,
@@ -335,6 +352,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
         }
     }
     changing.dedup();
+
     let mut facts = vec![
         Fact::plain(
             "action",
@@ -346,6 +364,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
             if changing.is_empty() { "none".to_owned() } else { changing.join(", ") },
         ),
     ];
+
     facts.extend(run.single_node().map(|node| Fact::plain(TARGET, node.as_str())));
     if is_undoing {
         facts.push(Fact::plain("stops", "never; a failed undo step does not stop the others"));
@@ -354,6 +373,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
         facts.push(Fact::plain("stops", "at the first failed step or check"));
         facts.push(Fact::plain("keys", "P pause after this step, X abort"));
     }
+
     facts.extend(labeled_list(FactTone::Attention, "not checked", unchecked));
     facts
 }
@@ -366,6 +386,7 @@ fn abort_facts(model: &Model, run: &RunView, name: &str) -> Vec<Fact> {
         facts.push(Fact::plain(label, format!("{}. {}", index + 1, step.what)));
         facts.push(Fact::with_tone(FactTone::Dim, "", &*step.command));
     }
+
     if plan.steps.is_empty() {
         facts.push(Fact::plain("undo plan", "nothing to undo"));
     } else if !model.setup.confirms_actions {

@@ -21,12 +21,14 @@ impl StepDialog {
         if scroll_text(&mut self.scroll, key, !key.ctrl) || key.ctrl {
             return Reply::Stay;
         }
+
         let command = command_for_key(preset, Pane::Run, key);
         let is_own_key = key.code == Code::Char(self.key());
         let is_usual_key = matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm);
         if self.is_withdrawn && (is_own_key || is_usual_key) {
             return Reply::Stay;
         }
+
         if is_own_key {
             if accept_confirm_key(&mut self.prompt, &mut self.notice, key, now) {
                 return Reply::Act(Action::Submit);
@@ -67,7 +69,8 @@ fn leaves_dialog(command: Command) -> bool {
         || matches!(command, Command::Block | Command::Palette | Command::Help | Command::Focus(_))
 }
 
-/// Sends the command that the user confirmed, provided that the run is still at the step the dialog was about.
+/// Sends the command that the user confirmed, provided that the run is still at the step the dialog was
+/// about.
 pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Step(question)) = model.dialogs.pop() else { return Vec::new() };
     let StepDialog { op, step, command, .. } = *question;
@@ -79,6 +82,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
         flash(model, Level::Warn, format!("command ignored: {reason}"));
         return Vec::new();
     }
+
     match (command, step) {
         (Command::Confirm, Some(step)) => send(op, RunCommand::Confirm(step)),
         (Command::Automatic, _) => send(op, RunCommand::Automatic),

@@ -1,8 +1,8 @@
 //! The dialog that confirms a command for an active run, such as its next action.
 //!
-//! A dialog that opens without a key press must not be confirmed by a key that was meant for something else. It
-//! therefore opens only while the run pane has the focus, and needs a pause in typing that is longer than a keyboard's
-//! auto-repeat delay. An irreversible action has a key of its own.
+//! A dialog that opens without a key press must not be confirmed by a key that was meant for something else.
+//! It therefore opens only while the run pane has the focus, and needs a pause in typing that is longer than
+//! a keyboard's auto-repeat delay. An irreversible action has a key of its own.
 
 pub mod content;
 pub(super) mod keys;
@@ -37,7 +37,8 @@ pub struct StepDialog {
     /// Whether the confirming key is not offered, because the final check would fail.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_withdrawn: bool,
-    /// The step's description, command, checks, undo action and unchecked conditions, or the undo plan for an abort.
+    /// The step's description, command, checks, undo action and unchecked conditions, or the undo plan for an
+    /// abort.
     pub facts: Vec<Fact>,
     pub notice: Option<String>,
     /// Tracks the arming delay. No text is typed, because one key confirms.
@@ -57,16 +58,19 @@ impl StepDialog {
     }
 }
 
-/// The arming delay of a dialog that opens automatically. A held key starts to repeat after at most 660ms by default.
+/// The arming delay of a dialog that opens automatically. A held key starts to repeat after at most 660ms by
+/// default.
 const AUTOMATIC_ARMING_DELAY: Duration = Duration::from_millis(750);
 
-/// Updates the dialog for the open run's next step, closes it if the run has moved on, and opens it once per step.
+/// Updates the dialog for the open run's next step, closes it if the run has moved on, and opens it once per
+/// step.
 pub(crate) fn refresh(model: &mut Model) {
     update_open_dialog(model);
     open_once_per_step(model);
 }
 
-/// Shows the latest facts in a dialog that confirms or retries a step. Closes it if its key would now do something else.
+/// Shows the latest facts in a dialog that confirms or retries a step. Closes it if its key would now do
+/// something else.
 fn update_open_dialog(model: &mut Model) {
     let Some(Dialog::Step(shown)) = model.dialog() else { return };
     if !matches!(shown.command, Command::Confirm | Command::Retry) {
@@ -76,6 +80,7 @@ fn update_open_dialog(model: &mut Model) {
         model.dialogs.pop();
         return;
     };
+
     // The prompt is kept, because it holds the time at which the dialog is armed.
     if let Some(Dialog::Step(shown)) = model.dialogs.last_mut() {
         shown.title = fresh.title;
@@ -105,6 +110,7 @@ fn open_once_per_step(model: &mut Model) {
         model.prompted = None;
         return;
     };
+
     let waiting = run.current().map(|step| (run.op, step));
     let is_watching = model.focus == Pane::Run && model.dialogs.is_empty() && model.editing.is_none();
     let may_open = model.setup.confirms_actions && is_watching && is_large_enough(model.size);
@@ -115,6 +121,7 @@ fn open_once_per_step(model: &mut Model) {
         // The result of the previous step would cover a tall dialog.
         model.flash = None;
     }
+
     // A dialog that the user opened counts too.
     if matches!(model.dialog(), Some(Dialog::Step(_))) {
         model.prompted = waiting;

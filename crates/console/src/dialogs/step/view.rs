@@ -31,6 +31,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, que
             style.theme.danger(),
         ));
     }
+
     if question.command == Command::Confirm {
         let others =
             [(Command::Automatic, "A run all"), (Command::Skip, "K skip"), (Command::Abort, "X abort")];
@@ -38,6 +39,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, que
         buttons.extend(available.map(|(_, hint)| style.span(Tone::Muted, format!("   {hint}"))));
     }
     bottom.push(buttons);
+
     // Leave the header, the banner and the message line visible.
     let margin = if area.height < COMPACT_HEIGHT { 0 } else { 2 };
     let area = Rect { y: area.y + margin, height: area.height - 2 * margin, ..area };

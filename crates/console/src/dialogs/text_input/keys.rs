@@ -25,6 +25,7 @@ impl InputDialog {
         if scroll_text(&mut self.scroll, key, false) {
             return Reply::Stay;
         }
+
         match key.code {
             Code::Esc => return Reply::Close,
             Code::Enter if key.repeat => {}
@@ -54,14 +55,16 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
 
 /// Sends the command behind the topmost dialog if the name of the context has been typed into it.
 fn submit_context(model: &mut Model) -> Vec<Effect> {
-    let (context, now) = (model.setup.policy.context.clone(), model.now);
+    let context = model.setup.policy.context.clone();
+    let now = model.now;
     let Some(Dialog::TextInput(entry)) = model.dialogs.last_mut() else { return Vec::new() };
     let InputPurpose::Context { position, command } = entry.purpose.clone() else { return Vec::new() };
     if entry.prompt.typed != context || !entry.prompt.is_armed(now) {
         entry.notice = Some(format!("Type exactly {context}, or Esc to cancel"));
         return Vec::new();
     }
-    let (op, typed) = (entry.op, entry.prompt.typed.clone());
+    let op = entry.op;
+    let typed = entry.prompt.typed.clone();
     model.dialogs.pop();
     model.named_context = Some((op, typed.clone()));
     detached::send(model, op, position, command, Confirmation::Typed(typed)).into_iter().collect()
@@ -118,8 +121,11 @@ fn submit(model: &mut Model) -> Vec<Effect> {
         }
         Ok(command) => command,
     };
-    let (op, step) = (entry.op, entry.step);
+
+    let op = entry.op;
+    let step = entry.step;
     model.dialogs.pop();
+
     let command = match model.run(op) {
         Some(run) => adapt_for_roll(run, step, command),
         None => command,
@@ -132,10 +138,12 @@ fn submit(model: &mut Model) -> Vec<Effect> {
         flash(model, Level::Warn, "command ignored: the run has advanced");
         return Vec::new();
     }
+
     let accepted = match &command {
         RunCommand::ForNode { command, .. } => command.as_ref(),
         command => command,
     };
+
     if let RunCommand::Accept { gate, .. } = accepted {
         let hint = match model.run(op).map(|run| run.check_target().0.state) {
             Some(RunState::Running) => "Rechecking",

@@ -1,4 +1,5 @@
-//! Text input dialogs for the open run: the wait before its final check, and the reason for accepting a failed check.
+//! Text input dialogs for the open run: the wait before its final check, and the reason for accepting a
+//! failed check.
 
 pub(super) mod keys;
 pub(super) mod view;
@@ -20,7 +21,8 @@ use serde::{Deserialize, Serialize};
 pub enum InputPurpose {
     /// The wait before the final check, or between the nodes of a roll.
     Settle,
-    /// The reason for accepting a check. Holds the checks that can be accepted and the index of the selected one.
+    /// The reason for accepting a check. Holds the checks that can be accepted and the index of the selected
+    /// one.
     Accept { gates: Vec<GateId>, at: usize },
     /// The name of a protected context, before this command is sent to a detached run.
     Context { position: RunPosition, command: RunCommand },
@@ -40,12 +42,14 @@ pub struct InputDialog {
     pub scroll: usize,
 }
 
-/// Builds the dialog for the wait before the final check or between nodes. Returns `None` if no such wait remains.
+/// Builds the dialog for the wait before the final check or between nodes. Returns `None` if no such wait
+/// remains.
 pub fn settle_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
     has_pending_wait(run).then(|| {
         if let Some(role) = next_pause_role(run) {
             return interval_dialog(model, run, role);
         }
+
         let description = run.steps.iter().find(|view| view.step.kind == StepKind::Settle);
         let description = description.map_or("", |view| view.step.what.as_str());
         let facts = vec![
@@ -90,6 +94,7 @@ pub fn accept_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
     if gates.is_empty() {
         return None;
     }
+
     let mut facts = Vec::new();
     for gate in failed {
         let tone = if gate.verdict == Verdict::Unknown { FactTone::Attention } else { FactTone::Bad };
@@ -98,11 +103,13 @@ pub fn accept_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
             facts.push(Fact::with_tone(FactTone::Dim, "", "this check cannot be accepted"));
         }
     }
+
     facts.push(Fact::with_tone(
         FactTone::Attention,
         "effect",
         "Treated as passed for this run; the report records who accepted it and why",
     ));
+
     let title = format!("Accept a failed check ({})?", run.steps[index].step.kind.label());
     let node_run = parent
         .roll

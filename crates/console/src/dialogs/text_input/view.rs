@@ -31,6 +31,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ent
     };
     bottom.push(input_line(style, label, &entry.prompt.typed, max_width));
     bottom.push(button_line(style, armed, false, "Enter", action));
+
     let pinned = Question {
         title: &entry.title,
         facts: &entry.facts,

@@ -15,8 +15,8 @@ pub enum KeyScope {
 }
 
 impl KeyScope {
-    /// Returns whether the binding applies in the focused pane. Run keys apply even without an open run, so that they
-    /// can be rejected with a reason.
+    /// Returns whether the binding applies in the focused pane. Run keys apply even without an open run, so
+    /// that they can be rejected with a reason.
     pub fn applies_to(self, focus: Pane) -> bool {
         match self {
             Self::Everywhere | Self::OpenRun => true,

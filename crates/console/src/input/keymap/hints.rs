@@ -25,8 +25,8 @@ pub struct Hint {
     pub disabled_reason: Option<String>,
 }
 
-/// Returns the footer hints, with the open run's keys before the pane's keys. Unavailable run keys are omitted, while
-/// unavailable pane keys are dimmed.
+/// Returns the footer hints, with the open run's keys before the pane's keys. Unavailable run keys are
+/// omitted, while unavailable pane keys are dimmed.
 pub fn footer_hints(model: &Model) -> Vec<Hint> {
     bindings(model.setup.preset)
         .filter(|binding| !binding.label.is_empty() && is_offered(model, binding))
@@ -68,6 +68,7 @@ pub fn current_keys(model: &Model) -> Vec<(String, String)> {
             Command::Help => "",
             _ => binding.label,
         };
+
         let applies = is_offered(model, binding) && rejection_reason(model, binding.command).is_none();
         if applies
             && !label.is_empty()
@@ -87,8 +88,8 @@ fn usable_keys(model: &Model, binding: &Binding) -> impl Iterator<Item = Key> {
     })
 }
 
-/// Returns the help sections: keys available now, navigation keys, keys of other panes, and then unavailable keys
-/// grouped by reason.
+/// Returns the help sections: keys available now, navigation keys, keys of other panes, and then unavailable
+/// keys grouped by reason.
 pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
     let mut sections: Vec<(String, Vec<Hint>)> =
         ["Available", "Navigation", "Other panes"].map(|title| (title.to_owned(), Vec::new())).into();
@@ -98,6 +99,7 @@ pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
         if keys.is_empty() {
             continue;
         }
+
         let disabled_reason = rejection_reason(model, binding.command);
         let title = match &disabled_reason {
             Some(reason) => format!("Unavailable: {reason}"),
@@ -105,23 +107,27 @@ pub fn help_sections(model: &Model) -> Vec<(String, Vec<Hint>)> {
             None if is_in_scope => "Available".to_owned(),
             None => "Other panes".to_owned(),
         };
+
         let hint = Hint {
             key: keys.first().copied(),
             keys: keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
             label: binding.help.to_owned(),
             disabled_reason,
         };
+
         match sections.iter_mut().find(|(existing, _)| *existing == title) {
             Some((_, hints)) => hints.push(hint),
             None => sections.push((title, vec![hint])),
         }
     }
+
     sections.retain(|(_, hints)| !hints.is_empty());
     sections
 }
 
 fn is_navigation(command: Command) -> bool {
     use Command as C;
+
     matches!(
         command,
         C::Focus(_)
@@ -141,6 +147,7 @@ fn is_navigation(command: Command) -> bool {
 /// Returns why `command` is currently unavailable regardless of its target, or `None` if it can be attempted.
 pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
     use Command as C;
+
     match command {
         C::Run(kind) if kind.rules().changes_cluster && model.setup.policy.read_only => {
             Some("this console is read-only".to_owned())
@@ -206,10 +213,12 @@ fn is_window_closed(run: &RunView, now: Stamp) -> bool {
 
 fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
     use RunState as S;
+
     let Some(run) = model.open_run() else { return Some("no run is open".to_owned()) };
     if run.state.is_terminal() {
         return Some(format!("run {} has ended", run.op));
     }
+
     let step = run.current().and_then(|index| run.steps.get(index));
     let reject = |reason: &str| Some(reason.to_owned());
     match (&run.contact, command) {
@@ -222,6 +231,7 @@ fn run_rejection_reason(model: &Model, command: Command) -> Option<String> {
         (Some(Contact::Live), _) => {}
         (Some(contact), _) => return Some(format!("cannot send commands: {}", contact.label())),
     }
+
     match command {
         _ if run.is_handing_over() => reject("the run is being handed over"),
         Command::Abort | Command::HandOver if run.is_aborting() => reject("the run is aborting"),

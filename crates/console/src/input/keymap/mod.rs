@@ -1,8 +1,9 @@
-//! Maps keys to commands. This is the only core module that depends on crossterm, and it uses only its key types.
+//! Maps keys to commands. This is the only core module that depends on crossterm, and it uses only its key
+//! types.
 //!
-//! Lowercase keys are read-only and uppercase keys make changes. The `k9s` preset also binds k9s's lowercase keys for
-//! cordon, uncordon and drain, with the same confirmation dialog. The footer and the help are generated from the
-//! binding table.
+//! Lowercase keys are read-only and uppercase keys make changes. The `k9s` preset also binds k9s's lowercase
+//! keys for cordon, uncordon and drain, with the same confirmation dialog. The footer and the help are
+//! generated from the binding table.
 
 mod bindings;
 mod hints;
@@ -80,6 +81,7 @@ impl Key {
         if event.kind == KeyEventKind::Release || event.modifiers.contains(KeyModifiers::ALT) {
             return None;
         }
+
         let shift = event.modifiers.contains(KeyModifiers::SHIFT);
         let code = match event.code {
             KeyCode::Char(ch) if shift && ch.is_ascii_lowercase() => Code::Char(ch.to_ascii_uppercase()),

@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 const NAME_WIDTH: usize = 13;
 const COUNT_WIDTH: usize = 10;
 
-/// Renders the cells and their legend in at most `max_height` lines, which must be at least two. If they do not fit, a cell
-/// stands for several nodes and shows the one that most needs attention.
+/// Renders the cells and their legend in at most `max_height` lines, which must be at least two. If they do
+/// not fit, a cell stands for several nodes and shows the one that most needs attention.
 pub fn lines<'a>(
     style: &FrameStyle,
     nodes: &[ChartRow],
     max_width: usize,
     max_height: usize,
 ) -> Vec<Line<'a>> {
-    let (columns, height) = (max_width.saturating_sub(NAME_WIDTH + COUNT_WIDTH + 1).max(1), max_height - 1);
+    let columns = max_width.saturating_sub(NAME_WIDTH + COUNT_WIDTH + 1).max(1);
+    let height = max_height - 1;
     let mut groups: BTreeMap<&str, Vec<RowState>> = BTreeMap::new();
     for row in nodes {
         groups.entry(&row.group).or_default().push(row.state);
@@ -26,10 +27,12 @@ pub fn lines<'a>(
     if groups.len() > height {
         groups = BTreeMap::from([("all pools", nodes.iter().map(|row| row.state).collect())]);
     }
+
     let fits = |size: &usize| {
         groups.values().map(|states| states.len().div_ceil(size * columns)).sum::<usize>() <= height
     };
     let per_cell = (1..=nodes.len()).find(fits).unwrap_or(1);
+
     let mut lines = Vec::new();
     for (name, states) in &groups {
         let cells: Vec<RowState> =
@@ -48,6 +51,7 @@ pub fn lines<'a>(
             label = " ".repeat(NAME_WIDTH + COUNT_WIDTH + 1);
         }
     }
+
     let unit =
         if per_cell == 1 { "1 node per cell".to_owned() } else { format!("{per_cell} nodes per cell") };
     let mut legend = vec![style.span(Tone::Muted, format!("{unit:<0$} ", NAME_WIDTH + COUNT_WIDTH))];
@@ -59,6 +63,7 @@ pub fn lines<'a>(
         RowState::Skipped,
         RowState::Failed,
     ];
+
     for state in states.into_iter().filter(|state| nodes.iter().any(|row| row.state == *state)) {
         let (glyph, tone, label) = appearance(style, state);
         legend.extend([style.span(tone, glyph), style.span(Tone::Muted, format!(" {label}  "))]);

@@ -1,4 +1,5 @@
-//! Draws the timeline chart of an update. If not every node has a row, those that matter most do, above a cell for each node.
+//! Draws the timeline chart of an update. If not every node has a row, those that matter most do, above a
+//! cell for each node.
 
 mod cells;
 
@@ -33,12 +34,13 @@ pub fn draw(
     apps: &[ChartRow],
     now: Option<Stamp>,
 ) {
-    let (max_width, capacity) =
-        (usize::from(area.width), usize::from(area.height).saturating_sub(OVERHEAD + apps.len()));
+    let max_width = usize::from(area.width);
+    let capacity = usize::from(area.height).saturating_sub(OVERHEAD + apps.len());
     let has_cells = nodes.len() > capacity + MAX_COUNTED && capacity >= 4;
     let cells = if has_cells { cells::lines(style, nodes, max_width, capacity / 2) } else { Vec::new() };
     let mut shown = select(nodes, capacity - cells.len());
     shown.extend(apps);
+
     let names: Vec<&str> = shown.iter().map(|row| row.node.as_str()).collect();
     let names = style.names.fit_column(&names, max_width / 4 + 8);
     let name_width = names.iter().map(|name| width(name)).max().unwrap_or(0).max(8);
@@ -46,6 +48,7 @@ pub fn draw(
     let scale = Scale::new(&shown, now, max_width.saturating_sub(name_width + note_width + 2));
     let (axis, body) = first_row(area);
     style.draw_line(buf, axis, style.line(Tone::Muted, " ".repeat(name_width + 1) + &scale.labels(now)));
+
     let mut lines: Vec<Line<'_>> = Vec::new();
     for (row, name) in shown.iter().zip(names) {
         let padding = " ".repeat(name_width + 1 - width(&name).min(name_width));
@@ -55,8 +58,10 @@ pub fn draw(
         spans.push(style.span(note_tone, format!(" {}", style.names.fit_sentence(&row.note, note_width))));
         lines.push(Line::from(spans));
     }
+
     let omitted = if has_cells { 0 } else { nodes.len() + apps.len() - shown.len() };
     lines.push(legend(style, &shown, omitted, name_width, max_width));
+
     let (body, bottom) = split_bottom(body, saturating_u16(cells.len()));
     style.draw_lines(buf, body, lines);
     for (rect, line) in rows(bottom).zip(cells) {
@@ -64,7 +69,8 @@ pub fn draw(
     }
 }
 
-/// Picks at most `count` rows, in their order: failed and active nodes, the first that will block, and the neighbors of the present.
+/// Picks at most `count` rows, in their order: failed and active nodes, the first that will block, and the
+/// neighbors of the present.
 fn select(nodes: &[ChartRow], count: usize) -> Vec<&ChartRow> {
     let is_ahead = |row: &ChartRow| matches!(row.state, RowState::Pending | RowState::WillBlock);
     let present = nodes.iter().position(is_ahead).unwrap_or(nodes.len());
@@ -75,6 +81,7 @@ fn select(nodes: &[ChartRow], count: usize) -> Vec<&ChartRow> {
         RowState::Active => (2, *index),
         _ => (3, index.abs_diff(present)),
     };
+
     let mut picked: Vec<usize> = (0..nodes.len()).collect();
     if picked.len() > count {
         picked.select_nth_unstable_by_key(count, |index| (rank(index), *index));
@@ -117,11 +124,13 @@ fn bar_spans<'a>(style: &FrameStyle, row: &ChartRow, scale: &Scale, now: Option<
     let mut cells = vec![(" ", Tone::Text); scale.columns];
     let present = now.map(|now| scale.column(now));
     for bar in &row.bars {
-        let (first, last) = (scale.column(bar.from), scale.column(bar.to));
+        let first = scale.column(bar.from);
+        let last = scale.column(bar.to);
         // A bar within one column does not displace its predecessor, unless it is the one to act on.
         let is_needed = cells[first].0 == " " || matches!(bar.kind, BarKind::Blocked | BarKind::AppDown);
         cells[first..last.max(first + usize::from(is_needed))].fill(appearance(style, bar.kind));
     }
+
     if let Some(present) = present {
         cells[present] = (style.glyphs.bar, Tone::Muted);
         if row.state == RowState::WillBlock {
@@ -149,6 +158,7 @@ fn legend<'a>(
     if shown.iter().any(|row| row.state == RowState::WillBlock) {
         entries.push(((style.glyphs.warn, Tone::Warn), "will block"));
     }
+
     // The legend starts under the bars only if it fits there.
     let needed: usize = entries.iter().map(|(_, label)| label.len() + 4).sum();
     let indent = name_width.min(max_width.saturating_sub(needed));
@@ -194,9 +204,11 @@ impl Scale {
                 axis.replace_range(column..column + text.len(), text);
             }
         };
+
         if let Some(now) = now {
             write(self.column(now).saturating_sub(1), "now");
         }
+
         let fits = |step: &i64| self.column(Stamp(self.from + step)) >= LABEL_SPACING;
         if let Some(step) = TICKS.into_iter().map(|minutes| minutes * MINUTE).find(fits) {
             let ticks = (self.from / step + 1..).map(|number| Stamp(number * step));

@@ -1,7 +1,7 @@
 //! The log pane, which shows lines in arrival order.
 //!
-//! Without a filter, Kubernetes Events appear only if they are warnings or predate the console, and only the latest of
-//! each repeating Event is shown.
+//! Without a filter, Kubernetes Events appear only if they are warnings or predate the console, and only the
+//! latest of each repeating Event is shown.
 
 pub(crate) mod view;
 
@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 /// Returns whether a line appears in the unfiltered log.
 ///
-/// Node Events that the console already reports are hidden. Events with the same reason are deduplicated across pods
-/// whose names differ only in their last segment.
+/// Node Events that the console already reports are hidden. Events with the same reason are deduplicated
+/// across pods whose names differ only in their last segment.
 fn is_shown_by_default<'l>(
     line: &'l LogLine,
     opened: pitstop_domain::Stamp,
@@ -22,8 +22,10 @@ fn is_shown_by_default<'l>(
     if line.origin != Origin::Event {
         return true;
     }
+
     let mut tokens = line.text.split([' ', ':']);
-    let (reason, object) = (tokens.next().unwrap_or_default(), tokens.next().unwrap_or_default());
+    let reason = tokens.next().unwrap_or_default();
+    let object = tokens.next().unwrap_or_default();
     let object = object.rsplit_once('-').filter(|_| object.contains('/')).map_or(object, |(group, _)| group);
     let is_news = if line.at < opened {
         !ROUTINE_REASONS.contains(&reason)
@@ -55,6 +57,7 @@ pub fn visible_log(model: &Model) -> Vec<(u64, &LogLine)> {
             .filter(|(_, line)| filter.matches(|| searchable_text(line), |key| field_values(line, key)))
             .collect();
     }
+
     let mut seen = BTreeSet::new();
     let mut lines: Vec<(u64, &LogLine)> = model
         .log

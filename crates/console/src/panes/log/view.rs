@@ -44,12 +44,14 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     let selected = panes::selected_index(model, Pane::Log);
     let height = usize::from(area.body().height);
     let range = visible_range(selected, lines.len(), height);
+
     let body = frame::draw_title(style, model, buf, area, title(style, model, lines.len(), total, selected));
     if lines.is_empty() {
         let message = if filter.is_empty() { "no entries yet" } else { crate::panes::listing::NO_MATCH };
         frame::draw_empty(style, buf, body, Tone::Muted, message);
         return;
     }
+
     let cursor = selected.filter(|_| frame::is_focused(model, Pane::Log));
     let widths =
         Widths::measure(style, range.clone().filter_map(|index| Some(lines.get(index)?.1)), body.width);
@@ -74,11 +76,13 @@ fn title<'a>(
     if visible != total && !model.lists.log.query.filter.is_empty() {
         after.push(style.span(Tone::Accent, format!("{visible} of {total}")));
     }
+
     let mut right = Vec::new();
     let filter = &model.lists.log.query.filter;
     if !filter.is_empty() {
         right.push(style.span(Tone::Accent, format!("/{filter}")));
     }
+
     if model.log.dropped > 0 {
         let message = format!(
             "{} more in the log file",
@@ -86,6 +90,7 @@ fn title<'a>(
         );
         right.push(style.span(Tone::Warn, message));
     }
+
     right.extend(
         selected.map(|index| style.span(Tone::Accent, format!("{} of {visible}, G follow", index + 1))),
     );
@@ -98,6 +103,7 @@ fn render_line<'a>(style: &FrameStyle, line: &'a LogLine, widths: Widths, select
         Level::Warn => (Tone::Warn, style.glyphs.warn),
         Level::Error => (Tone::Bad, style.glyphs.bad),
     };
+
     let cursor = if selected { style.glyphs.selected } else { " " };
     let mut spans = vec![style.span(Tone::Accent, cursor), style.span(Tone::Muted, time_of_day(line.at))];
     let node = line.node.as_ref().map_or("", |node| node.as_str());
@@ -110,6 +116,7 @@ fn render_line<'a>(style: &FrameStyle, line: &'a LogLine, widths: Widths, select
         let padding = " ".repeat(widths.node.saturating_sub(width(&name)));
         spans.push(style.span(Tone::Muted, format!(" {name}{padding}")));
     }
+
     spans.push(style.span(tone, format!(" {glyph} ")));
     spans.push(style.span(Tone::Text, shorten_uuids(&line.text)));
     Line::from(spans)

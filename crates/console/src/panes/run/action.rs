@@ -1,6 +1,7 @@
 //! Draws one step of a run: what it does, what it waits for, and why it failed.
 //!
-//! Less important details, such as passed checks and the equivalent command, appear only in the list of steps.
+//! Less important details, such as passed checks and the equivalent command, appear only in the list of
+//! steps.
 
 use super::steps::labeled_lines;
 use super::{checks, drain};
@@ -37,16 +38,20 @@ impl Action<'_> {
     pub fn draw(self, buf: &mut Buffer, area: Rect) -> usize {
         let Self { style, model, run, index } = self;
         let Some(view) = run.steps.get(index) else { return 0 };
-        let (max_width, height) = (usize::from(area.width), usize::from(area.height));
+        let max_width = usize::from(area.width);
+        let height = usize::from(area.height);
         let pods = view.progress.as_ref().map_or(&[][..], |progress| &progress.pods);
+
         if let Some(lines) = self.broken_lines(view, max_width, height) {
             style.draw_lines(buf, area, lines);
             return 0;
         }
+
         let mut lines = self.main_lines(view, max_width, true);
         if lines.len() > height {
             lines = self.main_lines(view, max_width, false);
         }
+
         let hidden = lines.len().saturating_sub(height);
         let mut rest = draw_section(style, buf, area, lines);
         if !pods.is_empty() && rest.height > 1 {
@@ -135,20 +140,24 @@ impl Action<'_> {
         if let Some((done, total)) = progress.and_then(|p| p.done.zip(p.total)).filter(|_| is_drain) {
             activity.push_str(&format!(": {done}/{total} pods"));
         }
+
         let mut lines = self.headline(activity, &self.timing(view), max_width);
         if is_drain {
             return lines;
         }
+
         let chain = self
             .chain(view)
             .map(|chain| chain_cell(style.glyphs, chain))
             .or_else(|| boot_cell(self.model, view));
         lines.extend(chain.map(|chain| style.cell_line(chain)));
+
         if has_status {
             let status = progress.map(|progress| &progress.text).filter(|text| !text.is_empty());
             let status = status.unwrap_or(&view.step.what);
             lines.extend(labeled_lines(style, Tone::Text, "", &self.sentence(status), max_width));
         }
+
         let bullet = |item: &String| style.line(Tone::Text, format!("{} {item}", style.glyphs.dot));
         lines.extend(progress.iter().flat_map(|progress| &progress.items).map(bullet));
         lines
@@ -162,9 +171,11 @@ impl Action<'_> {
         let mut lines = self.headline(title, &self.typical(view), max_width);
         let what = view.step.not_applicable.as_ref().unwrap_or(&view.step.what);
         lines.extend(labeled_lines(style, Tone::Text, "", &self.sentence(what), max_width));
+
         if !is_next {
             return lines;
         }
+
         // The eviction forecast stays relevant until the drain starts.
         let is_before_drain =
             matches!(view.step.kind, StepKind::Cordon | StepKind::MoveLeader | StepKind::Drain);
@@ -173,6 +184,7 @@ impl Action<'_> {
             is_before_drain && other.step.kind == StepKind::Predict && other.step.node == view.step.node
         });
         let previous = earlier.last().filter(|previous| forecast != Some(previous));
+
         for other in previous.into_iter().chain(forecast) {
             let (tone, message) = match &other.state {
                 StepState::Ended(Outcome::Warned(message), _) => (Tone::Warn, message),
@@ -262,7 +274,8 @@ fn draw_section(style: &FrameStyle, buf: &mut Buffer, area: Rect, lines: Vec<Lin
     rest
 }
 
-/// Renders a failure and its hint. The `failing` checks replace the message and its causes, which would repeat them.
+/// Renders a failure and its hint. The `failing` checks replace the message and its causes, which would
+/// repeat them.
 fn failure_lines<'a>(
     style: &FrameStyle,
     view: &StepView,
@@ -288,6 +301,7 @@ fn failure_lines<'a>(
         lines.push(style.line(Tone::Strong, format!("{name}: {count} did not pass")));
         lines.extend(failing);
     }
+
     if let Some(hint) = &failure.hint {
         lines.extend(labeled_lines(style, Tone::Accent, "hint: ", hint, max_width));
     }

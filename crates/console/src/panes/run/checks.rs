@@ -17,8 +17,8 @@ pub fn blocking(view: &StepView) -> impl Iterator<Item = &Gate> {
     view.gates.iter().filter(|gate| !gate.verdict.allows_progress())
 }
 
-/// Renders the blocking checks with their evidence, on one line each unless `is_detailed`. A check that a running step
-/// still waits for is not shown as an error.
+/// Renders the blocking checks with their evidence, on one line each unless `is_detailed`. A check that a
+/// running step still waits for is not shown as an error.
 pub fn blocking_lines<'a>(
     style: &FrameStyle,
     model: &Model,
@@ -30,12 +30,14 @@ pub fn blocking_lines<'a>(
     let mut lines = Vec::new();
     let mut gates: Vec<&Gate> = blocking(view).collect();
     gates.sort_by_key(|gate| gate.verdict == Verdict::Unknown);
+
     for gate in gates {
         let (glyph, tone) = match gate.verdict {
             Verdict::Unknown => (style.glyphs.unknown, Tone::Unknown),
             _ if is_waiting => (style.glyphs.delayed, Tone::Warn),
             _ => (style.glyphs.bad, Tone::Bad),
         };
+
         let age = model.now.since(gate.at);
         let is_stale = is_waiting && age > STALE_GATE_AGE;
         let note = if is_stale { format!(" (checked {} ago)", format_duration(age)) } else { String::new() };
@@ -49,6 +51,7 @@ pub fn blocking_lines<'a>(
             }
             continue;
         }
+
         lines.extend(labeled_lines(
             style,
             tone,
@@ -56,6 +59,7 @@ pub fn blocking_lines<'a>(
             &(gate.condition.clone() + &note),
             max_width,
         ));
+
         let offenders = gate.offenders.iter().map(|offender| offender.line(model.now));
         for text in offenders.chain(gate.offenders.is_empty().then(|| gate.evidence.clone())) {
             lines.extend(labeled_lines(style, Tone::Text, "  ", &text, max_width));
@@ -64,8 +68,8 @@ pub fn blocking_lines<'a>(
     lines
 }
 
-/// Renders the accepted, pending and passed checks, in this order, in at most `height` lines. Those that do not fit are
-/// counted.
+/// Renders the accepted, pending and passed checks, in this order, in at most `height` lines. Those that do
+/// not fit are counted.
 pub fn other_lines<'a>(style: &FrameStyle, view: &StepView, height: usize) -> Vec<Line<'a>> {
     let glyphs = style.glyphs;
     let item = |tone, glyph: &str, text: String| {
@@ -77,6 +81,7 @@ pub fn other_lines<'a>(style: &FrameStyle, view: &StepView, height: usize) -> Ve
         }
         _ => None,
     });
+
     let is_pending =
         |id: &&GateId| !view.state.is_done_or_skipped() && view.gates.iter().all(|gate| gate.name != **id);
     let pending = view.step.gates.iter().filter(is_pending).filter(|id| !id.description().is_empty());
@@ -85,6 +90,7 @@ pub fn other_lines<'a>(style: &FrameStyle, view: &StepView, height: usize) -> Ve
     let unpassed = lines.len();
     let passed = view.gates.iter().filter(|gate| gate.verdict == Verdict::Passed);
     lines.extend(passed.map(|gate| item(Tone::Good, glyphs.done, gate.condition.clone())));
+
     if lines.len() > height {
         let shown = height.saturating_sub(1);
         let count = pluralize(lines.len() - shown, if shown == 0 { "check" } else { "more check" });

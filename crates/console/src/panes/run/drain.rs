@@ -22,8 +22,8 @@ const COLUMNS: [ColumnHeader; 4] = [
 /// Below this width, PDBs are shown without their namespace, which is also the pod's.
 const MIN_WIDTH_FOR_NAMESPACE: u16 = 100;
 
-/// Draws as many pods as fit and a count of the rest, and returns the unused area. If the drain `is_stalled`, the pods
-/// that wait for a PDB count as blocked, as they do in the banner.
+/// Draws as many pods as fit and a count of the rest, and returns the unused area. If the drain `is_stalled`,
+/// the pods that wait for a PDB count as blocked, as they do in the banner.
 pub fn draw(
     style: &FrameStyle,
     buf: &mut Buffer,
@@ -35,6 +35,7 @@ pub fn draw(
         EvictionStatus::Waiting if is_stalled && pod.budget.is_some() => EvictionStatus::Blocked,
         status => status,
     };
+
     let capacity = usize::from(area.height.saturating_sub(1));
     let shown = if pods.len() <= capacity { pods.len() } else { capacity.saturating_sub(1).max(1) };
     let (visible, hidden) = pods.split_at(shown.min(pods.len()));
@@ -52,16 +53,19 @@ pub fn draw(
         ];
         TableRow { cells, selected: false, marked: false }
     };
+
     let rows: Vec<TableRow<'_>> = visible.iter().map(row).collect();
     let (list, rest) = split_top(area, saturating_u16(rows.len() + 1));
     table::draw(style, buf, list, &COLUMNS, &rows, true, None);
     if hidden.is_empty() {
         return rest;
     }
+
     let mut groups: BTreeMap<EvictionStatus, usize> = BTreeMap::new();
     for pod in hidden {
         *groups.entry(status_of(pod)).or_default() += 1;
     }
+
     let counts = groups.into_iter().map(|(status, count)| {
         let StatusBadge { glyph, label, tone } = badge(style, status);
         style.span(tone, format!("{glyph} {count} more {}   ", label.to_lowercase()))

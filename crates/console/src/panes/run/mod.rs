@@ -1,4 +1,5 @@
-//! Draws the run pane: the run's phases and progress, above its current action, its result or the list of its steps.
+//! Draws the run pane: the run's phases and progress, above its current action, its result or the list of its
+//! steps.
 
 mod action;
 mod checks;
@@ -41,10 +42,12 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         frame::draw_empty(style, buf, body, Tone::Muted, &message);
         return;
     };
+
     let body = inset(frame::draw_title(style, model, buf, area, title(style, model, run)), 1);
     let Some(contact) = run.degraded_contact().filter(|contact| contact.is_stale()) else {
         return draw_body(style, model, buf, area, body, run);
     };
+
     let notes =
         std::iter::once("Last known state; it may have changed".to_owned()).chain(contact.hints(&run.id));
     let notes = notes.flat_map(|text| wrap(&capitalize(&text), body.width.into()));
@@ -72,6 +75,7 @@ fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea
     let (body, strip) =
         split_bottom(body, probes::height(probes, usize::from(body.height.max(model.size.1 / 3))));
     probes::draw(style, buf, strip, probes);
+
     let (hidden, hint) = if let Some(selected) = model.lists.run.selected.filter(|_| model.lists_steps()) {
         let below = steps::draw_list(style, model, buf, body, run, selected);
         draw_step(style, model, buf, below, run, selected);
@@ -89,13 +93,15 @@ fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea
         let body = draw_chart(style, model, buf, body, run);
         (draw_current(style, model, buf, body, run), "j all steps")
     };
+
     let more = (hidden > 0).then(|| format!("{}{hidden} more: Enter   ", style.glyphs.down));
     if frame::is_focused(model, area.pane) {
         frame::draw_hint(style, buf, area, &format!("{}{hint}", more.unwrap_or_default()));
     }
 }
 
-/// Draws the chart of a roll at the bottom of `area` if the current action leaves room for it, and returns the rest.
+/// Draws the chart of a roll at the bottom of `area` if the current action leaves room for it, and returns
+/// the rest.
 fn draw_chart(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, run: &RunView) -> Rect {
     let available = area.height.saturating_sub(ACTION_HEIGHT);
     if run.roll.is_none() || available < chart::MIN_HEIGHT {
@@ -140,12 +146,14 @@ fn draw_step(
         }
         return Action { style, model, run, index }.draw(buf, area);
     };
+
     let (row, below) = first_row(area);
     let name = style.span(Tone::Strong, format!("{}  ", style.names.short(node.as_str())));
     let mut line =
         phase_line(style, model, child, usize::from(area.width).saturating_sub(width(&name.content)));
     line.spans.insert(0, name);
     style.draw_line(buf, row, line);
+
     let index = child.current().unwrap_or(child.steps.len().saturating_sub(1));
     Action { style, model, run: child, index }.draw(buf, below)
 }
@@ -168,12 +176,14 @@ fn title<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Title<'a> {
             WindowState::Always | WindowState::Closed { .. } => "automatic".to_owned(),
         };
     }
+
     let remedy =
         run.resolve.iter().map(|it| style.span(Tone::Text, format!("{} for {}", it.remedy, it.budget)));
     let contact = contact.filter(|_| !is_stale).map(|contact| style.span(Tone::Text, contact.label()));
     let elapsed = format_timer(run.ended.unwrap_or(model.now).since(run.started));
     let mut right = vec![style.span(Tone::Text, elapsed)];
     right.extend(time_left(style, model, run));
+
     let active_runs = model.live_runs().count();
     right.extend((active_runs > 1).then(|| style.span(Tone::Muted, format!("{active_runs} active runs"))));
     Title {
@@ -208,6 +218,7 @@ fn phase_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: u
     if phases.last().is_some_and(|phase| phase.span.phase == RunPhase::Undo) {
         phases.retain(|phase| phase.state != PhaseState::Pending);
     }
+
     let current = phases.iter().rposition(|phase| phase.state != PhaseState::Pending).unwrap_or(0);
     let connector = format!(" {} ", style.glyphs.rule);
     let render = |range: std::ops::Range<usize>, separator: &str| {
@@ -218,6 +229,7 @@ fn phase_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: u
             count(range.start).into_iter().chain(items).chain(count(phases.len() - range.end)).collect();
         Line::from(items.join(&style.span(Tone::Faint, separator.to_owned())))
     };
+
     let around = |count: usize| crate::model::list::visible_range(Some(current), phases.len(), count);
     let count = phases.len().min(max_width / 8);
     let complete = std::iter::once(render(around(count), &connector));

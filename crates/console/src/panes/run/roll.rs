@@ -22,12 +22,14 @@ pub fn summary<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: 
     if run.state.is_terminal() || run.steps.last().is_some_and(|view| view.is_undo) {
         return vec![progress];
     }
+
     if !roll.queue.is_empty() {
         let names = roll.queue.iter().filter_map(|step| run.steps.get(*step)?.step.node.as_ref());
         let available = max_width.saturating_sub(line_width(&progress) + "   next ".len());
         let names = join_to_fit(names.map(ToString::to_string), roll.queue.len(), available);
         progress.spans.extend([style.span(Tone::Muted, "   next "), style.span(Tone::Text, names)]);
     }
+
     let count = roll.running(run).count();
     let active = (count > 1).then(|| current_activity(run, roll, model.now, max_width));
     let pacing = (!roll.paced.is_empty()).then(|| {
@@ -40,7 +42,8 @@ pub fn summary<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_width: 
         .collect()
 }
 
-/// Returns the step of the node run that most needs attention: a stuck one, one with blocked pods, or else the first.
+/// Returns the step of the node run that most needs attention: a stuck one, one with blocked pods, or else
+/// the first.
 pub fn featured_step(run: &RunView) -> Option<usize> {
     let has_blocked_pods = |child: &RunView| {
         let progress = child.current().and_then(|index| child.steps.get(index)?.progress.as_ref());
@@ -111,6 +114,7 @@ fn group_progress<'a>(style: &FrameStyle, run: &RunView, roll: &RollView, max_wi
         spans.push(style.span(Tone::Muted, format!("{name} ")));
         spans.push(style.span(tone, format!("{done}/{total}")));
     }
+
     let count_ended = |predicate: fn(&Outcome) -> bool| {
         let has_outcome = |node_run: &&NodeRunView| {
             run.steps
@@ -120,6 +124,7 @@ fn group_progress<'a>(style: &FrameStyle, run: &RunView, roll: &RollView, max_wi
         roll.node_runs.iter().filter(has_outcome).count()
     };
     let failed = count_ended(|outcome| matches!(outcome, Outcome::Failed(_)));
+
     // The next process continues the node that a handover has stopped.
     let is_continued = run.is_handing_over() || run.is_handed_over();
     let stopped = if is_continued { 0 } else { count_ended(|outcome| *outcome == Outcome::Aborted) };

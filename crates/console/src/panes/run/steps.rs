@@ -27,11 +27,13 @@ pub fn draw_list(
     run: &RunView,
     selected: usize,
 ) -> Rect {
-    let (len, height) = (run.steps.len(), usize::from(area.height));
+    let len = run.steps.len();
+    let height = usize::from(area.height);
     // Show all steps if they fit. Otherwise reserve a third of the height for the details.
     let (list, below) =
         split_top(area, saturating_u16(if len <= height { len } else { height - height / 3 }));
     let range = visible_range(Some(selected), len, list.height.into());
+
     for (row, index) in rows(list).zip(range.clone()) {
         style.add_click_target(row, MouseTarget::Row(Pane::Run, index));
         let mut line = step_line(style, model, run, index);
@@ -45,6 +47,7 @@ pub fn draw_list(
             style.highlight_row(buf, row);
         }
     }
+
     let (rule, below) = first_row(below);
     style.draw_line(buf, rule, style.line(Tone::Faint, style.glyphs.rule.repeat(rule.width.into())));
     if range.len() < len {
@@ -75,6 +78,7 @@ pub fn step_line<'a>(style: &FrameStyle, model: &Model, run: &RunView, index: us
         StepState::Pending => Tone::Muted,
         _ => Tone::Text,
     };
+
     let duration = labels::step_duration(view, run, model.now).unwrap_or_default();
     let attempt = if view.attempts > 1 { format!("attempt {}: ", view.attempts) } else { String::new() };
     let (tone, note) = step_note(view).unwrap_or((Tone::Muted, &badge.label));
@@ -108,6 +112,7 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
             lines.extend(labeled_lines(style, Tone::Bad, &label, &report.to_line(), max_width));
         }
     }
+
     let ending = crate::status::outcome::summarize_run(model, run);
     if ending.problems.is_empty() {
         lines.extend(labeled_lines(
@@ -118,6 +123,7 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
             max_width,
         ));
     }
+
     for problem in &ending.problems {
         lines.extend(labeled_lines(
             style,
@@ -127,6 +133,7 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
             max_width,
         ));
     }
+
     lines.extend(pending_replacements(style, model, run, max_width));
     for item in run.compared.iter().filter(|item| !item.is_unchanged()) {
         lines.extend(labeled_lines(style, Tone::Text, "checked: ", &item.describe(), max_width));
@@ -172,6 +179,7 @@ fn monitoring_lines<'a>(style: &FrameStyle, run: &RunView, max_width: usize) -> 
             max_width,
         ));
     }
+
     if regressions(&run.watched.components).is_empty()
         && run.watched.components.iter().any(|item| item.before.is_some())
     {

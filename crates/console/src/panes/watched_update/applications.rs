@@ -9,7 +9,8 @@ use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::observe::impact::AppOutage;
 use ratatui::text::Line;
 
-/// Renders up to `limit` applications, worst first, and one line for those that are broken for another reason.
+/// Renders up to `limit` applications, worst first, and one line for those that are broken for another
+/// reason.
 pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_width: usize) -> Vec<Line<'a>> {
     let update = &model.watch.update;
     let glyphs = style.glyphs;
@@ -29,16 +30,19 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
             (false, true) => (glyphs.warn, Tone::Warn),
             (false, false) => (glyphs.running, Tone::Muted),
         };
+
         // Only the worst gets a second line for its reason.
         let text = format!("{} {}", outage.app.path(), outage.status());
         let parts =
             if index == 0 { style.wrap_sentence(&text, max_width.saturating_sub(2)) } else { vec![text] };
         let Some((first, rest)) = parts.split_first() else { continue };
+
         lines.push(line(tone, &format!("{glyph} {first}")));
         if !rest.is_empty() {
             lines.push(line(tone, &format!("  {}", rest.join(" "))));
         }
     }
+
     if current.len() > limit {
         lines.push(line(Tone::Muted, &format!("  and {} more", current.len() - limit)));
     }

@@ -51,11 +51,12 @@ pub const COLUMNS: &[TrackColumn] = &[
     .filter_by(&["version"], |_, track| vec![track.now.version.to_string(), track.now.kernel.to_string()]),
 ];
 
-/// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes, finished nodes
-/// (latest first) and idle surge nodes.
+/// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes,
+/// finished nodes (latest first) and idle surge nodes.
 fn urgency(track: &NodeTracker) -> i64 {
     // Larger than any time in milliseconds, so that the offset orders nodes only within their group.
     const GROUP: i64 = 1 << 50;
+
     let group = match track.phase {
         NodePhase::Waiting | NodePhase::Done if track.is_extra => 4,
         NodePhase::Failed => 0,
@@ -63,6 +64,7 @@ fn urgency(track: &NodeTracker) -> i64 {
         NodePhase::Waiting => 2,
         _ => 3,
     };
+
     let offset = match track.phase {
         phase if phase.is_active() => track.entered.map_or(0, |at| at.0),
         NodePhase::Done => {
@@ -86,6 +88,7 @@ fn phase_badge(model: &Model, track: &NodeTracker) -> StatusBadge {
         NodePhase::Done => (glyphs.good, Tone::Good),
         NodePhase::Failed => (glyphs.bad, Tone::Bad),
     };
+
     let label = match track.phase {
         NodePhase::Draining => format!("draining {}/{}", track.load.evicted(), track.load.total),
         NodePhase::Waiting | NodePhase::Done if track.is_extra => "surge".to_owned(),

@@ -1,5 +1,5 @@
-//! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the chart or the node
-//! table, and the latest events.
+//! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the chart or the
+//! node table, and the latest events.
 
 use super::applications;
 use crate::model::{Model, Pane};
@@ -35,6 +35,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         frame::draw_empty(style, buf, body, tone, &reason);
         return;
     }
+
     if rolling_update.stage == UpdateStage::Idle {
         let (first, below) = split_top(body, 2);
         frame::draw_empty(style, buf, first, Tone::Text, &rolling_update.describe_idle());
@@ -42,6 +43,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         frame::draw_empty(style, buf, below, Tone::Muted, text);
         return;
     }
+
     let has_chart =
         rolling_update.is_recognized() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
     let max_width = usize::from(inset(body, 1).width);
@@ -100,6 +102,7 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
     if let Some(stale_label) = source::stale_label(model, Source::Api) {
         after.push(style.span(Tone::Unknown, format!("{} {stale_label}", style.glyphs.unknown)));
     }
+
     let (done, total) = rolling_update.progress();
     match rolling_update.stage {
         UpdateStage::Idle => {}
@@ -113,12 +116,14 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
         }
         UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
     }
+
     if rolling_update.is_recognized() {
         after.push(style.span(Tone::Text, rolling_update.aim.describe()));
         after.extend(
             rolling_update.driver.iter().map(|driver| style.span(Tone::Text, format!("by {driver}"))),
         );
     }
+
     let mut right = Vec::new();
     let filter = &model.lists.rolling_update.query.filter;
     if !filter.is_empty() {
@@ -130,7 +135,8 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
     Title { name: None, after, right }
 }
 
-/// Renders the summary lines, including the pod counts if `with_pods` is set. A chart shows the current and next nodes itself.
+/// Renders the summary lines, including the pod counts if `with_pods` is set. A chart shows the current and
+/// next nodes itself.
 fn summary<'a>(
     style: &FrameStyle,
     model: &Model,
@@ -151,11 +157,13 @@ fn summary<'a>(
         }
         return lines;
     }
+
     let (done, total) = rolling_update.progress();
     let mut first = vec![label("done")];
     first.extend(style.gauge(done as u64, total as u64, GAUGE_WIDTH));
     first.push(style.span(Tone::Strong, format!("  {done}/{total}")));
     first.push(style.span(Tone::Text, format!("  {}", rolling_update.describe_counts())));
+
     let mut lines = vec![Line::from(first)];
     let mut push_line = |name: &str, tone: Tone, text: String| {
         let mut parts = style.wrap_sentence(&text, max_width.saturating_sub(LABEL_WIDTH)).into_iter();
@@ -166,9 +174,11 @@ fn summary<'a>(
             (!rest.is_empty()).then(|| Line::from(vec![label(""), style.span(tone, rest.join(" "))])),
         );
     };
+
     if rolling_update.is_rolling() && !has_chart {
         push_line("now", Tone::Text, current_activity(model));
     }
+
     match rolling_update.pace(now) {
         UpdatePace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
         UpdatePace::Quiet(words) => push_line("stuck", Tone::Unknown, format!("unknown: {words}")),
@@ -180,6 +190,7 @@ fn summary<'a>(
         }
         UpdatePace::Moving | UpdatePace::Idle => {}
     }
+
     if let [block, others @ ..] = rolling_update.expected_blocks() {
         let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
         push_line("ahead", Tone::Warn, format!("{}{more}", block.describe(now)));
@@ -191,11 +202,13 @@ fn summary<'a>(
     if rolling_update.is_rolling() && !rolling_update.is_tentative() && !has_chart {
         push_line("next", Tone::Text, upcoming_nodes(model));
     }
+
     push_line(
         if rolling_update.is_rolling() { "ETA" } else { "ended" },
         if rolling_update.is_rolling() { Tone::Text } else { Tone::Strong },
         rolling_update.describe_eta(now),
     );
+
     if let (Some(before), Some(pods), true) = (&rolling_update.before, &rolling_update.pods, with_pods) {
         let worse = pods.pending > before.pending || pods.failed > before.failed;
         let tone = if worse { Tone::Warn } else { Tone::Text };
@@ -232,6 +245,7 @@ fn current_activity(model: &Model) -> String {
     if busy.is_empty() {
         return "no node is being updated".to_owned();
     }
+
     let descriptions = busy.iter().map(|track| {
         let elapsed = format_age(track.time_in_phase(model.now));
         match track.phase {
@@ -266,16 +280,19 @@ fn draw_timeline(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect
     if body.height == 0 {
         return;
     }
+
     let timeline = &model.watch.update.timeline;
     let began = model.watch.update.began().map(labels::time_of_day).unwrap_or_default();
     let dropped = match timeline.dropped() {
         0 => String::new(),
         number => format!(", {number} older lines dropped"),
     };
+
     style.draw_line(buf, head, style.line(Tone::Faint, style.glyphs.rule.repeat(head.width.into())));
     let title =
         [style.span(Tone::Strong, " Events "), style.span(Tone::Muted, format!("since {began}{dropped} "))];
     style.draw_line(buf, head, Line::from_iter(title));
+
     let latest: Vec<&TimelineEntry> =
         model.watch.update.visible_timeline().rev().take(usize::from(body.height)).collect();
     for (row, line) in rows(body).zip(latest.into_iter().rev()) {
@@ -298,6 +315,7 @@ fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
         TimelineEvent::Done | TimelineEvent::AppRecovered => (style.glyphs.good, Tone::Good),
         _ => (" ", Tone::Muted),
     };
+
     Line::from(vec![
         style.span(Tone::Muted, format!(" {} ", labels::time_of_day(line.at))),
         style.span(tone, format!("{glyph} ")),

@@ -94,7 +94,8 @@ fn log_is_bounded_and_keeps_numbering() {
     }
     update(&mut model, Msg::LogDropped(7));
     assert_eq!((model.log.iter().count(), model.log.dropped), (MAX_LOG_LINES, 7));
-    let (first, last) = (model.log.iter().next().unwrap().0, model.log.iter().last().unwrap().0);
+    let first = model.log.iter().next().unwrap().0;
+    let last = model.log.iter().last().unwrap().0;
     assert_eq!(usize::try_from(last - first).unwrap(), MAX_LOG_LINES - 1);
     assert!(model.log.get(first - 1).is_none() && model.log.get(last).is_some());
 }
@@ -118,13 +119,16 @@ fn command_line_takes_target_and_still_confirms() {
     type_keys(&mut model, ":drain worker-1");
     assert!(enter(&mut model).is_empty());
     assert_eq!(confirm_dialog(&model).request.nodes, ["worker-1".into()]);
+
     press(&mut model, Key::new(Code::Esc));
     type_keys(&mut model, ":theme mono");
     enter(&mut model);
     assert_eq!(model.setup.appearance.theme, Theme::Mono);
+
     type_keys(&mut model, ":drian x");
     enter(&mut model);
     assert!(matches!(model.dialog(), Some(Dialog::Palette(palette)) if palette.notice.is_some()));
+
     press(&mut model, Key::new(Code::Esc));
     type_keys(&mut model, ":q");
     assert_eq!(enter(&mut model), [Effect::Quit]);
@@ -206,11 +210,13 @@ fn confirmation_warns_about_stale_data() {
     let mut model = samples::model();
     let live = Liveness::Live(model.now);
     update(&mut model, Msg::Source(Generation(1), Source::Api, live));
+
     let is_stale = |model: &Model| confirm_dialog(model).facts.iter().any(|fact| fact.label == "stale");
     select_node(&mut model, "worker-1");
     type_keys(&mut model, "U");
     assert!(!is_stale(&model));
     press(&mut model, Key::new(Code::Esc));
+
     let lost = Liveness::Failing {
         last: Some(model.now),
         report: Failure::new(FailureKind::Timeout, "no response"),
@@ -228,11 +234,13 @@ fn slow_step_shows_warning_and_power_cycle_hint() {
         pitstop_domain::StepState::Ended(Outcome::Done(String::new()), Duration::from_secs(30));
     model.known.history.typical = pitstop_domain::run::progress::TypicalDurations::learn([&earlier]);
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
+
     let warning = |model: &Model| history::slow_step_warning(model, &model.runs[0], &model.runs[0].steps[0]);
     model.now = model.now.plus(Duration::from_secs(80));
     assert_eq!(warning(&model), None);
     model.now = model.now.plus(Duration::from_secs(45));
     assert_eq!(warning(&model).as_deref(), Some("4x slower than usual"));
+
     type_keys(&mut model, "5");
     enter(&mut model);
     let facts = crate::pages::facts(&model, &Subject::Step(OpId(1), 0));
@@ -248,6 +256,7 @@ fn downtime_counts_from_node_condition() {
         ..node("worker-2")
     };
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
+
     let failure = Failure::new(FailureKind::Unreachable, "no response");
     model
         .known
@@ -256,6 +265,7 @@ fn downtime_counts_from_node_condition() {
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "R");
     assert!(matches!(model.dialog(), Some(Dialog::DeadNode(_))));
+
     type_keys(&mut model, "5");
     let facts = &confirm_dialog(&model).facts;
     assert!(facts.iter().any(|fact| fact.text.starts_with("host unreachable for 7m")), "{facts:?}");

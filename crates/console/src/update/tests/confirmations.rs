@@ -103,6 +103,7 @@ fn force_option_raises_confirmation_level() {
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "D");
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::Key);
+
     for _ in 0..3 {
         press(&mut model, Key::new(Code::Down));
     }
@@ -110,6 +111,7 @@ fn force_option_raises_confirmation_level() {
     assert_eq!(confirm_dialog(&model).choices[2].toggle, Toggle::Force);
     assert!(confirm_dialog(&model).request.drain.force);
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::TypeName("worker-2".into()));
+
     type_keys(&mut model, " ");
     assert!(!confirm_dialog(&model).request.drain.force, "the cursor stays where it was");
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::Key);
@@ -119,16 +121,19 @@ fn force_option_raises_confirmation_level() {
 fn drain_requires_options_that_its_pods_need() {
     let mut model = samples::model();
     make_ready(&mut model, "worker-2");
+
     let mut row = samples::pod("media", "transcoder", 1, "worker-2");
     row.empty_dirs = vec!["scratch".into()];
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(row.into())]));
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "D");
     assert!(confirm_dialog(&model).choices[1].is_needed, "{:?}", confirm_dialog(&model).choices);
+
     type_keys(&mut model, "worker-2");
     assert!(enter(&mut model).is_empty());
     let notice = confirm_dialog(&model).notice.clone().unwrap_or_default();
     assert!(notice.contains("--delete-emptydir-data first"), "{notice}");
+
     type_keys(&mut model, " ");
     assert!(confirm_dialog(&model).missing_options_hint().is_none());
     assert!(!confirm_dialog(&model).choices[2].on, "only what is needed");
@@ -140,6 +145,7 @@ fn drain_requires_options_that_its_pods_need() {
 fn space_enables_all_required_options() {
     let mut model = samples::model();
     make_ready(&mut model, "worker-2");
+
     let mut row = samples::pod("media", "transcoder", 1, "worker-2");
     row.empty_dirs = vec!["scratch".into()];
     row.owner = None;
@@ -148,9 +154,11 @@ fn space_enables_all_required_options() {
     type_keys(&mut model, "D");
     press(&mut model, Key::new(Code::Down));
     assert!(confirm_dialog(&model).at.is_some_and(|at| confirm_dialog(&model).choices[at].is_needed));
+
     press(&mut model, Key::new(Code::Up));
     press(&mut model, Key::new(Code::Esc));
     type_keys(&mut model, "D");
+
     let needed =
         |model: &Model| confirm_dialog(model).choices.iter().filter(|choice| choice.is_needed).count();
     assert_eq!(needed(&model), 2, "{:?}", confirm_dialog(&model).choices);

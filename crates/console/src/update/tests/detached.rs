@@ -22,7 +22,8 @@ fn read_only_console_sends_nothing() {
 #[test]
 fn protected_context_is_typed_once_before_any_command_but_a_pause() {
     let mut model = with_detached_run();
-    (model.setup.policy.context, model.setup.policy.protected) = ("prod".to_owned(), vec!["prod".to_owned()]);
+    model.setup.policy.context = "prod".to_owned();
+    model.setup.policy.protected = vec!["prod".to_owned()];
     assert!(matches!(type_keys(&mut model, "P")[..], [Effect::Send { command: RunCommand::Pause, .. }]));
     assert!(type_keys(&mut model, "Npro").is_empty() && enter(&mut model).is_empty());
     type_keys(&mut model, "d");

@@ -34,16 +34,19 @@ fn with_open_prompt(question: SshPrompt) -> Model {
 fn passphrase_never_enters_model() {
     let mut model = with_open_prompt(SshPrompt::Passphrase("/k".into()));
     assert!(enter(&mut model).is_empty(), "nothing typed");
+
     // Typed characters never reach `update`, and would be ignored if they did.
     type_keys(&mut model, "secret");
     update(&mut model, Msg::Masked(8));
     assert_eq!(enter(&mut model), [Effect::Unlock("/k".into())]);
     assert!(enter(&mut model).is_empty(), "it is being opened");
+
     let wrong = Failure::new(FailureKind::Unauthorized, "incorrect passphrase");
     update(&mut model, Msg::Unlocked("/k".into(), Err(wrong)));
     assert!(
         matches!(model.dialog(), Some(Dialog::Passphrase(dialog)) if dialog.notice.is_some() && dialog.dots == 0)
     );
+
     let effects = update(&mut model, Msg::Unlocked("/k".into(), Ok(())));
     assert!(model.dialogs.is_empty() && effects.iter().all(|effect| matches!(effect, Effect::Probe(_))));
     assert_eq!(effects.len(), model.known.cluster.nodes.len(), "unreachable hosts are queried again");
@@ -64,6 +67,7 @@ fn host_key_confirmation_level_depends_on_node() {
         let Some(Dialog::HostKey(trust)) = model.dialog() else { panic!("no dialog") };
         assert_eq!(trust.level, level);
         assert!(press(&mut model, Key::new(Code::Enter)).is_empty() || level == ConfirmLevel::Key);
+
         let effects = match &level {
             // Enter canceled the dialog, so reopen it.
             ConfirmLevel::Key => {
@@ -96,13 +100,17 @@ fn reboot_need_is_queried_on_demand_and_may_be_unknown() {
     let mut model = samples::model();
     assert!(model.known.reboot_needs.is_empty());
     press(&mut model, Key::char(' '));
+
     let effects = press(&mut model, Key::char('b'));
     let [Effect::CheckRebootNeeded(nodes)] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(nodes.len(), 1, "the marked one");
-    let (generation, at) = (model.known.generation, model.now);
+
+    let generation = model.known.generation;
+    let at = model.now;
     let need = RebootNeed::new(at, RebootRequirement::Unknown("no response".into()));
     update(&mut model, Msg::RebootNeed(generation, nodes[0].clone(), need));
     assert!(model.known.pending_reboot_checks.is_empty());
+
     let facts = crate::pages::facts(&model, &crate::pages::state::Subject::Node(nodes[0].clone()));
     let fact = facts.iter().find(|fact| fact.label == "needs reboot").expect("a line");
     assert!(fact.text.starts_with("unknown") && fact.text.contains("no response"), "{}", fact.text);

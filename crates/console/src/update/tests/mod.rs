@@ -128,10 +128,12 @@ fn only_mutating_steps_need_confirmation() {
         type_keys(&mut model, "N"),
         [Effect::Command { op: OpId(1), command: RunCommand::Confirm(0) }]
     );
+
     run_step(&mut model, 0, Outcome::Done("ok".into()), RunState::Waiting);
     assert!(type_keys(&mut model, "N").is_empty());
     assert!(matches!(model.dialog(), Some(Dialog::Step(question)) if question.command == Command::Confirm));
     assert!(enter(&mut model).is_empty() && model.dialogs.is_empty(), "Enter cancels");
+
     type_keys(&mut model, "N");
     assert_eq!(
         type_keys(&mut model, "y"),
@@ -231,6 +233,7 @@ fn unfinished_run_alerts_until_viewed() {
     assert!(line == "Reboot of worker-2 was interrupted; worker-2 is cordoned", "{line}");
     let line = unfinished.summary("here");
     assert!(line.starts_with("Reboot of worker-2 in lab was interrupted"), "{line}");
+
     let mut model = samples::model();
     // Local unfinished runs are loaded before the console connects.
     model.known.has_kubeconfig = false;
@@ -239,16 +242,20 @@ fn unfinished_run_alerts_until_viewed() {
     update(&mut model, Msg::Tick(Stamp(NOW.0 + 60_000)));
     type_keys(&mut model, "2");
     assert!(model.shows_unfinished_banner, "neither time nor another key dismisses it");
+
     type_keys(&mut model, "5");
     let page = Subject::Unfinished;
     assert!(matches!(model.dialog(), Some(Dialog::Page(shown)) if shown.subject == page));
+
     let facts = crate::pages::facts(&model, &page);
     assert!(facts.iter().any(|fact| fact.text.contains("pitstop uncordon worker-2")), "{facts:?}");
     assert!(!model.shows_unfinished_banner);
+
     enter(&mut model);
     model.shows_unfinished_banner = true;
     press(&mut model, Key::new(Code::Esc));
     assert!(!model.shows_unfinished_banner && model.dialogs.is_empty());
+
     type_keys(&mut model, ":orphans");
     enter(&mut model);
     assert!(matches!(model.dialog(), Some(Dialog::Page(_))));
@@ -259,6 +266,7 @@ fn key_from_other_pane_shows_hint() {
     let mut model = samples::model();
     // With its cordon, `B` would have a PDB to open.
     make_ready(&mut model, "worker-1");
+
     let flash_text = |model: &Model| model.flash.as_ref().map(|flash| flash.text.clone()).unwrap_or_default();
     for (typed, expected) in [
         ("3R", "R applies to a node; press 1 first"),
@@ -268,8 +276,10 @@ fn key_from_other_pane_shows_hint() {
         type_keys(&mut model, typed);
         assert_eq!(flash_text(&model), expected);
     }
+
     type_keys(&mut model, "2jR");
     assert_eq!(confirm_dialog(&model).request.nodes, ["cp-2".into()], "the member's node");
+
     press(&mut model, Key::new(Code::Esc));
     make_ready(&mut model, "worker-2");
     select_node(&mut model, "worker-2");
@@ -284,14 +294,17 @@ fn drain_prompt_shows_forecast_and_down_nodes() {
         items: vec!["team-a/api: blocked".into()],
         ..Default::default()
     };
+
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     emit(&mut model, RunChange::Progressed { step: 0, progress });
     let outcome = Outcome::Warned("3 move, 1 blocked".into());
     emit(&mut model, RunChange::StepEnded { step: 0, outcome, took_ms: 5, caveat: None });
     emit(&mut model, RunChange::State { state: RunState::Waiting, automatic: false });
+
     let down = NodeRow { readiness: pitstop_domain::cluster::node::Readiness::NotReady, ..node("cp-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
     type_keys(&mut model, "N");
+
     let Some(Dialog::Step(question)) = model.dialog() else { panic!("{:?}", model.dialog()) };
     for expected in ["3 move, 1 blocked", "team-a/api: blocked", "cp-2 down for 24h"] {
         assert!(question.facts.iter().any(|fact| fact.text == expected), "{expected}: {:?}", question.facts);
@@ -305,11 +318,13 @@ fn control_plane_prompt_shows_down_nodes_and_quorum() {
     observe(&mut model, Observation::Nodes(Delta::Upsert(down)));
     select_node(&mut model, "cp-1");
     type_keys(&mut model, "C");
+
     let facts = &confirm_dialog(&model).facts;
     let position_of = |label: &str| facts.iter().position(|fact| fact.label == label);
     assert!(position_of("warning").is_some() && position_of("quorum") < position_of("command"), "{facts:?}");
     assert!(position_of("impact") < position_of("warning"), "{facts:?}");
     assert!(facts.iter().any(|fact| fact.text.contains("without cp-1: 2 of 3")), "{facts:?}");
+
     press(&mut model, Key::new(Code::Esc));
     type_keys(&mut model, "D");
     let denied = model.dialogs.last().map(|dialog| format!("{dialog:?}")).unwrap_or_default();

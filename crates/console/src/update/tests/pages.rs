@@ -58,6 +58,7 @@ fn describe_and_yaml_keys_work_in_every_list_with_both_presets() {
             if keys.ends_with('\n') {
                 enter(&mut model);
             }
+
             for key in ["d", "y", "d"] {
                 let target = type_keys(&mut model, key).into_iter().find_map(|effect| match (key, effect) {
                     ("d", Effect::Fetch(FetchRequest::Describe(target)))
@@ -66,6 +67,7 @@ fn describe_and_yaml_keys_work_in_every_list_with_both_presets() {
                 });
                 assert_eq!(target.as_deref(), Some(object), "{preset:?} {keys:?} {key}");
             }
+
             press(&mut model, Key::new(Code::Esc));
             assert!(!matches!(model.dialog(), Some(Dialog::Page(_))), "switching views does not stack pages");
         }
@@ -89,18 +91,22 @@ fn failed_refresh_replaces_description() {
     let mut model = samples::model();
     select_node(&mut model, "cp-1");
     type_keys(&mut model, "d");
+
     let request = FetchRequest::Describe(ObjectRef::Node("cp-1".into()));
     let refresh = Effect::Fetch(request.clone());
     assert!(!tick(&mut model, 20).contains(&refresh), "the first request is still pending");
+
     let fields = vec![("runtime".to_owned(), vec!["containerd".to_owned()])];
     let detail = ObjectDetail { conditions: Vec::new(), events: Ok(Vec::new()), fields };
     update(&mut model, fetched(request.clone(), Content::Detail(detail)));
     assert!(page_rows(&model).concat().contains("containerd"));
     assert!(tick(&mut model, 10).contains(&refresh));
+
     let failure = Failure::new(FailureKind::Timeout, "timed out");
     update(&mut model, Msg::Fetched(Generation(1), request, Box::new(Err(failure))));
     let text = page_rows(&model).concat();
     assert!(text.contains("unknown: timed out") && !text.contains("containerd"), "{text}");
+
     let changed = NodeRow { ready_since: Some(model.now), ..node("cp-1") };
     assert!(observe(&mut model, Observation::Nodes(Delta::Upsert(changed))).contains(&refresh));
 }
@@ -112,6 +118,7 @@ fn yaml_scrolls_exactly_and_search_wraps_around() {
     type_keys(&mut model, "y");
     update(&mut model, fetched(yaml_of("cp-2"), Content::Text("late: reply".into())));
     assert_eq!(page_rows(&model), ["Loading…"]);
+
     let yaml: String = (0..100)
         .map(|line| format!("key{line}: {}\n", if line % 40 == 10 { "Needle" } else { "x" }))
         .collect();
@@ -120,12 +127,14 @@ fn yaml_scrolls_exactly_and_search_wraps_around() {
     assert_eq!(scroll(&model), 100 - pages::body_height(model.size.1) - 1);
     assert!(type_keys(&mut model, "/needle").is_empty(), "typed letters are not commands");
     enter(&mut model);
+
     let positions = ["", "n", "n", "n", "N"].map(|key| {
         type_keys(&mut model, key);
         scroll(&model)
     });
     assert_eq!(positions, [7, 47, 87, 7, 87]);
     assert_eq!(type_keys(&mut model, "c"), [Effect::Copy(yaml)]);
+
     press(&mut model, Key::new(Code::Esc));
     assert!(model.page.search.text.is_empty() && !model.dialogs.is_empty());
     press(&mut model, Key::new(Code::Esc));
@@ -136,6 +145,7 @@ fn yaml_scrolls_exactly_and_search_wraps_around() {
 fn yaml_annotations_and_searches_are_not_recorded() {
     let mut model = samples::model();
     select_node(&mut model, "cp-1");
+
     let mut recorder = Recorder::new(&model);
     let fields = vec![("annotations".to_owned(), vec!["note=§§§".to_owned()])];
     let detail = ObjectDetail { conditions: Vec::new(), events: Ok(Vec::new()), fields };
@@ -151,6 +161,7 @@ fn yaml_annotations_and_searches_are_not_recorded() {
         recorder.record(&model, &msg, NOW);
         update(&mut model, msg);
     }
+
     assert_eq!(model.page.search.matches, [0]);
     for recorder in [recorder, Recorder::new(&model)] {
         assert!(!recorder.recording().unwrap().to_json_lines(NOW).unwrap().contains('§'));
@@ -163,6 +174,7 @@ fn checklist_starts_with_failures_and_their_fixes() {
     type_keys(&mut model, ":check");
     let request = FetchRequest::Checks { hosts: false };
     assert_eq!(enter(&mut model), [Effect::Fetch(request.clone())]);
+
     let now = model.now;
     let gates = vec![
         Gate::new(GateId::Api, "servers are ready", Verdict::Passed, "3 of 3", now),
@@ -175,6 +187,7 @@ fn checklist_starts_with_failures_and_their_fixes() {
         ),
     ];
     update(&mut model, fetched(request, Content::Checks(gates, now)));
+
     let rows = page_rows(&model);
     assert_eq!(
         rows[..10],
@@ -191,6 +204,7 @@ fn checklist_starts_with_failures_and_their_fixes() {
             "? dns      forbidden",
         ]
     );
+
     model.known.unfinished.push(samples::unfinished_run("cp-1"));
     let rows = page_rows(&model);
     assert!(rows[0].contains("was interrupted") && rows[1].contains("runs resume reboot-cp-1"), "{rows:?}");
@@ -204,18 +218,22 @@ fn usage_is_shown_only_while_current() {
     let rows = model.known.cluster.nodes.values();
     let rows = rows.map(|row| NodeRow { allocatable: Some(amounts(1000)), ..row.clone() }).collect();
     observe(&mut model, Observation::Nodes(Delta::Reset(rows)));
+
     let pod = samples::pod("team-a", "job", 1, "cp-3").with_spec(|spec| spec.requests = amounts(300));
     type_keys(&mut model, ":sort cpu");
     enter(&mut model);
+
     let column = |model: &Model| {
         let column = panes::node_columns(model).iter().find(|column| column.name() == "cpu").unwrap();
         let cells = panes::visible_nodes(model).into_iter().map(|row| (column.cell)(model, row)[0].1.clone());
         format!("{} {}", column.title, cells.collect::<Vec<_>>().join(" "))
     };
     assert_eq!(column(&model), "CPU REQ 0% 0% 0% 0% 0%");
+
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(pod.into())]));
     let requests = "CPU REQ 30% 0% 0% 0% 0%";
     assert_eq!(column(&model), requests);
+
     let measure = |model: &mut Model| {
         let samples = [("cp-1", 100), ("cp-2", 950), ("worker-2", 500)];
         let samples = samples.map(|(node, cpu_milli)| NodeUsage { node: node.into(), cpu_milli, memory: 1 });
@@ -224,11 +242,13 @@ fn usage_is_shown_only_while_current() {
             Msg::Usage(Generation(1), UsageReading { at: model.now, nodes: Ok(samples.to_vec().into()) }),
         );
     };
+
     measure(&mut model);
     assert_eq!(column(&model), "CPU USE 95% 10% ? ? ?", "worker-2 is not Ready");
     tick(&mut model, 46);
     assert_eq!(column(&model), requests);
     measure(&mut model);
+
     let nodes = Err(Failure::new(FailureKind::Unreachable, "unavailable"));
     let reading = UsageReading { at: model.now, nodes };
     update(&mut model, Msg::Usage(Generation(1), reading));
@@ -249,6 +269,7 @@ fn filter_combines_label_selectors_with_other_terms() {
         labeled("tier-less", &[]),
     ];
     observe(&mut model, Observation::Nodes(Delta::Reset(rows)));
+
     for (filter, expected) in [
         ("tier=web", "b"),
         ("tier==Web", "c"),
@@ -272,6 +293,7 @@ fn filter_combines_label_selectors_with_other_terms() {
             "{filter}"
         );
     }
+
     for invalid in ["tier in (db", "tier!='db'", "!tier=db"] {
         model.lists.nodes.query.filter = invalid.to_owned();
         assert!(
@@ -279,6 +301,7 @@ fn filter_combines_label_selectors_with_other_terms() {
             "{invalid}"
         );
     }
+
     model.lists.nodes.query.filter = "tier=web".to_owned();
     assert_eq!(node_names(&model), "b");
     observe(&mut model, Observation::Nodes(Delta::Upsert(labeled("a", &[("tier", "web")]))));

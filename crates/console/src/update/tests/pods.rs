@@ -54,10 +54,12 @@ fn enter_on_node_lists_unhealthy_pods_first() {
     select_node(&mut model, "worker-1");
     enter(&mut model);
     assert_eq!(pod_names(&model), ["team-b/web-1", "team-a/api-1"]);
+
     type_keys(&mut model, "s");
     assert_eq!(pod_names(&model), ["team-a/api-1", "team-b/web-1"], "by name");
     type_keys(&mut model, "/state:ready");
     assert_eq!(pod_names(&model), ["team-a/api-1"]);
+
     press(&mut model, Key::new(Code::Esc));
     assert_eq!(pod_names(&model).len(), 2);
     press(&mut model, Key::new(Code::Esc));
@@ -78,12 +80,14 @@ fn refreshes_open_pod_details() {
     let mut model = samples::model();
     select_node(&mut model, "worker-1");
     enter(&mut model);
+
     let key = pod_list(&model).selected().cloned().expect("a pod");
     assert!(enter(&mut model).contains(&Effect::Inspect(key.clone())));
     assert!(
         matches!(model.dialog(), Some(Dialog::Page(Page { subject: Subject::Pod(pod), .. })) if *pod == key)
     );
     send_details(&mut model, &key, detail(&["app"]));
+
     let tick = |model: &mut Model, secs: i64| {
         update(model, Msg::Tick(pitstop_domain::base::time::Stamp(model.now.0 + secs * 1000)))
     };
@@ -97,8 +101,10 @@ fn log_viewer_switches_container_and_previous_instance() {
     type_keys(&mut model, ":pods team-a");
     enter(&mut model);
     assert_eq!(pod_names(&model), ["team-a/api-1"]);
+
     let key = pod_list(&model).selected().cloned().expect("a pod");
     assert_eq!(type_keys(&mut model, "l"), [Effect::Inspect(key.clone())], "first which containers it has");
+
     let read_log = |stream_id, container: &str, previous| Effect::ReadLog {
         reading: stream_id,
         pod: key.clone(),
@@ -106,6 +112,7 @@ fn log_viewer_switches_container_and_previous_instance() {
         previous,
     };
     assert_eq!(send_details(&mut model, &key, detail(&["app", "proxy"])), [read_log(2, "app", false)]);
+
     update(&mut model, Msg::ContainerLog(1, LogUpdate::Lines(vec!["of an older reading".to_owned()])));
     update(&mut model, Msg::ContainerLog(2, LogUpdate::Lines(vec!["one".to_owned(), "two".to_owned()])));
     assert_eq!(model.tail.visible("").len(), 2);
@@ -120,9 +127,11 @@ fn container_logs_are_not_recorded() {
     let mut model = samples::model();
     let mut recorder = Recorder::new(&model);
     model.tail.restart();
+
     let msg = Msg::ContainerLog(1, LogUpdate::Lines(vec!["password=hunter2".to_owned()]));
     recorder.record(&model, &msg, NOW);
     update(&mut model, msg);
+
     let recording = recorder.recording().expect("a recording");
     assert!(
         recording
@@ -140,18 +149,22 @@ fn switches_context() {
     model.setup.contexts = ["lab", "prod-eu", "prod-us"].map(str::to_owned).to_vec();
     type_keys(&mut model, ":ctx");
     enter(&mut model);
+
     let completions = |model: &Model, text: &str| -> Vec<String> {
         suggestions(model, text).into_iter().map(|suggestion| suggestion.text).collect()
     };
     assert_eq!(completions(&model, "ctx us"), ["ctx prod-us"]);
     assert_eq!(completions(&model, "ctx pu"), ["ctx prod-eu", "ctx prod-us"]);
+
     type_keys(&mut model, "prod-us");
     assert_eq!(enter(&mut model), [Effect::Switch("prod-us".to_owned())]);
     update(&mut model, Msg::Connected(Generation(2), "prod-us".to_owned()));
     assert!(model.known.cluster.nodes.is_empty() && model.runs.is_empty());
+
     model.setup.demo = Some("demo: default".to_owned());
     type_keys(&mut model, ":ctx lab");
     assert!(enter(&mut model).is_empty(), "a rehearsal reaches nothing but its own cluster");
+
     let mut model = super::with_run(&[pitstop_domain::run::plan::StepKind::Drain]);
     model.setup.contexts = vec!["prod-us".to_owned()];
     type_keys(&mut model, ":ctx prod-us");

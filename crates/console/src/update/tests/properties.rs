@@ -33,6 +33,7 @@ fn action_strategy() -> impl Strategy<Value = Action> {
             .prop_map(Key::new),
         1 => Just(Key::ctrl('c')),
     ];
+
     let press = (keys, any::<bool>(), prop::sample::select(vec![5_i64, 80, 300, 900]));
     prop_oneof![
         12 => press.prop_map(|(key, repeat, pause)| Action::Press(Key { repeat: repeat && pause < 100, ..key }, pause)),
@@ -160,7 +161,8 @@ fn perform(model: &mut Model, act: &Action) {
         Action::Type(word) => word.chars().for_each(|ch| press_and_check(model, Key::char(ch), 30)),
         Action::Paste(text) => assert!(update(model, Msg::Paste((*text).into())).is_empty()),
         Action::Tick(by) => {
-            // A tick may only refresh open pages, probe visible hosts, and persist or announce a rolling update.
+            // A tick may only refresh open pages, probe visible hosts, and persist or announce a rolling
+            // update.
             let effects = update(model, Msg::Tick(Stamp(model.now.0 + by)));
             assert!(effects.iter().all(|effect| only_reads(effect) || is_roll_effect(effect)), "{effects:?}");
         }

@@ -70,14 +70,17 @@ fn one_confirmation_resolves_all_budgets() {
             _ => None,
         })
         .collect();
+
     assert_eq!(budgets.len(), 2, "all of them are diagnosed: {effects:?}");
     type_keys(&mut model, "a");
     assert!(model.flash.as_ref().is_some_and(|flash| flash.text.contains("still being checked")));
+
     send_diagnosis(&mut model, &budgets[0], Remedy::Surge);
     send_diagnosis(&mut model, &budgets[1], Remedy::Relax);
     type_keys(&mut model, "a");
     // The node's name was confirmed with the drain, so this dialog requires the number of remedies.
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::TypeName("2".into()));
+
     type_keys(&mut model, "2");
     assert_eq!(started_remedies(&enter(&mut model)), [Remedy::Surge, Remedy::Relax]);
     assert!(model.dialogs.is_empty());
@@ -176,12 +179,14 @@ fn remedy_run_opens_only_when_it_needs_attention() {
 #[test]
 fn menu_rates_each_remedy_and_opens_it_by_its_key() {
     use crate::widgets::fact::FactTone::{Attention, Bad, Good};
+
     let cases = [
         ("2", Remedy::Surge, Good),
         ("6", Remedy::Relax, Attention),
         ("0", Remedy::DisableEviction, Bad),
         ("o", Remedy::OutOfService, Bad),
     ];
+
     for (key, remedy, risk) in cases {
         let mut model = blocked_drain();
         type_keys(&mut model, "B");

@@ -1,4 +1,5 @@
-//! Tests that the console never misleads about a command's target, what is being confirmed or the state of a run.
+//! Tests that the console never misleads about a command's target, what is being confirmed or the state of a
+//! run.
 
 use super::{confirm_dialog, emit, enter, observe, press, select_node, type_keys};
 use crate::dialogs::Dialog;
@@ -69,15 +70,18 @@ fn cannot_confirm_dialog_that_is_not_drawn() {
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "C");
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::Key);
+
     update(&mut model, Msg::Resize(40, 10));
     assert!(model.dialogs.is_empty(), "a dialog that cannot be shown is dismissed");
     assert!(type_keys(&mut model, "yCyDy").is_empty() && model.dialogs.is_empty());
     assert!(update(&mut model, Msg::Paste("worker-2".into())).is_empty());
+
     update(&mut model, Msg::Resize(100, 30));
     assert!(matches!(type_keys(&mut model, "y")[..], [Effect::Fetch(_)]), "it confirms nothing");
     type_keys(&mut model, "q");
     type_keys(&mut model, "C");
     update(&mut model, Msg::Resize(90, 30));
+
     let soon = Stamp(model.now.0 + 100);
     assert!(update(&mut model, Msg::Key(Key::char('y'), soon)).is_empty(), "drawn again, read again");
     assert_eq!(type_keys(&mut model, "y").len(), 1);
@@ -99,6 +103,7 @@ fn commands_target_marked_node() {
     select_node(&mut model, "worker-1");
     type_keys(&mut model, " ");
     assert_eq!(model.lists.nodes.selected, Some("worker-2".into()), "the cursor has advanced");
+
     for (key, kind) in [("C", Kind::Cordon), ("D", Kind::Drain), ("R", Kind::Reboot)] {
         type_keys(&mut model, key);
         assert_eq!(
@@ -107,6 +112,7 @@ fn commands_target_marked_node() {
         );
         press(&mut model, Key::new(Code::Esc));
     }
+
     assert_eq!(type_keys(&mut model, "p"), [Effect::FetchPowerState("worker-1".into())]);
     assert_eq!(type_keys(&mut model, "b"), [Effect::CheckRebootNeeded(vec!["worker-1".into()])]);
 }
@@ -116,6 +122,7 @@ fn multiple_marks_start_roll() {
     let mut model = healthy();
     select_node(&mut model, "worker-1");
     type_keys(&mut model, "  ");
+
     for (key, action) in [("D", RollAction::DrainOnly), ("R", RollAction::Reboot)] {
         type_keys(&mut model, key);
         let request = &confirm_dialog(&model).request;
@@ -123,6 +130,7 @@ fn multiple_marks_start_roll() {
         assert_eq!(request.roll.as_ref().map(|roll| roll.action.clone()), Some(action));
         press(&mut model, Key::new(Code::Esc));
     }
+
     type_keys(&mut model, ":replace");
     enter(&mut model);
     assert!(model.dialogs.is_empty());
@@ -161,12 +169,14 @@ fn blocked_drain_notifies_once() {
         "team-b/web can be evicted"
     );
     report_eviction(&mut model, EvictionStatus::Blocked);
+
     let notices = advance_secs(&mut model, 5);
     let [notice] = &notices[..] else { panic!("once: {notices:?}") };
     assert!(
         notice.cause == Cause::NeedsYou && notice.text.contains("blocked by PDB team-a/api"),
         "{notice:?}"
     );
+
     for pane in [Pane::Nodes, Pane::Etcd, Pane::Log, Pane::Run] {
         model.focus = pane;
         assert!(footer_hints(&model).iter().any(|hint| hint.keys == "B"), "{pane:?}");
@@ -178,6 +188,7 @@ fn blocked_drain_notifies_once() {
         );
         press(&mut model, Key::new(Code::Esc));
     }
+
     type_keys(&mut model, "13");
     assert_eq!(model.lists.budgets.selected.as_ref().map(ToString::to_string).as_deref(), Some("team-a/api"));
     report_eviction(&mut model, EvictionStatus::Terminating);
@@ -190,23 +201,28 @@ fn drain_reports_problems_until_replacements_are_ready() {
     let mut model = draining();
     remove_pod(&mut model, "team-b", "web");
     remove_pod(&mut model, "team-a", "api");
+
     let effects = finish_drain(&mut model);
     let notified = effects.iter().any(|effect| {
         matches!(effect, Effect::Notify(notice) if notice.text.contains("2 pods have no Ready replacement"))
     });
     assert!(notified, "{effects:?}");
+
     let problems = |model: &Model| summarize_run(model, &model.runs[0]).problems;
     assert_eq!(problems(&model), ["2 pods have no Ready replacement yet"]);
+
     let pending = PodRow { node: None, ready: false, ..pod("team-a", "api", 6, "") };
     let name = pending.key.clone();
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(pending.into())]));
     advance_secs(&mut model, 1);
     assert_eq!(model.evicted_pods.values().next().map(|moved| &moved.waiting[..]), Some(&[name][..]));
+
     for new in [pod("team-b", "web", 7, "cp-1"), pod("team-a", "api", 7, "cp-1")] {
         observe(&mut model, Observation::Pods(vec![Delta::Upsert(new.into())]));
     }
     advance_secs(&mut model, 1);
     assert_eq!(problems(&model), Vec::<String>::new());
+
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(pod("team-a", "other", 1, "worker-1").into())]));
     assert_eq!(problems(&model), ["1 pod is still on the node (team-a/other-1)"]);
     let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-1") };
@@ -236,6 +252,7 @@ fn distinguishes_ssh_failure_from_dead_host() {
     let generation = model.known.generation;
     update(&mut model, Msg::HostUnreachable(generation, "worker-2".into(), failure));
     select_node(&mut model, "worker-2");
+
     let dialog_text = |model: &mut Model| {
         type_keys(model, "R");
         let facts = confirm_dialog(model).facts.clone();
@@ -244,6 +261,7 @@ fn distinguishes_ssh_failure_from_dead_host() {
     };
     let text = dialog_text(&mut model);
     assert!(text.contains("SSH to worker-2 failed") && !text.contains(":power"), "{text}");
+
     let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-2") };
     observe(&mut model, Observation::Nodes(Delta::Upsert(not_ready)));
     type_keys(&mut model, "R");
@@ -277,10 +295,12 @@ fn accepts_typed_name_where_key_suffices() {
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "D");
     assert_eq!(confirm_dialog(&model).level, ConfirmLevel::Key);
+
     type_keys(&mut model, "worker-2");
     assert!(!confirm_dialog(&model).request.drain.disable_eviction, "no letter turns an option");
     let effects = enter(&mut model);
     assert!(matches!(&effects[..], [Effect::Start { .. }]), "{effects:?}");
+
     let mut model = healthy();
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "D");
@@ -288,6 +308,7 @@ fn accepts_typed_name_where_key_suffices() {
         let at = Stamp(model.now.0 + 120);
         update(&mut model, Msg::Key(Key::char(ch), at));
     }
+
     assert!(
         model.dialogs.is_empty() && model.known.pending_reboot_checks.is_empty(),
         "the rest of the word does nothing"

@@ -103,16 +103,20 @@ fn retry_of_a_reboot_ignores_y() {
 #[test]
 fn opens_once_and_only_in_the_run_pane() {
     let mut model = with_run(&[StepKind::Cordon]);
-    (model.setup.confirms_actions, model.focus) = (true, Pane::Nodes);
+    model.setup.confirms_actions = true;
+    model.focus = Pane::Nodes;
     tick(&mut model);
     assert!(model.dialogs.is_empty());
+
     after(&mut model, 1, '5');
     tick(&mut model);
     assert_eq!(dialog(&model).title, "Cordon cp-1?");
+
     let now = model.now;
     update(&mut model, Msg::Key(Key::new(Code::Esc), now));
     tick(&mut model);
     assert!(model.dialogs.is_empty());
+
     after(&mut model, 1, 'N');
     after(&mut model, 1, 'X');
     assert_eq!((model.dialogs.len(), dialog(&model).verb.as_str()), (1, "abort"));
@@ -127,11 +131,13 @@ fn reboot_dialog_follows_etcd_and_shows_earlier_warnings() {
     {
         assert!(text(&model).contains(expected), "{expected}: {}", text(&model));
     }
+
     let mut etcd = samples::etcd();
     etcd.members[2].health = MemberHealth::Silent(Failure::new(FailureKind::Timeout, "timed out"));
     update(&mut model, Msg::Etcd(Generation(1), etcd));
     tick(&mut model);
     assert!(text(&model).contains("cp-3 UNHEALTHY\nQUORUM IS LOST"), "{}", text(&model));
+
     model.known.cluster.etcd = None;
     tick(&mut model);
     assert!(text(&model).contains("Unknown: there is no current status"), "{}", text(&model));

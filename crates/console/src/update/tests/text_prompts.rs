@@ -55,6 +55,7 @@ fn accepts_gate_while_roll_node_waits() {
     emit(&mut model, RunChange::State { state: RunState::Running, automatic: true });
     emit(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     emit(&mut model, RunChange::NodeRunStarted { step: 0, run: RunId::from("r-2") });
+
     let mut emit_child = |change| {
         let child = RunEvent { op: OpId(1), run: RunId::from("r-2"), at: NOW, change };
         emit(&mut model, RunChange::Child { step: 0, child: Box::new(child) });
@@ -62,9 +63,11 @@ fn accepts_gate_while_roll_node_waits() {
     let plan = Plan::new(Kind::Reboot, vec!["cp-1".into()], vec![step(StepKind::Verify)]);
     emit_child(RunChange::Planned { plan });
     emit_child(RunChange::StepStarted { step: 0, attempt: 1 });
+
     let gate = Gate::new("static-pods", "is healthy", Verdict::Failed, "unhealthy", NOW);
     emit_child(RunChange::GateRead { step: 0, gate });
     type_keys(&mut model, "Oknown, ticket 7");
+
     let accept = RunCommand::Accept { step: 0, gate: "static-pods".into(), reason: "known, ticket 7".into() };
     let command = RunCommand::ForNode { step: 0, command: Box::new(accept) };
     assert_eq!(enter(&mut model), [Effect::Command { op: OpId(1), command }]);
@@ -101,11 +104,13 @@ fn reason_is_not_recorded() {
     };
     "O".chars().chain("the-reason-of-mine".chars()).for_each(|ch| record_key(&mut model, Key::char(ch)));
     record_key(&mut model, Key::new(Code::Enter));
+
     let gate = "workers".into();
     let command = RunCommand::Accept { step: 0, gate, reason: "the-reason-of-mine".to_owned() };
     let change = RunChange::Decided { step: 0, command, by: "ann@desk".to_owned() };
     let event = RunEvent { op: OpId(1), run: RunId::from("r-1"), at: model.now, change };
     recorder.record(&model, &Msg::Run(event), model.now);
+
     let text = recorder.recording().unwrap().to_json_lines(NOW).unwrap();
     assert!(!text.contains("the-reason-of-mine"));
     let typed: String = text.lines().filter(|line| line.contains("{\"char\":\"")).collect();
@@ -132,9 +137,11 @@ fn abandoned_lock_can_be_adopted_or_cleared() {
     observe(&mut model, lock_observation(0, Some("failed at drain")));
     type_keys(&mut model, "lA");
     assert_eq!(model.lock_choice, LockChoice::Adopt);
+
     press(&mut model, Key::new(Code::Esc));
     select_node(&mut model, "worker-1");
     type_keys(&mut model, "D");
+
     let Some(Dialog::Confirm(confirm)) = model.dialog() else { panic!("{:?}", model.dialog()) };
     assert_eq!(confirm.request.lock, LockChoice::Adopt);
     assert!(
@@ -142,6 +149,7 @@ fn abandoned_lock_can_be_adopted_or_cleared() {
         "{:?}",
         confirm.facts
     );
+
     press(&mut model, Key::new(Code::Esc));
     type_keys(&mut model, "lC");
     let Some(Dialog::Confirm(confirm)) = model.dialog() else { panic!("{:?}", model.dialog()) };

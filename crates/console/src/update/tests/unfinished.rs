@@ -46,10 +46,12 @@ fn resume_requires_typed_confirmation() {
     assert!(matches!(model.dialog(), Some(Dialog::Confirm(_))));
     assert!(enter(&mut model).is_empty(), "Enter alone confirms nothing");
     type_keys(&mut model, "worker-1");
+
     let effects = enter(&mut model);
     let run = RunId::from("reboot-worker-1");
     assert_eq!(takeover(&effects), Some((&run, false)), "{effects:?}");
     assert!(model.dialogs.is_empty());
+
     // The new process reports the whole run, so it no longer counts as unfinished.
     let planned = RunEvent { op: OpId(9), run: run.clone(), at: model.now, change: planned() };
     let view = pitstop_domain::run::progress::RunView::from_first_event(&planned).expect("a plan");
@@ -59,6 +61,7 @@ fn resume_requires_typed_confirmation() {
         aborts: false,
         view: Some(Box::new(view)),
     };
+
     let at = model.now;
     update(&mut model, Msg::Run(RunEvent { op: OpId(1), run: run.clone(), at, change: resumed }));
     assert_eq!(model.open, Some(OpId(1)));
@@ -95,11 +98,13 @@ fn lists_current_context_first_and_hides_resume_for_others() {
     let mut model = samples::model();
     let mut own = samples::unfinished_run("worker-1");
     own.context.clone_from(&model.setup.policy.context);
+
     let other = crate::update::msg::UnfinishedRun {
         context: "elsewhere".into(),
         ..samples::unfinished_run("worker-2")
     };
     update(&mut model, Msg::Unfinished(vec![other, own]));
+
     let page_text = |model: &Model| -> String {
         let facts = crate::pages::facts(model, &crate::pages::state::Subject::Unfinished);
         facts.iter().map(|fact| format!("{} {}\n", fact.label, fact.text)).collect()
@@ -109,6 +114,7 @@ fn lists_current_context_first_and_hides_resume_for_others() {
         first.contains("reboot-worker-1") && first.contains("N resume; completed steps are not repeated"),
         "{first}"
     );
+
     model.unfinished_at = 1;
     let second = page_text(&model);
     assert!(second.contains("this run is in context elsewhere") && !second.contains("N resume"), "{second}");

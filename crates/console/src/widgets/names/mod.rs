@@ -16,7 +16,8 @@ const PROGRAMS: [&str; 5] = ["pitstop", "kubectl", "ssh", "kubeadm", "etcdctl"];
 pub struct Names(pub Arc<ShortNodeNames>);
 
 impl Names {
-    /// Returns the short form of a node, or a pod's application with its random suffix. Other names have none.
+    /// Returns the short form of a node, or a pod's application with its random suffix. Other names have
+    /// none.
     pub fn short(&self, name: &str) -> String {
         if let Some(node) = self.0.get(name) {
             return node.to_owned();
@@ -114,6 +115,7 @@ fn cut(name: &str, columns: usize) -> String {
     if width(name) <= columns {
         return name.to_owned();
     }
+
     if let Some((namespace, rest)) = name.split_once('/') {
         return match columns.saturating_sub(width(rest) + 1) {
             0 => cut(rest, columns),
@@ -121,6 +123,7 @@ fn cut(name: &str, columns: usize) -> String {
             room => format!("{}/{rest}", truncate(namespace, room, ELLIPSIS)),
         };
     }
+
     match name.rsplit_once(['…', '-']) {
         Some((start, suffix)) if width(suffix) + 3 < columns => {
             format!("{}{suffix}", truncate(&format!("{start}-"), columns - width(suffix), ELLIPSIS))

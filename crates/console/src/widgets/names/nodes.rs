@@ -75,6 +75,7 @@ fn forms(name: &str, prefixes: &HashMap<&str, Vec<&str>>) -> Vec<String> {
                 kept.pop();
             }
         }
+
         forms.push(if kept == own {
             format!("…{}-{last}", kept.join("-"))
         } else {
